@@ -33,7 +33,8 @@ pub fn with_project(text: &str) -> String {
     PROJECT.get().map_or_else(|| text.to_string(), |project| add_project(text, project))
 }
 
-/// The option goes before the noun, as a sentence does not show where its command ends.
+/// Adds `--project` to each command in the text. It goes before the noun, because a sentence does
+/// not show where its command ends.
 fn add_project(text: &str, project: &str) -> String {
     let mut parts: Vec<String> = text.split(PROGRAM).map(String::from).collect();
     for part in parts.iter_mut().skip(1) {

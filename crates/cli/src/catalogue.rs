@@ -4,7 +4,7 @@ use crate::args::engine::BuildSourceArgs;
 use mainstay_builds::Catalogue;
 use mainstay_model::{Error, Result};
 
-/// The builds of this version of Mainstay, and those of the user's file.
+/// Returns the builds that this version of Mainstay knows, and those in the user's catalogue file.
 pub fn load_catalogue(source: &BuildSourceArgs) -> Result<Catalogue> {
     let mut catalogue = Catalogue::new(
         mainstay_engines::RECIPES,

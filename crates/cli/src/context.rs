@@ -1,9 +1,8 @@
-//! Which server a command talks to, and as whom.
+//! Chooses the server that a command talks to, and its token.
 //!
-//! Flags come first, then `MAINSTAY_SERVER` and `MAINSTAY_TOKEN`, then the Mainstay of this machine
-//! as its data directory tells, then the saved context, then the last `mainstay login`. A token
-//! that was found in a file is sent to the server of that file and to no other; a login comes
-//! before the saved context's token.
+//! Flags come first, then `MAINSTAY_SERVER` and `MAINSTAY_TOKEN`, then the server in this machine's
+//! data directory, then the saved context, then the last `mainstay login`. A token from a file is
+//! sent only to the server of that file. A login comes before the saved context's token.
 
 use crate::{args::Common, data_dir, logins};
 use mainstay_model::{Error, ErrorCode, Result, Secret, text};
@@ -14,11 +13,11 @@ use std::path::{Path, PathBuf};
 pub struct Target {
     pub server: String,
     pub token: Option<Secret>,
-    /// Of certificates to trust beside the system's.
+    /// A file with CA certificates to trust in addition to the system's.
     pub server_ca: Option<PathBuf>,
 }
 
-/// What the environment says.
+/// The settings that come from environment variables.
 #[derive(Debug, Clone, Default)]
 pub struct Environment {
     pub server: Option<String>,
@@ -27,7 +26,7 @@ pub struct Environment {
     pub server_ca: Option<PathBuf>,
 }
 
-/// A server and its token, as files know them.
+/// A server and its token, as read from a file.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedServer {
@@ -36,7 +35,7 @@ struct SavedServer {
     token: Option<String>,
     #[serde(default)]
     ca: Option<PathBuf>,
-    /// Of the process that wrote it; for people.
+    /// The process that wrote the file. Only people read this field.
     #[serde(default, rename = "pid")]
     _pid: Option<u32>,
 }
@@ -44,16 +43,20 @@ struct SavedServer {
 impl Environment {
     pub fn read() -> Self {
         let text = |name: &str| {
-            std::env::var(name).ok().map(|v| v.trim().to_string()).filter(|v| !v.is_empty())
+            std::env::var(name)
+                .ok()
+                .map(|value| value.trim().to_string())
+                .filter(|value| !value.is_empty())
         };
-        let dir =
-            |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
+        let dir = |name: &str| {
+            std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute())
+        };
         let config = dir("XDG_CONFIG_HOME").or_else(|| Some(dir("HOME")?.join(".config")));
         Environment {
             server: text("MAINSTAY_SERVER"),
             token: text("MAINSTAY_TOKEN"),
             server_ca: text("MAINSTAY_SERVER_CA").map(PathBuf::from),
-            context_file: config.map(|c| c.join("mainstay/context.json")),
+            context_file: config.map(|dir| dir.join("mainstay/context.json")),
         }
     }
 
@@ -68,101 +71,113 @@ pub fn is_server_named(common: &Common) -> bool {
 }
 
 pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
-    let here = of_data_dir(common)?;
+    let local = read_data_dir(common)?;
     let saved = match &environment.context_file {
-        Some(file) => read_known(file)?,
+        Some(file) => read_saved_server(file)?,
         None => None,
     };
-    // A data directory that was named is a flag like any other.
-    let named = here.as_ref().filter(|_| common.data_dir.is_some()).map(|k| k.server.clone());
-    let logins = of_logins(environment)?;
-    let files: Vec<&SavedServer> = here.iter().chain(&logins).chain(&saved).collect();
-    let first = || here.as_ref().or(saved.as_ref()).or(logins.first()).map(|k| k.server.clone());
+    // An explicit `--data-dir` ranks as a flag, above the environment.
+    let from_flag = local
+        .as_ref()
+        .filter(|_| common.data_dir.is_some())
+        .map(|saved_server| saved_server.server.clone());
+    let logins = read_logins(environment)?;
+    let files: Vec<&SavedServer> = local.iter().chain(&logins).chain(&saved).collect();
+    let from_files = || {
+        local
+            .as_ref()
+            .or(saved.as_ref())
+            .or(logins.first())
+            .map(|saved_server| saved_server.server.clone())
+    };
     let server = common
         .server
         .clone()
-        .or(named)
+        .or(from_flag)
         .or_else(|| environment.server.clone())
-        .or_else(first)
-        .ok_or_else(unknown)?;
+        .or_else(from_files)
+        .ok_or_else(no_server_error)?;
     // The client adds the path of the API itself.
-    let server = plain(&server).strip_suffix(mainstay_client::BASE).unwrap_or(&server).to_string();
-    let fits = |k: &&&SavedServer| plain(&k.server) == plain(&server);
-    let filed = || files.iter().filter(&fits).find_map(|k| k.token.clone());
-    let token = common.token.clone().or_else(|| environment.token.clone()).or_else(filed);
-    let ca = common
-        .server_ca
-        .clone()
-        .or_else(|| environment.server_ca.clone())
-        .or_else(|| files.iter().filter(&fits).find_map(|k| k.ca.clone()));
+    let server =
+        trim_slashes(&server).strip_suffix(mainstay_client::BASE).unwrap_or(&server).to_string();
+    let is_this_server =
+        |saved_server: &&&SavedServer| trim_slashes(&saved_server.server) == trim_slashes(&server);
+    let saved_token =
+        || files.iter().filter(&is_this_server).find_map(|saved_server| saved_server.token.clone());
+    let token = common.token.clone().or_else(|| environment.token.clone()).or_else(saved_token);
+    let ca = common.server_ca.clone().or_else(|| environment.server_ca.clone()).or_else(|| {
+        files.iter().filter(&is_this_server).find_map(|saved_server| saved_server.ca.clone())
+    });
     Ok(Target { server, token: token.map(Secret::new), server_ca: ca })
 }
 
-fn of_logins(environment: &Environment) -> Result<Vec<SavedServer>> {
+fn read_logins(environment: &Environment) -> Result<Vec<SavedServer>> {
     let Some(file) = environment.logins_file() else { return Ok(vec![]) };
-    let known = |login: logins::Login| SavedServer {
+    let to_saved = |login: logins::Login| SavedServer {
         server: login.server,
         token: Some(login.token.reveal().into()),
         ca: login.ca,
         _pid: None,
     };
-    Ok(logins::read(&file)?.into_iter().map(known).collect())
+    Ok(logins::read(&file)?.into_iter().map(to_saved).collect())
 }
 
-fn plain(server: &str) -> &str {
+fn trim_slashes(server: &str) -> &str {
     server.trim_end_matches('/')
 }
 
-fn unknown() -> Error {
-    let why = "no server found: start one on this machine with `mainstay up`, or use --server or MAINSTAY_SERVER; \
+fn no_server_error() -> Error {
+    let message = "no server found: start one on this machine with `mainstay up`, or use --server or MAINSTAY_SERVER; \
                for a server that was started with --data-dir, use the same --data-dir here";
-    Error::invalid("server", why).with_code(ErrorCode::NoServer)
+    Error::invalid("server", message).with_code(ErrorCode::NoServer)
 }
 
-/// What `up` left on this machine. One that belongs to another user is none of ours.
-fn of_data_dir(common: &Common) -> Result<Option<SavedServer>> {
+/// Reads the address and the token that `mainstay up` wrote to the data directory. An unreadable
+/// default directory, such as another user's, is ignored.
+fn read_data_dir(common: &Common) -> Result<Option<SavedServer>> {
     let dir = common.data_dir.clone().unwrap_or_else(data_dir::default_path);
     let file = dir.join("server.json");
-    let known = match read_known(&file) {
+    let saved = match read_saved_server(&file) {
         Err(e) if common.data_dir.is_some() => return Err(e),
         other => other.unwrap_or_default(),
     };
-    if known.is_none() && common.data_dir.is_some() && data_dir::has_joined(&dir) {
-        let or = if dir.join(data_dir::STANDBY).exists() {
+    if saved.is_none() && common.data_dir.is_some() && data_dir::has_joined(&dir) {
+        let standby_hint = if dir.join(data_dir::STANDBY).exists() {
             ". If no host leads, Mainstay's database may be down: see this host's log"
         } else {
             ""
         };
-        let why = format!(
-            "{} is the data directory of an agent; run this on the first host, or use --server{or}",
+        let message = format!(
+            "{} is the data directory of an agent; run this on the first host, or use --server{standby_hint}",
             dir.display()
         );
-        return Err(Error::invalid("data_dir", why));
+        return Err(Error::invalid("data_dir", message));
     }
-    if known.is_none() && common.data_dir.is_some() {
-        let why = format!(
+    if saved.is_none() && common.data_dir.is_some() {
+        let message = format!(
             "{} does not exist: `mainstay up` was not started with this data directory, or its data was deleted; to recover from backups, \
              use `mainstay recover`",
             file.display()
         );
-        return Err(Error::invalid("data_dir", why));
+        return Err(Error::invalid("data_dir", message));
     }
-    let token = std::fs::read_to_string(dir.join("admin.token")).ok().map(|t| t.trim().to_string());
-    Ok(known.map(|k| SavedServer { token, ..k }))
+    let token =
+        std::fs::read_to_string(dir.join("admin.token")).ok().map(|token| token.trim().to_string());
+    Ok(saved.map(|saved| SavedServer { token, ..saved }))
 }
 
-fn read_known(file: &Path) -> Result<Option<SavedServer>> {
+fn read_saved_server(file: &Path) -> Result<Option<SavedServer>> {
     match std::fs::read(file) {
         Ok(bytes) => {
-            let unread = |why: &dyn std::fmt::Display| {
+            let unreadable = |cause: &dyn std::fmt::Display| {
                 let form = r#"{"server": "http://127.0.0.1:8420", "token": "…"}"#;
                 Error::invalid(
                     "context",
-                    format!("cannot read {}: {why}; expected {form}", file.display()),
+                    format!("cannot read {}: {cause}; expected {form}", file.display()),
                 )
             };
-            let text = text::decode(&bytes).map_err(|e| unread(&e))?;
-            serde_json::from_str(&text).map(Some).map_err(|e| unread(&e))
+            let text = text::decode(&bytes).map_err(|e| unreadable(&e))?;
+            serde_json::from_str(&text).map(Some).map_err(|e| unreadable(&e))
         }
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(Error::from(e).context(file.display())),
@@ -204,8 +219,8 @@ mod tests {
             self
         }
         fn resolved(&self) -> (String, Option<String>) {
-            let t = resolve(&self.common, &self.environment).unwrap();
-            (t.server, t.token.map(|t| t.reveal().into()))
+            let target = resolve(&self.common, &self.environment).unwrap();
+            (target.server, target.token.map(|token| token.reveal().into()))
         }
     }
 
@@ -215,31 +230,31 @@ mod tests {
 
     #[test]
     fn flags_come_before_the_environment_and_that_before_files() {
-        let mut w = World::new().data("http://here", "t-here");
-        assert_eq!(w.resolved(), pair("http://here", Some("t-here")));
-        w.common.data_dir = None;
-        w.environment.server = Some("http://env".into());
-        w.environment.token = Some("t-env".into());
-        assert_eq!(w.resolved(), pair("http://env", Some("t-env")));
-        w.common.server = Some("http://flag".into());
-        w.common.token = Some("t-flag".into());
-        assert_eq!(w.resolved(), pair("http://flag", Some("t-flag")));
+        let mut world = World::new().data("http://here", "t-here");
+        assert_eq!(world.resolved(), pair("http://here", Some("t-here")));
+        world.common.data_dir = None;
+        world.environment.server = Some("http://env".into());
+        world.environment.token = Some("t-env".into());
+        assert_eq!(world.resolved(), pair("http://env", Some("t-env")));
+        world.common.server = Some("http://flag".into());
+        world.common.token = Some("t-flag".into());
+        assert_eq!(world.resolved(), pair("http://flag", Some("t-flag")));
     }
 
     #[test]
     fn a_token_from_a_file_goes_to_no_other_server() {
-        let mut w = World::new().data("http://here", "t-here");
-        w.common.server = Some("http://elsewhere".into());
-        assert_eq!(w.resolved(), pair("http://elsewhere", None));
-        w.common.server = Some("http://here/".into());
-        assert_eq!(w.resolved(), pair("http://here/", Some("t-here")));
-        w.common.server = Some("http://here/api/v1/".into());
-        assert_eq!(w.resolved(), pair("http://here", Some("t-here")));
+        let mut world = World::new().data("http://here", "t-here");
+        world.common.server = Some("http://elsewhere".into());
+        assert_eq!(world.resolved(), pair("http://elsewhere", None));
+        world.common.server = Some("http://here/".into());
+        assert_eq!(world.resolved(), pair("http://here/", Some("t-here")));
+        world.common.server = Some("http://here/api/v1/".into());
+        assert_eq!(world.resolved(), pair("http://here", Some("t-here")));
     }
 
     #[test]
     fn a_login_is_for_its_server_and_comes_after_the_administrators_token() {
-        let mut w = World::new()
+        let mut world = World::new()
             .saved(r#"{"server": "http://saved", "token": "t-saved"}"#)
             .data("http://here", "t-here");
         for server in ["http://here", "http://saved", "http://other"] {
@@ -248,28 +263,30 @@ mod tests {
                 token: Secret::new(format!("of {server}")),
                 ca: None,
             };
-            logins::replace(&w.environment.logins_file().unwrap(), server, Some(login)).unwrap();
+            logins::replace(&world.environment.logins_file().unwrap(), server, Some(login))
+                .unwrap();
         }
         for (server, token) in [
             ("http://here", Some("t-here")),
             ("http://saved/", Some("of http://saved")),
             ("https://other", None),
         ] {
-            w.common.server = Some(server.into());
-            assert_eq!(w.resolved(), pair(server, token));
+            world.common.server = Some(server.into());
+            assert_eq!(world.resolved(), pair(server, token));
         }
     }
 
     #[test]
     fn the_saved_context_reads_and_unknown_keys_are_refused() {
-        let mut w = World::new().saved(r#"{"server": "http://saved", "token": "t-saved"}"#);
-        w.common.server = Some("http://saved".into());
-        assert_eq!(w.resolved(), pair("http://saved", Some("t-saved")));
-        w = w.saved("\u{feff}{\"server\": \"http://saved\",\r\n\"token\": \"t-saved\"}\r\n");
-        assert_eq!(w.resolved(), pair("http://saved", Some("t-saved")));
-        let w = World::new().saved(r#"{"server": "http://saved", "tokn": "t"}"#);
+        let mut world = World::new().saved(r#"{"server": "http://saved", "token": "t-saved"}"#);
+        world.common.server = Some("http://saved".into());
+        assert_eq!(world.resolved(), pair("http://saved", Some("t-saved")));
+        world =
+            world.saved("\u{feff}{\"server\": \"http://saved\",\r\n\"token\": \"t-saved\"}\r\n");
+        assert_eq!(world.resolved(), pair("http://saved", Some("t-saved")));
+        let world = World::new().saved(r#"{"server": "http://saved", "tokn": "t"}"#);
         assert_eq!(
-            resolve(&w.common, &w.environment).unwrap_err().kind,
+            resolve(&world.common, &world.environment).unwrap_err().kind,
             mainstay_model::ErrorKind::Invalid
         );
     }

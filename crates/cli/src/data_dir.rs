@@ -11,7 +11,7 @@ use std::{
 /// The file that a host has if it can run the control plane as a standby. The agent writes it.
 pub const STANDBY: &str = "agent/standby.json";
 
-/// `$XDG_DATA_HOME/mainstay`, as root `/var/lib/mainstay`.
+/// Returns `$XDG_DATA_HOME/mainstay`, or `/var/lib/mainstay` for root.
 pub fn default_path() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return "/var/lib/mainstay".into();
@@ -21,7 +21,7 @@ pub fn default_path() -> PathBuf {
     };
     std::env::var_os("XDG_DATA_HOME")
         .map(PathBuf::from)
-        .filter(|p| p.is_absolute())
+        .filter(|path| path.is_absolute())
         .unwrap_or_else(home)
         .join("mainstay")
 }
@@ -35,7 +35,7 @@ pub fn has_joined(data_dir: &Path) -> bool {
     membership_file(data_dir).exists()
 }
 
-/// Mode 0600 from the first moment, whole or not at all.
+/// Writes a file atomically. It has the mode 0600 from its creation.
 pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
     let tmp = path.with_extension("new");
     let _ = std::fs::remove_file(&tmp);

@@ -39,7 +39,9 @@ pub fn report(outcome: Outcome) -> Exit {
         Ok(exit) => exit,
         Err(failure) => {
             let message = match &failure.field {
-                Some(field) => flags::about_field(std::env::args_os(), field, &failure.message),
+                Some(field) => {
+                    flags::describe_refused_field(std::env::args_os(), field, &failure.message)
+                }
                 None => failure.message,
             };
             if !message.is_empty() {

@@ -3,7 +3,7 @@
 use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_model::{Error, ErrorCode, ErrorKind, error::sanitize, text::operation_title};
 
-/// What scripts branch on.
+/// The exit codes. Scripts depend on these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
@@ -11,24 +11,24 @@ pub enum Exit {
     Failed = 1,
     Usage = 2,
     NotFound = 3,
-    /// Something else holds the thing, or its state does not allow the act.
+    /// The object is busy, or its state does not allow the action.
     Conflict = 4,
     NotAllowed = 5,
-    /// The operation goes on.
+    /// The wait has ended, and the operation continues.
     TimedOut = 6,
     Unreachable = 7,
     Integrity = 8,
     /// `mainstay doctor` has a finding that nobody accepted.
     Findings = 9,
-    /// The operation goes on; its id was printed.
+    /// The operation continues, and its ID was printed.
     Interrupted = 130,
 }
 
-/// Why a command ended without having done what it was asked.
+/// The reason why a command did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub exit: Exit,
-    /// What happened, why, and what to do; empty if the output is closed.
+    /// The message for the user. It is empty if there is nothing more to print.
     pub message: String,
     /// The field of the API whose value was refused.
     pub field: Option<String>,
@@ -37,19 +37,19 @@ pub struct Failure {
 pub type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Exit {
-    pub fn of(error: &Error) -> Exit {
+    pub fn from_error(error: &Error) -> Exit {
         match (error.kind, &error.code) {
-            // Something answered, but it was not Mainstay: a proxy whose Mainstay is away.
+            // An unexpected answer comes from a proxy that cannot reach Mainstay.
             (
                 ErrorKind::Unavailable,
                 ErrorCode::ServerUnreachable | ErrorCode::UnexpectedAnswer,
             )
             | (_, ErrorCode::NoServer) => Exit::Unreachable,
-            (kind, _) => Exit::of_kind(kind),
+            (kind, _) => Exit::from_kind(kind),
         }
     }
 
-    fn of_kind(kind: ErrorKind) -> Exit {
+    fn from_kind(kind: ErrorKind) -> Exit {
         match kind {
             ErrorKind::Malformed | ErrorKind::Invalid | ErrorKind::TooLarge => Exit::Usage,
             ErrorKind::NotFound => Exit::NotFound,
@@ -77,29 +77,32 @@ impl Failure {
         Failure::new(Exit::Usage, message)
     }
 
-    /// The reader of our output is gone, for example `head`: not an error.
-    pub fn nobody_reads() -> Self {
+    /// Ends the command quietly, because the reader of its output, such as `head`, has exited.
+    pub fn output_closed() -> Self {
         Failure::new(Exit::Done, "")
     }
 
-    /// The end of an operation that did not succeed. Its errors are the server's affair, not the
-    /// caller's, so most of them are plain failures whatever their kind.
-    pub fn of_operation(o: &Operation) -> Self {
-        let what = operation_title(&o.kind);
-        let why = o.error.as_ref().map_or(&o.sentence, |e| &e.message);
+    /// Describes an operation that did not succeed. Its errors are not the caller's mistakes, so
+    /// most of them get the exit code 1 whatever their kind.
+    pub fn from_operation(operation: &Operation) -> Self {
+        let title = operation_title(&operation.kind);
+        let reason = operation.error.as_ref().map_or(&operation.sentence, |e| &e.message);
         // An older server does not send the whole sentence.
-        let failure = o.failure.clone().unwrap_or_else(|| format!("{what} did not succeed: {why}"));
-        let options = o.error.as_ref().map_or("", |e| helpful_options(&e.code));
-        let id = &o.id;
-        let exit = match &o.error {
+        let failure = operation
+            .failure
+            .clone()
+            .unwrap_or_else(|| format!("{title} did not succeed: {reason}"));
+        let options = operation.error.as_ref().map_or("", |e| helpful_options(&e.code));
+        let id = &operation.id;
+        let exit = match &operation.error {
             Some(e) if e.kind == ErrorKind::Integrity => Exit::Integrity,
             _ => Exit::Failed,
         };
-        let advice = mainstay_model::remedy::advice(&o.remedies)
+        let advice = mainstay_model::remedy::advice(&operation.remedies)
             .map(|advice| format!("; {advice}"))
             .unwrap_or_default();
-        let message = match o.status {
-            OperationStatus::Cancelled => format!("{what} was cancelled (operation {id})"),
+        let message = match operation.status {
+            OperationStatus::Cancelled => format!("{title} was cancelled (operation {id})"),
             OperationStatus::Stuck if advice.is_empty() => {
                 format!(
                     "{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`"
@@ -112,8 +115,8 @@ impl Failure {
     }
 }
 
-/// The options that avoid an error which a request can meet both in its plan and during its
-/// operation.
+/// Names the options that avoid an error. A request can meet these errors both in its plan and
+/// during its operation.
 fn helpful_options(code: &str) -> &'static str {
     match ErrorCode::from(code) {
         ErrorCode::TableExists => " (--as NAME or --replace)",
@@ -146,7 +149,7 @@ impl From<Error> for Failure {
         }
         let field =
             e.field.clone().filter(|_| matches!(e.kind, ErrorKind::Invalid | ErrorKind::Malformed));
-        Failure { exit: Exit::of(&e), message, field }
+        Failure { exit: Exit::from_error(&e), message, field }
     }
 }
 
@@ -164,7 +167,7 @@ mod tests {
         assert_eq!(Failure::from(damaged).message, "damaged (--storage STORAGE)");
     }
 
-    /// The published table, each kind once.
+    /// These are the documented exit codes, one for each kind.
     #[test]
     fn every_kind_has_its_code() {
         let table = [
@@ -187,19 +190,26 @@ mod tests {
         ];
         assert_eq!(table.len(), ErrorKind::ALL.len());
         for (kind, code) in table {
-            assert_eq!(Exit::of(&Error::new(kind, "x".into(), "x")) as u8, code, "{kind:?}");
+            assert_eq!(
+                Exit::from_error(&Error::new(kind, "x".into(), "x")) as u8,
+                code,
+                "{kind:?}"
+            );
         }
-        assert_eq!(Exit::of(&Error::unavailable(ErrorCode::ServerUnreachable, "x")) as u8, 7);
+        assert_eq!(
+            Exit::from_error(&Error::unavailable(ErrorCode::ServerUnreachable, "x")) as u8,
+            7
+        );
     }
 
     #[test]
     fn messages_name_the_field_and_the_holder() {
-        let f = Failure::from(Error::invalid("replicas", "0 to 7"));
-        assert_eq!((f.exit, f.field.as_deref()), (Exit::Usage, Some("replicas")));
-        let f = Failure::from(
+        let failure = Failure::from(Error::invalid("replicas", "0 to 7"));
+        assert_eq!((failure.exit, failure.field.as_deref()), (Exit::Usage, Some("replicas")));
+        let failure = Failure::from(
             Error::conflict("busy".into(), "another operation runs").with_operation("op_1"),
         );
-        assert!(f.exit == Exit::Conflict, "{}", f.message);
-        assert!(f.message.ends_with("watch op_1"), "{}", f.message);
+        assert!(failure.exit == Exit::Conflict, "{}", failure.message);
+        assert!(failure.message.ends_with("watch op_1"), "{}", failure.message);
     }
 }

@@ -5,8 +5,12 @@ use crate::args::Args;
 use mainstay_model::error::sanitize;
 use std::ffi::OsString;
 
-/// The message about `field`, in the terms of the command in `line`.
-pub fn about_field(line: impl IntoIterator<Item = OsString>, field: &str, message: &str) -> String {
+/// Rewords a message about `field` in the terms of the command in `line`.
+pub fn describe_refused_field(
+    line: impl IntoIterator<Item = OsString>,
+    field: &str,
+    message: &str,
+) -> String {
     // In a path such as `settings.work_mem` or `allow_list[0]`, the last name is the one that the
     // user knows.
     let last = field.split_once('.').map_or(field, |(_, inner)| inner);
@@ -20,6 +24,7 @@ pub fn about_field(line: impl IntoIterator<Item = OsString>, field: &str, messag
     }
 }
 
+/// Returns the flag of the parsed command that sets this field of the API.
 fn find_flag(line: impl IntoIterator<Item = OsString>, field: &str) -> Option<String> {
     let root = Args::command_line();
     let parsed = root.clone().try_get_matches_from(line).ok()?;
@@ -67,7 +72,7 @@ mod tests {
             ("cluster show shop", "name", "the name is too long", "the name is too long"),
         ] {
             let words = std::iter::once("mainstay").chain(line.split(' ')).map(OsString::from);
-            assert_eq!(about_field(words, field, message), expected, "{line}");
+            assert_eq!(describe_refused_field(words, field, message), expected, "{line}");
         }
     }
 }

@@ -7,45 +7,45 @@ use crate::{
 };
 use mainstay_api_types::Operation;
 use mainstay_client::Client;
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, Result};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-/// How long a server may be away before it is given up.
-const AWAY: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(300);
-/// A stream that says nothing for this long is opened anew: the current state comes first.
-const SILENCE: Duration = Duration::from_secs(45);
+/// How long the server may be unreachable before the command gives up.
+const MAX_OUTAGE: Duration = Duration::from_secs(60);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
+/// A stream that is silent for this long is reopened. Each stream starts with the current state.
+const MAX_SILENCE: Duration = Duration::from_secs(45);
 
-/// The operation once it is over, well or not.
-pub(crate) async fn to_the_end(client: &Client, last: Operation) -> Outcome<Operation> {
-    until(client, last, &|_| false).await
+/// Waits until the operation has ended, successfully or not, and returns it.
+pub(crate) async fn until_ended(client: &Client, last: Operation) -> Outcome<Operation> {
+    until_reached(client, last, &|_| false).await
 }
 
 type Reached<'a> = &'a (dyn Fn(&Operation) -> bool + Sync);
 
-/// The operation once it is over, or has reached what the caller waits for.
-pub(crate) async fn until(
+/// Waits until the operation has ended or `reached` is true, and returns it.
+pub(crate) async fn until_reached(
     client: &Client,
     mut last: Operation,
     reached: Reached<'_>,
 ) -> Outcome<Operation> {
     let mut progress = Progress::default();
     progress.show(&last);
-    let mut away_since: Option<Instant> = None;
+    let mut outage: Option<Wait> = None;
     while !last.status.is_over() && !reached(&last) {
-        match until_cut(client, &mut last, &mut progress, reached).await {
-            Ok(true) => away_since = None,
-            Ok(false) => sleep(PAUSE).await,
+        match follow_stream(client, &mut last, &mut progress, reached).await {
+            Ok(true) => outage = None,
+            Ok(false) => sleep(RECONNECT_INTERVAL).await,
             Err(e) if e.is_transient() => {
-                let since = *away_since.get_or_insert_with(|| {
-                    progress.say("the connection to the server was lost; reconnecting");
-                    Instant::now()
+                let wait = outage.get_or_insert_with(|| {
+                    progress.note("the connection to the server was lost; reconnecting");
+                    Wait::new(MAX_OUTAGE, RECONNECT_INTERVAL)
                 });
-                if since.elapsed() > AWAY {
-                    return Err(given_up(client, &last));
+                if !wait.tick().await {
+                    return Err(server_unreachable(client, &last));
                 }
-                sleep(PAUSE).await;
             }
             Err(e) => return Err(e.into()),
         }
@@ -53,22 +53,22 @@ pub(crate) async fn until(
     Ok(last)
 }
 
-/// Follows one stream; says whether it brought anything.
-async fn until_cut(
+/// Follows one stream until it ends. Returns whether it delivered any event.
+async fn follow_stream(
     client: &Client,
     last: &mut Operation,
     progress: &mut Progress,
     reached: Reached<'_>,
 ) -> Result<bool> {
     let mut events = client.watch(&last.id).await?;
-    let mut heard = false;
+    let mut has_events = false;
     loop {
-        match timeout(SILENCE, events.next()).await {
-            Ok(Ok(Some(o))) => *last = o,
-            Ok(Ok(None)) | Err(_) => return Ok(heard),
+        match timeout(MAX_SILENCE, events.next()).await {
+            Ok(Ok(Some(operation))) => *last = operation,
+            Ok(Ok(None)) | Err(_) => return Ok(has_events),
             Ok(Err(e)) => return Err(Error { kind: mainstay_model::ErrorKind::Unavailable, ..e }),
         }
-        heard = true;
+        has_events = true;
         progress.show(last);
         if last.status.is_over() || reached(last) {
             return Ok(true);
@@ -76,12 +76,12 @@ async fn until_cut(
     }
 }
 
-fn given_up(client: &Client, o: &Operation) -> Failure {
-    let why = format!(
+fn server_unreachable(client: &Client, operation: &Operation) -> Failure {
+    let message = format!(
         "no answer from {} for {} s; operation {id} continues when the server runs again; to follow it: mainstay operation watch {id}",
         client.server(),
-        AWAY.as_secs(),
-        id = o.id
+        MAX_OUTAGE.as_secs(),
+        id = operation.id
     );
-    Failure::new(Exit::Unreachable, why)
+    Failure::new(Exit::Unreachable, message)
 }

@@ -13,7 +13,7 @@ use std::{
 };
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
-/// `-` is the standard input.
+/// Reads a text file, or standard input for `-`.
 pub fn read(file: &Path) -> Outcome<String> {
     let mut bytes = Vec::new();
     let read = match file.as_os_str() == "-" {
@@ -21,21 +21,21 @@ pub fn read(file: &Path) -> Outcome<String> {
         false => std::fs::read(file).map(|read| bytes = read),
     };
     read.map_err(|e| Failure::usage(format!("cannot read {}: {e}", file.display())))?;
-    text::decode(&bytes).map_err(|e| about(file, &e))
+    text::decode(&bytes).map_err(|e| file_error(file, &e))
 }
 
-pub fn about(file: &Path, e: &Error) -> Failure {
+pub fn file_error(file: &Path, e: &Error) -> Failure {
     Failure::usage(format!("{}: {}", file.display(), e.message))
 }
 
-/// Several lines, such as certificates or a private key.
-pub(crate) fn optional(file: Option<PathBuf>) -> Outcome<Option<String>> {
+/// Reads a file of several lines, such as certificates or a private key, if one is given.
+pub(crate) fn read_optional(file: Option<PathBuf>) -> Outcome<Option<String>> {
     file.as_deref().map(read).transpose()
 }
 
-/// A password or a secret: one line. Spaces at its ends, and those copied from a web page, may
-/// belong to it or not: they are taken, and told.
-pub(crate) fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
+/// Reads a password or another secret of one line. Spaces at its ends, and unusual ones copied from
+/// a web page, may or may not belong to it, so they are kept and a warning is printed.
+pub(crate) fn read_secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
     let Some(file) = file else { return Ok(None) };
     if !file.exists()
         && file.to_str().is_some_and(|name| name.len() >= 30 && !name.contains(['/', '.']))
@@ -45,7 +45,7 @@ pub(crate) fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
         ));
     }
     let text = read(file)?;
-    let line = text::single_line(&text).map_err(|e| about(file, &e))?;
+    let line = text::single_line(&text).map_err(|e| file_error(file, &e))?;
     if line.trim() != line || line.contains(|c: char| c != ' ' && c.is_whitespace()) {
         note(format!(
             "{}: the secret begins or ends with a space, or contains a tab or an unusual space; it is used exactly as written",
@@ -55,17 +55,17 @@ pub(crate) fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
     Ok(Some(Secret::new(line)))
 }
 
-/// A moment for the server, from one as it was typed. Where no zone was named it is this machine's,
-/// which is told.
-pub fn moment(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
+/// Converts a typed time to the API's format. A time without a zone is in this machine's zone, and
+/// a note says so.
+pub fn parse_time(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     let Some(text) = text else { return Ok(None) };
-    let here = jiff::tz::TimeZone::system();
-    let at = time_input::parse(&text, jiff::Timestamp::now().into(), Some(&here))
+    let local_zone = jiff::tz::TimeZone::system();
+    let time = time_input::parse(&text, jiff::Timestamp::now().into(), Some(&local_zone))
         .map_err(|e| Failure::usage(format!("{flag}: {}", e.message)))?;
-    if at.time_zone() == &here {
-        note(format!("{flag}: using {}", time_input::format_zoned(&at)));
+    if time.time_zone() == &local_zone {
+        note(format!("{flag}: using {}", time_input::format_zoned(&time)));
     }
-    Ok(Some(mainstay_model::Time::from(at.timestamp()).to_string()))
+    Ok(Some(mainstay_model::Time::from(time.timestamp()).to_string()))
 }
 
 /// The server ignores the source cluster if it gets only the ID of a backup, so the two must not be
@@ -86,46 +86,47 @@ pub(crate) fn check_source(
     Ok(())
 }
 
-/// The items of an option that takes a list and may be repeated.
-pub(crate) fn list(texts: &[String]) -> Vec<String> {
+/// Returns all items of an option that takes a list and may be repeated.
+pub(crate) fn split_lists(texts: &[String]) -> Vec<String> {
     texts.iter().flat_map(|text| text::split_list(text)).map(String::from).collect()
 }
 
-/// Lines as they come. What is not plain UTF-8 has an end, and is read up to there.
+/// Reads lines as they arrive. Input that is not plain UTF-8, such as UTF-16, is read to its end
+/// first.
 pub(crate) struct Lines<R> {
-    from: R,
-    /// Read already; once there are any, all of them are.
-    waiting: Option<VecDeque<String>>,
-    has_begun: bool,
+    reader: R,
+    /// The remaining lines, if the whole input was read at once.
+    buffered: Option<VecDeque<String>>,
+    has_started: bool,
 }
 
 impl<R: AsyncBufRead + Unpin> Lines<R> {
-    pub fn new(from: R) -> Self {
-        Lines { from, waiting: None, has_begun: false }
+    pub fn new(reader: R) -> Self {
+        Lines { reader, buffered: None, has_started: false }
     }
 
     pub async fn next(&mut self) -> Result<Option<String>, Error> {
-        if let Some(waiting) = &mut self.waiting {
-            return Ok(waiting.pop_front());
+        if let Some(buffered) = &mut self.buffered {
+            return Ok(buffered.pop_front());
         }
         let mut line = Vec::new();
-        self.from.read_until(b'\n', &mut line).await?;
-        let is_first = !std::mem::replace(&mut self.has_begun, true);
-        let is_odd =
+        self.reader.read_until(b'\n', &mut line).await?;
+        let is_first = !std::mem::replace(&mut self.has_started, true);
+        let is_not_utf8 =
             line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-        if is_first && (is_odd || !line.ends_with(b"\n")) {
-            self.from.read_to_end(&mut line).await?;
-            let waiting =
-                self.waiting.insert(text::decode(&line)?.lines().map(String::from).collect());
-            return Ok(waiting.pop_front());
+        if is_first && (is_not_utf8 || !line.ends_with(b"\n")) {
+            self.reader.read_to_end(&mut line).await?;
+            let buffered =
+                self.buffered.insert(text::decode(&line)?.lines().map(String::from).collect());
+            return Ok(buffered.pop_front());
         }
         let text = text::decode(&line)?;
         Ok((!line.is_empty()).then(|| text.strip_suffix('\n').unwrap_or(&text).to_string()))
     }
 }
 
-/// As [`moment()`], but a duration alone is that long ago.
-pub(crate) fn moment_or_age(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
+/// Works like [`parse_time`], but a plain duration means that long ago.
+pub(crate) fn parse_time_or_age(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
     match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::parse_duration) {
         Some(ms) => Ok(Some(
@@ -133,16 +134,16 @@ pub(crate) fn moment_or_age(flag: &str, text: Option<String>) -> Outcome<Option<
                 .plus_seconds(-(ms / 1000).cast_signed())
                 .to_string(),
         )),
-        None => moment(flag, text),
+        None => parse_time(flag, text),
     }
 }
 
-/// `since` and `until` as the server reads them.
-pub(crate) fn period(
+/// Converts `--since` and `--until` to query parameters.
+pub(crate) fn parse_period(
     period: crate::args::inspect::Period,
 ) -> Outcome<[(&'static str, Option<String>); 2]> {
-    let since = moment_or_age("--since", period.since)?;
-    let until = moment_or_age("--until", period.until)?;
+    let since = parse_time_or_age("--since", period.since)?;
+    let until = parse_time_or_age("--until", period.until)?;
     match [&since, &until].map(|time| time.as_deref()?.parse::<jiff::Timestamp>().ok()) {
         [Some(start), Some(end)] if start > end => {
             Err(Failure::usage("--since is later than --until; swap them"))
@@ -151,9 +152,11 @@ pub(crate) fn period(
     }
 }
 
-/// The parameters of a query that have a value.
-pub(crate) fn pairs<'a>(all: &'a [(&'static str, Option<String>)]) -> Vec<(&'static str, &'a str)> {
-    all.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect()
+/// Returns the query parameters that have a value.
+pub(crate) fn query_pairs<'a>(
+    parameters: &'a [(&'static str, Option<String>)],
+) -> Vec<(&'static str, &'a str)> {
+    parameters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect()
 }
 
 #[cfg(test)]
@@ -196,7 +199,7 @@ mod tests {
         let file = dir.path().join("secret");
         let saved = |bytes: &[u8]| {
             std::fs::write(&file, bytes).unwrap();
-            secret(Some(&file)).map(|s| s.unwrap().reveal().to_string())
+            read_secret(Some(&file)).map(|secret| secret.unwrap().reveal().to_string())
         };
         assert_eq!(saved(b"\xef\xbb\xbf\r\np a ss \r\n\r\n").as_deref(), Ok("p a ss "));
         assert!(saved(b"one\ntwo\n").unwrap_err().message.contains("2 lines"));

@@ -11,7 +11,7 @@ use std::{
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Login {
-    /// Without a slash at its end.
+    /// The server's URL, without a trailing slash.
     pub server: String,
     pub token: Secret,
     /// The file with the certificates that were trusted at the login.
@@ -35,18 +35,18 @@ pub fn read(file: &Path) -> Result<Vec<Login>> {
     serde_json::from_slice(&bytes).map_err(damaged)
 }
 
-/// Stores or forgets the login for a server, and returns the one before.
+/// Stores the login for a server, or deletes it if `new` is `None`. Returns the previous login.
 pub fn replace(file: &Path, server: &str, new: Option<Login>) -> Result<Option<Login>> {
     let (old, others): (Vec<Login>, Vec<Login>) =
         read(file)?.into_iter().partition(|login| login.server == server);
-    let all: Vec<Login> = new.into_iter().chain(others).collect();
-    write(file, &all).map_err(|e| e.context(file.display()))?;
+    let logins: Vec<Login> = new.into_iter().chain(others).collect();
+    write(file, &logins).map_err(|e| e.context(file.display()))?;
     Ok(old.into_iter().next())
 }
 
-fn write(file: &Path, all: &[Login]) -> Result<()> {
+fn write(file: &Path, logins: &[Login]) -> Result<()> {
     if let Some(dir) = file.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     }
-    write_secret(file, &serde_json::to_vec_pretty(all).map_err(Error::internal)?)
+    write_secret(file, &serde_json::to_vec_pretty(logins).map_err(Error::internal)?)
 }

@@ -20,9 +20,9 @@ pub enum Format {
     Yaml,
 }
 
-/// Something that can be shown to people as well as to scripts.
+/// A result that can be printed as text for people, and as JSON or YAML for scripts.
 pub trait Show: Serialize {
-    fn people(&self) -> String;
+    fn to_text(&self) -> String;
 }
 
 /// A value with paths into the manual. People get them as links to the server that was asked, and
@@ -35,18 +35,18 @@ pub(crate) struct WithLinks<'a, T> {
     pub server: &'a str,
 }
 
-/// One line of a list.
+/// An item that is printed as one row of a table.
 pub trait Row: Serialize {
-    /// What an empty list says.
-    const NONE: &'static str;
+    /// The message for an empty list.
+    const EMPTY_MESSAGE: &'static str;
     const HEADER: &'static [&'static str];
     fn cells(&self) -> Vec<String>;
 }
 
 impl<T: Row> Show for Vec<T> {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.is_empty() {
-            note(T::NONE);
+            note(T::EMPTY_MESSAGE);
             return String::new();
         }
         grid(T::HEADER, self.iter().map(Row::cells))
@@ -55,23 +55,24 @@ impl<T: Row> Show for Vec<T> {
 
 pub fn show<T: Show>(value: &T, format: Format) -> Outcome<()> {
     let text = match format {
-        Format::Table => value.people(),
-        Format::Json => json(value)?,
+        Format::Table => value.to_text(),
+        Format::Json => to_json(value)?,
         Format::Yaml => clean(&serde_saphyr::to_string(value).map_err(Error::internal)?),
     };
     write(&text)
 }
 
-/// Control characters can only be inside a string there, where JSON has a way to write them.
-fn json<T: Serialize>(value: &T) -> Outcome<String> {
+/// Formats JSON with all control characters escaped. They can occur only inside strings, so the
+/// meaning stays the same.
+fn to_json<T: Serialize>(value: &T) -> Outcome<String> {
     let text = serde_json::to_string_pretty(value).map_err(Error::internal)?;
     Ok(text
         .chars()
-        .map(|c| if steers(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() })
+        .map(|c| if controls_terminal(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() })
         .collect())
 }
 
-/// To standard output, with a line end.
+/// Writes to standard output, and ends the line.
 pub fn write(text: &str) -> Outcome<()> {
     if text.is_empty() {
         return Ok(());
@@ -79,38 +80,38 @@ pub fn write(text: &str) -> Outcome<()> {
     write_raw(format!("{}\n", text.trim_end()))
 }
 
-/// To standard output as it is; it has been made fit for a terminal, or goes to none.
+/// Writes to standard output unchanged. The bytes must be safe for a terminal, or not go to one.
 pub(crate) fn write_raw(bytes: impl AsRef<[u8]>) -> Outcome<()> {
     let mut out = std::io::stdout().lock();
     let written = out.write_all(bytes.as_ref()).and_then(|()| out.flush());
     written.map_err(|e| match e.kind() {
-        ErrorKind::BrokenPipe => Failure::nobody_reads(),
+        ErrorKind::BrokenPipe => Failure::output_closed(),
         _ => Error::from(e).context("standard output").into(),
     })
 }
 
-/// A message for people, on standard error.
+/// Prints a message for people on standard error.
 pub fn note(text: impl AsRef<str>) {
     let text = crate::advice::with_project(text.as_ref());
     let _ = writeln!(std::io::stderr().lock(), "{}", clean(&in_local_time(&text)));
 }
 
-/// Text without what steers a terminal; lines stay.
+/// Replaces the characters that control a terminal. Line breaks stay.
 pub fn clean(text: &str) -> String {
-    text.chars().map(|c| if steers(c) { '\u{fffd}' } else { c }).collect()
+    text.chars().map(|c| if controls_terminal(c) { '\u{fffd}' } else { c }).collect()
 }
 
-fn steers(c: char) -> bool {
+fn controls_terminal(c: char) -> bool {
     let reorders = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}');
     reorders || (c.is_control() && c != '\n')
 }
 
-/// One line, for a cell.
+/// Formats text as a single line for a table cell, with local times.
 pub fn cell(text: &str) -> String {
     clean(&in_local_time(text)).replace('\n', " ")
 }
 
-/// A value of a database. A text gets quotes if it would look like a missing value, or like another
+/// Formats a value from a database. A text gets quotes if it would look like NULL, or like another
 /// text that got quotes.
 pub(crate) fn nullable(value: Option<&str>) -> String {
     match value {
@@ -122,8 +123,8 @@ pub(crate) fn nullable(value: Option<&str>) -> String {
     }
 }
 
-/// The data of users in one line, where tabs and line ends can be told from spaces.
-/// Backslashes are doubled only where they would look like such an escape, so `\x01` stays.
+/// Formats users' data as one line, with tabs and line breaks escaped. Backslashes are doubled only
+/// where they would look like such an escape, so `\x01` stays.
 pub(crate) fn escaped(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut backslashes = 0;
@@ -137,12 +138,13 @@ pub(crate) fn escaped(text: &str) -> String {
     clean(&shown.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
 }
 
-/// Sentences of the server name moments in UTC, and everything else that is printed is in this
-/// machine's zone.
+/// Converts the times in a message of the server from UTC to this machine's zone, in which all
+/// other times are printed.
 pub fn in_local_time(text: &str) -> String {
-    text::reformat_times(text, local)
+    text::reformat_times(text, local_time)
 }
 
+/// Formats a table without borders, with local times.
 pub fn grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     verbatim_grid(
         header,
@@ -150,32 +152,38 @@ pub fn grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String 
     )
 }
 
-/// This grid is for the data of users, in which times stay as they are stored.
+/// Formats a table of users' data, in which times stay as they are stored.
 pub(crate) fn verbatim_grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
-    // Never broken into the terminal's width: an id in two pieces cannot be copied.
+    // Cells are never wrapped, because an ID in two pieces cannot be copied.
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(header.iter().map(|h| h.to_uppercase()));
+    table.set_header(header.iter().map(|title| title.to_uppercase()));
     for row in rows {
         table.add_row(row.iter().map(|text| clean(text).replace('\n', " ")));
     }
-    trimmed(&table)
+    render_trimmed(&table)
 }
 
+/// Formats a list inside a longer text. An empty list gives its message.
 pub fn table<T: Row>(rows: &[T]) -> String {
-    if rows.is_empty() { T::NONE.into() } else { grid(T::HEADER, rows.iter().map(Row::cells)) }
+    if rows.is_empty() {
+        T::EMPTY_MESSAGE.into()
+    } else {
+        grid(T::HEADER, rows.iter().map(Row::cells))
+    }
 }
 
-/// Lines of text, without control characters and with local times.
+/// Joins lines of text, without control characters and with local times.
 pub fn lines(lines: impl IntoIterator<Item = String>) -> String {
     lines.into_iter().map(|line| cell(&line)).collect::<Vec<_>>().join("\n")
 }
 
+/// Joins the parts that are not empty with blank lines.
 pub fn paragraphs(parts: &[String]) -> String {
     parts.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join("\n\n")
 }
 
-/// One object, a field a line.
+/// Formats one object, with one field on each line.
 pub fn card(fields: &[(&str, String)]) -> String {
     let width = fields.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
     let line = |(name, value): &(&str, String)| {
@@ -184,62 +192,62 @@ pub fn card(fields: &[(&str, String)]) -> String {
     fields.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-fn trimmed(table: &Table) -> String {
+fn render_trimmed(table: &Table) -> String {
     let text = table.to_string();
     let lines: Vec<&str> =
-        text.lines().map(|l| l.strip_prefix(' ').unwrap_or(l).trim_end()).collect();
+        text.lines().map(|line| line.strip_prefix(' ').unwrap_or(line).trim_end()).collect();
     lines.join("\n")
 }
 
-/// In the zone of this machine, to the second.
-pub fn local(time: Time) -> String {
-    on_the_wall(time, jiff::tz::TimeZone::system())
+/// Formats a time in this machine's zone, to the second.
+pub fn local_time(time: Time) -> String {
+    format_in_zone(time, jiff::tz::TimeZone::system())
 }
 
-/// In the time zone of the schedule.
+/// Formats a time in the named zone, or in UTC if that zone is unknown.
 pub(crate) fn in_zone(time: Time, zone: &str) -> String {
-    on_the_wall(time, jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
+    format_in_zone(time, jiff::tz::TimeZone::get(zone).unwrap_or(jiff::tz::TimeZone::UTC))
 }
 
-fn on_the_wall(time: Time, zone: jiff::tz::TimeZone) -> String {
+fn format_in_zone(time: Time, zone: jiff::tz::TimeZone) -> String {
     match jiff::Timestamp::from_microsecond(time.micros()) {
-        Ok(t) => t.to_zoned(zone).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+        Ok(timestamp) => timestamp.to_zoned(zone).strftime("%Y-%m-%d %H:%M:%S").to_string(),
         Err(_) => time.to_string(),
     }
 }
 
-pub fn bytes(n: u64) -> String {
-    bytesize::ByteSize(n).display().iec().to_string()
+pub fn bytes(count: u64) -> String {
+    bytesize::ByteSize(count).display().iec().to_string()
 }
 
-pub fn seconds(s: f64) -> String {
-    if s < 10.0 { format!("{s:.2} s") } else { format!("{s:.1} s") }
+pub fn seconds(seconds: f64) -> String {
+    if seconds < 10.0 { format!("{seconds:.2} s") } else { format!("{seconds:.1} s") }
 }
 
-/// Unknown is shown as such, never as a good-looking zero.
+/// Formats a value, or a dash if it is unknown. An unknown value must not look like zero.
 pub fn or_dash<T>(value: Option<T>, show: impl FnOnce(T) -> String) -> String {
     value.map_or_else(|| "-".into(), show)
 }
 
-/// A word of an enum as it is written in JSON.
-pub fn word<T: Serialize>(value: &T) -> String {
+/// Returns the name that an enum's variant has in JSON.
+pub fn variant_name<T: Serialize>(value: &T) -> String {
     match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(s)) => s,
+        Ok(serde_json::Value::String(name)) => name,
         _ => String::new(),
     }
 }
 
-/// The API gives a cancelled backup or restore the status `failed`.
-pub(crate) fn status_word<T: Serialize>(status: &T, is_cancelled: bool) -> String {
-    if is_cancelled { "cancelled".into() } else { word(status) }
+/// Names the status of a backup or restore. The API gives a cancelled one the status `failed`.
+pub(crate) fn status_name<T: Serialize>(status: &T, is_cancelled: bool) -> String {
+    if is_cancelled { "cancelled".into() } else { variant_name(status) }
 }
 
 pub(crate) fn yes_no(value: bool) -> String {
     if value { "yes".into() } else { "no".into() }
 }
 
-/// A check that could not run has not failed.
-pub(crate) fn passed(check: &mainstay_model::backup::Check) -> String {
+/// Says whether a check has passed. One that could not run has not failed.
+pub(crate) fn check_result(check: &mainstay_model::backup::Check) -> String {
     if check.ok || check.failed() { yes_no(check.ok) } else { "not checked".into() }
 }
 
@@ -252,7 +260,7 @@ mod tests {
     fn what_could_not_be_checked_is_not_shown_as_failed() {
         let checks =
             [Check::new("a", true, ""), Check::new("b", false, ""), Check::skipped("c", "")];
-        assert_eq!(checks.each_ref().map(passed), ["yes", "no", "not checked"]);
+        assert_eq!(checks.each_ref().map(check_result), ["yes", "no", "not checked"]);
     }
 
     #[test]
@@ -266,7 +274,7 @@ mod tests {
         name: &'static str,
     }
     impl Row for Named {
-        const NONE: &'static str = "none";
+        const EMPTY_MESSAGE: &'static str = "none";
         const HEADER: &'static [&'static str] = &["name"];
         fn cells(&self) -> Vec<String> {
             vec![self.name.into()]
@@ -279,30 +287,33 @@ mod tests {
     fn nothing_steers_the_terminal() {
         let list = vec![Named { name: HOSTILE }];
         for text in [
-            list.people(),
-            json(&list).unwrap(),
+            list.to_text(),
+            to_json(&list).unwrap(),
             clean(&serde_saphyr::to_string(&list).unwrap()),
             card(&[("name", HOSTILE.into())]),
         ] {
-            assert!(!text.chars().any(steers), "{text:?}");
+            assert!(!text.chars().any(controls_terminal), "{text:?}");
         }
-        assert_eq!(list.people().lines().count(), 2, "a line end in a cell makes no new row");
+        assert_eq!(list.to_text().lines().count(), 2, "a line end in a cell makes no new row");
     }
 
     #[test]
     fn escaped_json_means_the_same() {
-        let back: serde_json::Value =
-            serde_json::from_str(&json(&Named { name: HOSTILE }).unwrap()).unwrap();
-        assert_eq!(back["name"], HOSTILE);
+        let parsed: serde_json::Value =
+            serde_json::from_str(&to_json(&Named { name: HOSTILE }).unwrap()).unwrap();
+        assert_eq!(parsed["name"], HOSTILE);
     }
 
     #[test]
     fn moments_in_sentences_are_local_too() {
         let at: Time = "2026-12-23T09:16:34.463459Z".parse::<jiff::Timestamp>().unwrap().into();
-        let said = |time: &str| {
+        let message = |time: &str| {
             format!("Recoverable to {time}; written since {time} (at {time}), and bk_01Z.")
         };
-        assert_eq!(in_local_time(&said("2026-12-23T09:16:34.463459Z")), said(&local(at)));
+        assert_eq!(
+            in_local_time(&message("2026-12-23T09:16:34.463459Z")),
+            message(&local_time(at))
+        );
     }
 
     #[test]

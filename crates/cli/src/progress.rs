@@ -22,14 +22,14 @@ impl Default for Progress {
 }
 
 impl Progress {
-    pub fn show(&mut self, o: &Operation) {
+    pub fn show(&mut self, operation: &Operation) {
         match self {
             Progress::Bar(bar) => {
-                bar.set_position(u64::from(o.percent));
-                bar.set_message(clean(&words(o)));
+                bar.set_position(u64::from(operation.percent));
+                bar.set_message(clean(&bar_message(operation)));
             }
             Progress::Lines { last } => {
-                let line = step_line(o);
+                let line = step_line(operation);
                 if line.is_some() && *last != line {
                     note(line.as_deref().unwrap_or_default());
                     *last = line;
@@ -38,8 +38,8 @@ impl Progress {
         }
     }
 
-    /// Said in between without tearing the bar.
-    pub(crate) fn say(&self, text: &str) {
+    /// Prints a message without disturbing the bar.
+    pub(crate) fn note(&self, text: &str) {
         match self {
             Progress::Bar(bar) => bar.suspend(|| note(text)),
             Progress::Lines { .. } => note(text),
@@ -47,7 +47,7 @@ impl Progress {
     }
 }
 
-/// A progress bar for bytes; `None` if the output is not a terminal.
+/// Returns a progress bar for bytes, or `None` if standard error is not a terminal.
 pub(crate) fn byte_bar(total: Option<u64>) -> Option<ProgressBar> {
     if !std::io::stderr().is_terminal() {
         return None;
@@ -66,18 +66,28 @@ fn bar(template: &str, len: u64) -> ProgressBar {
     bar
 }
 
-fn words(o: &Operation) -> String {
-    if o.sentence.is_empty() { step_line(o).unwrap_or_default() } else { o.sentence.clone() }
+fn bar_message(operation: &Operation) -> String {
+    if operation.sentence.is_empty() {
+        step_line(operation).unwrap_or_default()
+    } else {
+        operation.sentence.clone()
+    }
 }
 
-/// "3/9 start the engine". Steps that were not needed from the beginning are not counted, as in a
-/// plan.
-fn step_line(o: &Operation) -> Option<String> {
-    let name = o.step.as_deref()?;
-    let steps: Vec<_> =
-        o.steps.iter().filter(|s| s.status != "skipped" || s.finished_at.is_some()).collect();
-    let at = steps.iter().position(|s| s.name == name)?;
-    let undoing =
-        if o.status == mainstay_api_types::OperationStatus::Unwinding { " (undoing)" } else { "" };
-    Some(format!("{}/{} {}{undoing}", at + 1, steps.len(), steps[at].title))
+/// Formats the current step, such as "3/9 start the engine". As in a plan, steps that were never
+/// needed are not counted.
+fn step_line(operation: &Operation) -> Option<String> {
+    let name = operation.step.as_deref()?;
+    let steps: Vec<_> = operation
+        .steps
+        .iter()
+        .filter(|step| step.status != "skipped" || step.finished_at.is_some())
+        .collect();
+    let index = steps.iter().position(|step| step.name == name)?;
+    let undoing = if operation.status == mainstay_api_types::OperationStatus::Unwinding {
+        " (undoing)"
+    } else {
+        ""
+    };
+    Some(format!("{}/{} {}{undoing}", index + 1, steps.len(), steps[index].title))
 }

@@ -7,18 +7,19 @@ use mainstay_model::{project::DEFAULT_NAME, role::Role};
 /// The project that a command has used.
 pub struct UsedProject {
     pub role: Role,
-    /// The end of a message. It is empty if the caller sees no other project.
+    /// The text to append to a message. It is empty if the caller sees no other project.
     pub hint: String,
 }
 
-/// It reads only the caller's own roles, and so reveals nothing of other projects.
-pub(crate) async fn used_project(s: &Session) -> Option<UsedProject> {
-    let roles = s.get(routes::show_me()).await.ok()?.roles;
+/// Finds the project that the command used. It reads only the caller's own roles, so it reveals
+/// nothing about other projects.
+pub(crate) async fn used_project(session: &Session) -> Option<UsedProject> {
+    let roles = session.get(routes::show_me()).await.ok()?.roles;
     if let [only] = roles.as_slice() {
         return Some(UsedProject { role: only.role, hint: String::new() });
     }
-    let wanted = s.common.project.as_deref().unwrap_or(DEFAULT_NAME);
-    let used = roles.iter().find(|own| own.project == wanted || own.project_id == wanted)?;
+    let name = session.common.project.as_deref().unwrap_or(DEFAULT_NAME);
+    let used = roles.iter().find(|role| role.project == name || role.project_id == name)?;
     Some(UsedProject {
         role: used.role,
         hint: format!(" (in project {}; choose another with --project)", used.project),

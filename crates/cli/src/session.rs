@@ -35,17 +35,17 @@ impl Session {
         let read = |file: &Path| {
             std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes))
         };
-        let unread = |e: Error, file: &Path| {
+        let unreadable = |e: Error, file: &Path| {
             Error::invalid("server_ca", format!("cannot read {}: {e}", file.display()))
         };
         let ca = target
             .server_ca
             .as_deref()
-            .map(|file| read(file).map_err(|e| unread(e, file)))
+            .map(|file| read(file).map_err(|e| unreadable(e, file)))
             .transpose()?;
         let client = Client::trusting(
             &target.server,
-            target.token.as_ref().map(|t| t.reveal()),
+            target.token.as_ref().map(|token| token.reveal()),
             ca.as_deref().map(str::as_bytes),
         )?;
         let client = client.in_project(common.project.clone());
@@ -58,11 +58,11 @@ impl Session {
     }
 
     pub async fn get<T: DeserializeOwned>(&self, request: Request<T>) -> Outcome<T> {
-        self.heard(self.client.send(&request).await)
+        self.check_reply(self.client.send(&request).await)
     }
 
     pub async fn list<T: DeserializeOwned>(&self, request: Request<List<T>>) -> Outcome<Vec<T>> {
-        self.heard(self.client.all(&request).await)
+        self.check_reply(self.client.all(&request).await)
     }
 
     pub(crate) fn show<T: Show>(&self, value: &T) -> Outcome<()> {
@@ -73,30 +73,34 @@ impl Session {
         self.common.output.unwrap_or_default()
     }
 
-    /// A verb that is over when it is answered. With `--dry-run` the server only checks it.
-    pub(crate) async fn at_once<T: DeserializeOwned, O>(
+    /// Sends a request that starts no operation. With `--dry-run`, the server only checks it, the
+    /// plan is shown with "would `action`", and `None` is returned.
+    pub(crate) async fn send_or_plan<T: DeserializeOwned, O>(
         &self,
-        ask: Request<T, O>,
-        would: &str,
+        request: Request<T, O>,
+        action: &str,
     ) -> Outcome<Option<T>> {
         if self.common.dry_run {
-            self.show(&Plan { summary: vec![format!("would {would}")], ..self.plan(&ask).await? })?;
+            self.show(&Plan {
+                summary: vec![format!("would {action}")],
+                ..self.plan(&request).await?
+            })?;
             return Ok(None);
         }
-        self.send(&ask).await.map(Some)
+        self.send(&request).await.map(Some)
     }
 
-    /// The same for a verb that the server cannot check without doing it. With `--dry-run` it is
-    /// only put in words.
-    pub(crate) async fn unchecked<T: DeserializeOwned, O>(
+    /// Works like [`send_or_plan`](Self::send_or_plan) for a request that the server cannot check
+    /// without executing it. A dry run only describes the request.
+    pub(crate) async fn send_or_describe<T: DeserializeOwned, O>(
         &self,
-        ask: Request<T, O>,
-        would: &str,
+        request: Request<T, O>,
+        action: &str,
     ) -> Outcome<Option<T>> {
         if self.common.dry_run {
             let plan = Plan {
                 kind: "immediate".into(),
-                summary: vec![format!("would {would}")],
+                summary: vec![format!("would {action}")],
                 steps: vec![],
                 warnings: vec!["the server has not checked this request, and may refuse it".into()],
                 numbers: Default::default(),
@@ -104,22 +108,22 @@ impl Session {
             self.show(&plan)?;
             return Ok(None);
         }
-        self.send(&ask).await.map(Some)
+        self.send(&request).await.map(Some)
     }
 
-    /// A verb that is an operation, followed to its good end unless the flags say otherwise. `None`
-    /// says that what there is to show was shown: the plan, or the operation itself.
-    pub async fn perform<O>(&self, ask: Request<Operation, O>) -> Outcome<Option<Operation>> {
-        self.start_and_finish(&ask).await
+    /// Starts an operation and waits until it has succeeded. Returns `None` if `--dry-run` or
+    /// `--no-wait` has shown the plan or the operation instead.
+    pub async fn perform<O>(&self, request: Request<Operation, O>) -> Outcome<Option<Operation>> {
+        self.start_and_finish(&request).await
     }
 
-    /// As [`perform`](Self::perform), but returns the operation's result.
-    pub async fn result<O: DeserializeOwned>(
+    /// Works like [`perform`](Self::perform), but returns the operation's result.
+    pub async fn perform_for_result<O: DeserializeOwned>(
         &self,
-        ask: Request<Operation, O>,
+        request: Request<Operation, O>,
     ) -> Outcome<Option<O>> {
         Ok(self
-            .start_and_finish(&ask)
+            .start_and_finish(&request)
             .await?
             .map(|operation| operation.result::<O>())
             .transpose()?)
@@ -127,31 +131,35 @@ impl Session {
 
     fn start_and_finish<'a>(
         &'a self,
-        ask: &'a RawRequest,
+        request: &'a RawRequest,
     ) -> LocalBoxFuture<'a, Outcome<Option<Operation>>> {
         Box::pin(async move {
             if self.common.dry_run {
-                self.show(&self.plan(ask).await?)?;
+                self.show(&self.plan(request).await?)?;
                 return Ok(None);
             }
-            let operation: Operation = self.send_raw(ask, false).await?;
-            self.finish(operation).await
+            let operation: Operation = self.send_raw(request, false).await?;
+            self.wait_for_operation(operation).await
         })
     }
 
-    /// Sees an operation that was just begun to its end.
-    pub(crate) async fn finish(&self, operation: Operation) -> Outcome<Option<Operation>> {
-        self.remember(&operation.id);
+    /// Waits until a started operation has succeeded. With `--no-wait`, it shows the operation and
+    /// returns `None`.
+    pub(crate) async fn wait_for_operation(
+        &self,
+        operation: Operation,
+    ) -> Outcome<Option<Operation>> {
+        self.track_operation(&operation.id);
         if self.common.no_wait {
             self.show(&operation)?;
             note(format!("to follow the operation: mainstay operation watch {}", operation.id));
             return Ok(None);
         }
-        let ended = follow::to_the_end(&self.client, operation).await?;
+        let ended = follow::until_ended(&self.client, operation).await?;
         if ended.status == mainstay_api_types::OperationStatus::Succeeded {
             Ok(Some(ended))
         } else {
-            Err(Failure::of_operation(&ended))
+            Err(Failure::from_operation(&ended))
         }
     }
 
@@ -159,7 +167,8 @@ impl Session {
         self.common.dry_run
     }
 
-    pub(crate) fn remember(&self, operation: &str) {
+    /// Records the operation, so that a timeout or an interruption can name it.
+    pub(crate) fn track_operation(&self, operation: &str) {
         *self.started_operation.lock() = Some(operation.into());
     }
 
@@ -167,31 +176,36 @@ impl Session {
         self.started_operation.lock().clone()
     }
 
-    pub async fn send<T: DeserializeOwned, O>(&self, ask: &Request<T, O>) -> Outcome<T> {
-        self.send_raw(ask, false).await
+    pub async fn send<T: DeserializeOwned, O>(&self, request: &Request<T, O>) -> Outcome<T> {
+        self.send_raw(request, false).await
     }
 
     /// Sends the request as a dry run.
-    pub(crate) async fn plan(&self, ask: &RawRequest) -> Outcome<Plan> {
-        self.send_raw(ask, true).await
+    pub(crate) async fn plan(&self, request: &RawRequest) -> Outcome<Plan> {
+        self.send_raw(request, true).await
     }
 
-    /// If the server lacks an engine for the request, that is installed with the user's consent,
-    /// and the request is repeated.
-    async fn send_raw<T: DeserializeOwned>(&self, ask: &RawRequest, dry_run: bool) -> Outcome<T> {
+    /// Sends the request. If the server lacks an engine for it, the engine is installed with the
+    /// user's consent, and the request is repeated.
+    async fn send_raw<T: DeserializeOwned>(
+        &self,
+        request: &RawRequest,
+        dry_run: bool,
+    ) -> Outcome<T> {
         let mut offers = vec![];
         loop {
-            match self.answer(ask, dry_run).await {
+            match self.call(request, dry_run).await {
                 Err(e) if e.install.is_some() && !offers.contains(&e.install) => {
                     offers.push(e.install.clone());
                     self.install(e).await?;
                 }
-                answer => return self.heard(answer),
+                reply => return self.check_reply(reply),
             }
         }
     }
 
-    /// Installs what a refusal offers. In a dry run it shows that, and the command ends.
+    /// Installs the engines that a refusal offers. A dry run shows the plan of the install, and
+    /// ends the command.
     pub(crate) fn install(&self, refusal: Error) -> LocalBoxFuture<'_, Outcome<()>> {
         Box::pin(self.install_with_consent(refusal))
     }
@@ -201,9 +215,10 @@ impl Session {
             return Err(refusal.into());
         };
         let engines = offer.builds.iter().map(|build| build.id.clone()).collect();
-        let ask = routes::install_engine(&InstallEngines { engines, hosts: offer.hosts.clone() });
+        let request =
+            routes::install_engine(&InstallEngines { engines, hosts: offer.hosts.clone() });
         if self.common.dry_run {
-            let mut plan = self.heard(self.try_plan(&ask).await)?;
+            let mut plan = self.check_reply(self.try_plan(&request).await)?;
             plan.warnings.push(
                 "the command needs this install first; its own plan can be shown only afterwards"
                     .into(),
@@ -213,8 +228,8 @@ impl Session {
         }
         let label = output::clean(&offer.label());
         let size = mainstay_model::amount::approximate_size(offer.download_bytes());
-        // The user is asked with the warnings in sight. Otherwise they come with the server's
-        // answer.
+        // The user sees the warnings before the question. Without a question, they come with the
+        // server's reply.
         if offer.download_bytes() > 0 && !self.common.yes {
             offer
                 .builds
@@ -225,14 +240,16 @@ impl Session {
         match (offer.download_bytes() > 0, self.common.yes) {
             (false, _) => note(format!("installing {label}")),
             (true, true) => note(format!("installing {label} ({size} to download)")),
-            (true, false) if !can_ask() => {
+            (true, false) if !is_interactive() => {
                 return Err(refusal
                     .with_hint("to install it now, repeat this command with --yes")
                     .into());
             }
             (true, false) => {
-                if !is_agreed(&format!("{label} is not installed. Download {size} and install it?"))
-                    .await?
+                if !ask_yes_no(&format!(
+                    "{label} is not installed. Download {size} and install it?"
+                ))
+                .await?
                 {
                     return Err(Failure::usage(format!(
                         "{label} was not installed; nothing was changed"
@@ -240,43 +257,46 @@ impl Session {
                 }
             }
         }
-        let operation = self.heard(self.try_send(&ask).await)?;
-        self.remember(&operation.id);
-        let ended = follow::to_the_end(&self.client, operation).await?;
+        let operation = self.check_reply(self.try_send(&request).await)?;
+        self.track_operation(&operation.id);
+        let ended = follow::until_ended(&self.client, operation).await?;
         *self.started_operation.lock() = None;
         if ended.status == mainstay_api_types::OperationStatus::Succeeded {
             Ok(())
         } else {
-            Err(Failure::of_operation(&ended))
+            Err(Failure::from_operation(&ended))
         }
     }
 
     /// Returns the server's error unchanged, for callers that handle some errors themselves.
-    pub(crate) async fn try_send<T: DeserializeOwned, O>(&self, ask: &Request<T, O>) -> Result<T> {
-        self.answer(ask, false).await
+    pub(crate) async fn try_send<T: DeserializeOwned, O>(
+        &self,
+        request: &Request<T, O>,
+    ) -> Result<T> {
+        self.call(request, false).await
     }
 
-    /// The same for a dry run.
-    pub(crate) async fn try_plan(&self, ask: &RawRequest) -> Result<Plan> {
-        self.answer(ask, true).await
+    /// Works like [`try_send`](Self::try_send) for a dry run.
+    pub(crate) async fn try_plan(&self, request: &RawRequest) -> Result<Plan> {
+        self.call(request, true).await
     }
 
-    async fn answer<T: DeserializeOwned>(&self, ask: &RawRequest, dry_run: bool) -> Result<T> {
-        let mut ask = ask.clone();
+    async fn call<T: DeserializeOwned>(&self, request: &RawRequest, dry_run: bool) -> Result<T> {
+        let mut request = request.clone();
         if dry_run {
-            ask.add_query(&[("dry_run", "true")]);
+            request.add_query(&[("dry_run", "true")]);
         }
         let idempotency_key =
-            (ask.method == Method::Post).then(|| format!("{:032x}", rand::random::<u128>()));
-        self.client.call(&ask, idempotency_key).await
+            (request.method == Method::Post).then(|| format!("{:032x}", rand::random::<u128>()));
+        self.client.call(&request, idempotency_key).await
     }
 
-    /// Passes on what was warned of. A refusal for want of a token is the caller's usage.
-    pub(crate) fn heard<T>(&self, answer: Result<T>) -> Outcome<T> {
+    /// Prints the server's warnings and converts its error. A missing token counts as wrong usage.
+    pub(crate) fn check_reply<T>(&self, reply: Result<T>) -> Outcome<T> {
         for warning in self.client.take_warnings() {
             note(format!("warning: {warning}"));
         }
-        answer.map_err(|e| match e.kind {
+        reply.map_err(|e| match e.kind {
             ErrorKind::Unauthenticated if !self.has_token => Failure::usage(format!(
                 "no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN",
                 self.client.server()
@@ -285,36 +305,36 @@ impl Session {
         })
     }
 
-    /// Before something is lost: the name has to be typed, or `--yes` said. `ask` carries the name
-    /// as its confirmation already; its plan is shown to whoever has to type.
-    pub(crate) async fn confirm(&self, ask: &RawRequest, name: &str) -> Outcome<()> {
+    /// Requires `--yes` or the typed name before a destructive request, and shows its plan before
+    /// the prompt. `request` must already contain the name as its confirmation.
+    pub(crate) async fn confirm(&self, request: &RawRequest, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run {
             return Ok(());
         }
-        if !can_ask() {
+        if !is_interactive() {
             // --yes would agree to a download too.
             let offer = self
-                .try_plan(ask)
+                .try_plan(request)
                 .await
                 .err()
                 .and_then(|e| e.install)
                 .filter(|offer| offer.download_bytes() > 0);
-            let also = offer
+            let download = offer
                 .map(|offer| format!(", which also downloads and installs {}", offer.label()))
                 .unwrap_or_default();
             return Err(Failure::usage(format!(
-                "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes{also}"
+                "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes{download}"
             )));
         }
-        let plan = self.plan(ask).await?;
-        note(plan.people());
-        typed(name).await
+        let plan = self.plan(request).await?;
+        note(plan.to_text());
+        require_typed_name(name).await
     }
 
-    /// For a request that is not asked about: prints what it changes besides what was asked for.
-    pub(crate) async fn warn(&self, ask: &RawRequest) -> Outcome<()> {
+    /// Prints the warnings of a request's plan, which name its side effects.
+    pub(crate) async fn print_warnings(&self, request: &RawRequest) -> Outcome<()> {
         if !self.common.dry_run {
-            self.plan(ask)
+            self.plan(request)
                 .await?
                 .warnings
                 .iter()
@@ -323,96 +343,110 @@ impl Session {
         Ok(())
     }
 
-    /// Says what a request does. If that costs money, a person at a terminal is asked; scripts
-    /// meant it.
-    pub(crate) async fn announce(&self, ask: &RawRequest, costs_money: bool) -> Outcome<()> {
+    /// Prints what a request does. If it costs money, a user at a terminal has to agree; scripts
+    /// are not asked.
+    pub(crate) async fn announce(&self, request: &RawRequest, costs_money: bool) -> Outcome<()> {
         if self.common.dry_run {
             return Ok(());
         }
-        let Plan { summary, warnings, .. } = self.plan(ask).await?;
+        let Plan { summary, warnings, .. } = self.plan(request).await?;
         let warnings = warnings.into_iter().map(|warning| format!("warning: {warning}"));
         summary
             .into_iter()
             .take(if costs_money { 2 } else { usize::MAX })
             .chain(warnings)
             .for_each(|line| note(output::clean(&line)));
-        match costs_money && !self.common.yes && can_ask() && !is_agreed("Go on?").await? {
+        match costs_money && !self.common.yes && is_interactive() && !ask_yes_no("Go on?").await? {
             true => Err(Failure::usage("no machine was created")),
             false => Ok(()),
         }
     }
 
-    /// As [`confirm`](Self::confirm), and `--yes` still prints the warnings.
-    pub(crate) async fn confirm_warned(&self, ask: &RawRequest, name: &str) -> Outcome<()> {
-        if self.common.yes || !can_ask() {
-            self.warn(ask).await?;
+    /// Works like [`confirm`](Self::confirm), but prints the warnings also with `--yes`.
+    pub(crate) async fn confirm_with_warnings(
+        &self,
+        request: &RawRequest,
+        name: &str,
+    ) -> Outcome<()> {
+        if self.common.yes || !is_interactive() {
+            self.print_warnings(request).await?;
         }
-        self.confirm(ask, name).await
+        self.confirm(request, name).await
     }
 
-    /// Has a person at a terminal agree to what they may not have meant. Scripts meant it.
-    pub(crate) async fn agree(&self, to: &str, name: &str) -> Outcome<()> {
-        if self.common.yes || self.common.dry_run || !can_ask() {
+    /// Has a user at a terminal confirm a consequence that they may not expect. Scripts are not
+    /// asked.
+    pub(crate) async fn confirm_if_interactive(
+        &self,
+        consequence: &str,
+        name: &str,
+    ) -> Outcome<()> {
+        if self.common.yes || self.common.dry_run || !is_interactive() {
             return Ok(());
         }
-        note(to);
-        typed(name).await
+        note(consequence);
+        require_typed_name(name).await
     }
 
-    /// The same for the warnings of a request whose plan has this number.
-    pub(crate) async fn agree_if_planned(
+    /// Has a user at a terminal confirm the warnings of a request, if its plan contains this
+    /// number.
+    pub(crate) async fn confirm_if_plan_has(
         &self,
-        ask: &RawRequest,
+        request: &RawRequest,
         number: &str,
         name: &str,
     ) -> Outcome<()> {
-        if self.common.yes || self.common.dry_run || !can_ask() {
+        if self.common.yes || self.common.dry_run || !is_interactive() {
             return Ok(());
         }
-        let plan = self.try_plan(ask).await;
+        let plan = self.try_plan(request).await;
         // The request itself returns the same error and the same warnings.
         self.client.take_warnings();
         match plan.ok().filter(|plan| plan.numbers.contains_key(number)) {
-            Some(plan) => self.agree(&output::clean(&plan.warnings.join(". ")), name).await,
+            Some(plan) => {
+                self.confirm_if_interactive(&output::clean(&plan.warnings.join(". ")), name).await
+            }
             None => Ok(()),
         }
     }
 
-    /// The same where what would be lost was shown already.
-    pub(crate) async fn confirm_shown(&self, name: &str) -> Outcome<()> {
+    /// Works like [`confirm`](Self::confirm) for a command that has already shown what would be
+    /// lost.
+    pub(crate) async fn confirm_without_plan(&self, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run {
             return Ok(());
         }
-        if !can_ask() {
+        if !is_interactive() {
             return Err(Failure::usage(format!(
                 "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes"
             )));
         }
-        typed(name).await
+        require_typed_name(name).await
     }
 }
 
-/// Both ends: the question is asked on standard error and answered on standard input.
-fn can_ask() -> bool {
+/// Whether the user can be asked. The question goes to standard error, and the answer comes from
+/// standard input.
+fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// `false` without a terminal.
-pub fn is_agreed(question: &str) -> LocalBoxFuture<'_, Outcome<bool>> {
+/// Asks a yes-or-no question. Without a terminal, the answer is no.
+pub fn ask_yes_no(question: &str) -> LocalBoxFuture<'_, Outcome<bool>> {
     Box::pin(async move {
-        Ok(can_ask()
+        Ok(is_interactive()
             && ["y", "yes"]
-                .contains(&asked(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
+                .contains(&read_answer(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
     })
 }
 
-/// `None` without a terminal.
-pub(crate) async fn ask_for(prompt: String) -> Outcome<Option<String>> {
-    if can_ask() { asked(prompt).await.map(Some) } else { Ok(None) }
+/// Asks for a line of text. Returns `None` without a terminal.
+pub(crate) async fn ask_for_text(prompt: String) -> Outcome<Option<String>> {
+    if is_interactive() { read_answer(prompt).await.map(Some) } else { Ok(None) }
 }
 
-async fn typed(name: &str) -> Outcome<()> {
-    let answer = asked(format!("Type {} to confirm", output::clean(name))).await?;
+async fn require_typed_name(name: &str) -> Outcome<()> {
+    let answer = read_answer(format!("Type {} to confirm", output::clean(name))).await?;
     if answer == name {
         Ok(())
     } else {
@@ -420,22 +454,22 @@ async fn typed(name: &str) -> Outcome<()> {
     }
 }
 
-async fn asked(prompt: String) -> Outcome<String> {
-    let asked = tokio::task::spawn_blocking(move || {
+async fn read_answer(prompt: String) -> Outcome<String> {
+    let input = tokio::task::spawn_blocking(move || {
         dialoguer::Input::<String>::new().with_prompt(prompt).allow_empty(true).interact_text()
     });
-    let answer = asked
+    let answer = input
         .await
         .map_err(Error::internal)?
         .map_err(|e| Failure::usage(format!("the answer could not be read: {e}")))?;
     Ok(answer.trim().to_string())
 }
 
-/// Has a person choose where a server would not: by number, or in full. Without a terminal the
-/// refusal stands.
-pub fn choose(refusal: Error) -> LocalBoxFuture<'static, Outcome<String>> {
+/// Lets the user pick one of the choices that a refusal offers, by number or in full. Without a
+/// terminal, the refusal is returned.
+pub fn ask_for_choice(refusal: Error) -> LocalBoxFuture<'static, Outcome<String>> {
     Box::pin(async move {
-        if refusal.choices.is_empty() || !can_ask() {
+        if refusal.choices.is_empty() || !is_interactive() {
             return Err(refusal.into());
         }
         note(output::clean(&refusal.message));
@@ -443,12 +477,12 @@ pub fn choose(refusal: Error) -> LocalBoxFuture<'static, Outcome<String>> {
             .choices
             .iter()
             .enumerate()
-            .map(|(n, c)| format!("{} for {}", n + 1, output::clean(c)))
+            .map(|(i, choice)| format!("{} for {}", i + 1, output::clean(choice)))
             .collect();
-        let answer = asked(format!("Type {}", numbered.join(", or "))).await?;
+        let answer = read_answer(format!("Type {}", numbered.join(", or "))).await?;
         let by_number =
             answer.parse::<usize>().ok().and_then(|n| refusal.choices.get(n.checked_sub(1)?));
-        let chosen = by_number.or_else(|| refusal.choices.iter().find(|c| **c == answer));
+        let chosen = by_number.or_else(|| refusal.choices.iter().find(|choice| **choice == answer));
         chosen.cloned().ok_or_else(|| Failure::usage("invalid choice; nothing was changed"))
     })
 }

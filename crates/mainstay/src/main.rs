@@ -32,7 +32,7 @@ fn main() {
         Ok(args) => start(args),
         Err(exit) => exit,
     };
-    // Not by returning, as an unanswered prompt would keep a thread alive.
+    // Returning from `main` could block on the thread of an unanswered prompt.
     std::process::exit(exit as i32)
 }
 
@@ -56,55 +56,55 @@ fn start(args: Args) -> Exit {
 async fn run(args: Args) -> Outcome {
     let Args { common, command } = args;
     match command {
-        Command::Up(a) => {
-            alone(&common, "up")?;
-            server::log_to_stderr(&a.log)?;
-            testing::apply_to_process(&a.testing);
-            role::run(configured(*a, common.data_dir)?).await?;
+        Command::Up(args) => {
+            refuse_client_options(&common, "up")?;
+            server::log_to_stderr(&args.log)?;
+            testing::apply_to_process(&args.testing);
+            role::run(up_config(*args, common.data_dir)?).await?;
         }
-        Command::Down(a) => {
-            alone(&common, "down")?;
+        Command::Down(args) => {
+            refuse_client_options(&common, "down")?;
             down::run(
-                &a.named_data_dir().or(common.data_dir).unwrap_or_else(data_dir::default_path),
-                a.engines,
-                a.hand_over,
+                &args.named_data_dir().or(common.data_dir).unwrap_or_else(data_dir::default_path),
+                args.engines,
+                args.hand_over,
             )
             .await?;
         }
-        Command::Agent(a) => {
-            alone(&common, "agent")?;
-            agent(a.verb, &common).await?;
+        Command::Agent(args) => {
+            refuse_client_options(&common, "agent")?;
+            run_agent(args.verb, &common).await?;
         }
-        Command::Gateway(a) => {
+        Command::Gateway(args) => {
             server::log_to_stderr("info")?;
-            gateway::run(&a.data_dir).await?;
+            gateway::run(&args.data_dir).await?;
         }
-        Command::Finish(a) => {
+        Command::Finish(args) => {
             server::log_to_stderr("info")?;
-            finish::run(&a.data_dir).await?;
+            finish::run(&args.data_dir).await?;
         }
-        Command::Demo(a) => return demo::run(a).await,
-        Command::Recover(a) => return recovery::command::run(common, *a).await,
-        Command::Engine(Engine { verb: EngineVerb::Bundle(a) }) => {
-            return commands::bundle::bundle(&common, a).await;
+        Command::Demo(args) => return demo::run(args).await,
+        Command::Recover(args) => return recovery::command::run(common, *args).await,
+        Command::Engine(Engine { verb: EngineVerb::Bundle(args) }) => {
+            return commands::bundle::bundle(&common, args).await;
         }
         Command::Engine(Engine {
-            verb: EngineVerb::Install(ref a @ Install { into: Some(ref dir), .. }),
+            verb: EngineVerb::Install(ref args @ Install { into: Some(ref dir), .. }),
         }) => {
-            return commands::bundle::unpack(&common, a, dir).await;
+            return commands::bundle::unpack(&common, args, dir).await;
         }
         Command::Openapi => output::write(
             &serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?,
         )?,
         Command::Completions { shell } => commands::completions::run(shell)?,
         Command::Man { dir } => commands::man::run(&dir, VERSION)?,
-        Command::Status if local::agent_status::is_meant(&common) => {
+        Command::Status if local::agent_status::applies(&common) => {
             return local::agent_status::run(&common)
                 .await
                 .map_err(|failure| local::diagnosis::explain(failure, &common));
         }
-        verb => {
-            return mainstay_cli::run(common.clone(), verb)
+        command => {
+            return mainstay_cli::run(common.clone(), command)
                 .await
                 .map_err(|failure| local::diagnosis::explain(failure, &common));
         }
@@ -112,42 +112,44 @@ async fn run(args: Args) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
-    let chosen = |own: Option<PathBuf>| {
-        own.or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path)
+async fn run_agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
+    let choose_data_dir = |named: Option<PathBuf>| {
+        named.or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path)
     };
-    let ended = match verb {
-        AgentVerb::OpenNode(a) => return local::node::open(common, &a).await,
-        AgentVerb::StopNode(a) => return local::node::stop(common, &a).await,
-        AgentVerb::Join(a) => {
-            let data_dir = chosen(a.data_dir.clone());
-            member::join(a, &data_dir).await
+    let result = match verb {
+        AgentVerb::OpenNode(args) => return local::node::open(common, &args).await,
+        AgentVerb::StopNode(args) => return local::node::stop(common, &args).await,
+        AgentVerb::Join(args) => {
+            let data_dir = choose_data_dir(args.data_dir.clone());
+            member::join(args, &data_dir).await
         }
-        AgentVerb::Run(a) => {
-            server::log_to_stderr(&a.log)?;
-            testing::apply_to_process(&a.testing);
-            let data_dir = chosen(a.data_dir);
+        AgentVerb::Run(args) => {
+            server::log_to_stderr(&args.log)?;
+            testing::apply_to_process(&args.testing);
+            let data_dir = choose_data_dir(args.data_dir);
             membership::require_joined(&data_dir)?;
             role::run(Config {
-                engine_user: a.engine_user,
-                catalogue: load_catalogue(&a.source)?,
-                is_of_agent: true,
-                lease_ms: a.testing.lease_ms,
-                tasks: testing::task_overrides(a.testing),
+                engine_user: args.engine_user,
+                catalogue: load_catalogue(&args.source)?,
+                is_agent: true,
+                lease_ms: args.testing.lease_ms,
+                tasks: testing::task_overrides(args.testing),
                 read_only: None,
                 rehearsals: Some(recovery::rehearsal::start),
-                ..Config::local(data_dir, non_empty_dirs(&a.engine_dirs))
+                ..Config::local(data_dir, non_empty_dirs(&args.engine_dirs))
             })
             .await
         }
     };
-    Ok(ended?)
+    Ok(result?)
 }
 
-/// What only means something to a server is refused rather than ignored.
-fn alone(common: &Common, command: &str) -> Outcome<()> {
-    let given = common.server.is_some() || common.token.is_some() || common.project.is_some();
-    if given || common.dry_run || common.no_wait || common.timeout.is_some() {
+/// Refuses the options that apply only to commands that use a server, so that they are not silently
+/// ignored.
+fn refuse_client_options(common: &Common, command: &str) -> Outcome<()> {
+    let names_target =
+        common.server.is_some() || common.token.is_some() || common.project.is_some();
+    if names_target || common.dry_run || common.no_wait || common.timeout.is_some() {
         return Err(Failure::usage(format!(
             "the options before `{command}` are only for commands that use a server; see `mainstay {command} --help`"
         )));
@@ -155,37 +157,38 @@ fn alone(common: &Common, command: &str) -> Outcome<()> {
     Ok(())
 }
 
-fn configured(a: Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
-    let acme = server::acme::settings(&a)?;
+/// Builds the server's configuration from the options of `mainstay up`.
+fn up_config(args: Up, data_dir: Option<PathBuf>) -> Result<Config, Error> {
+    let acme = server::acme::settings(&args)?;
     Ok(Config {
         read_only: None,
         rehearsals: Some(recovery::rehearsal::start),
-        data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
-        listen: a.listen,
-        endpoint_address: a.endpoint_address,
+        data_dir: args.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
+        listen: args.listen,
+        endpoint_address: args.endpoint_address,
         shared_address: mainstay_model::fleet::SharedAddress::new(
-            a.endpoint_name.as_deref(),
-            a.floating_address,
+            args.endpoint_name.as_deref(),
+            args.floating_address,
         )?,
-        host_address: a.host_address,
-        host_listen_address: a.host_listen_address,
-        etcd: server::external_etcd::read(&a.etcd)?,
-        store_file: a.store_file,
-        is_of_agent: false,
+        host_address: args.host_address,
+        host_listen_address: args.host_listen_address,
+        etcd: server::external_etcd::read(&args.etcd)?,
+        store_file: args.store_file,
+        is_agent: false,
         is_recovering: false,
-        log_spool_bytes: a.log_spool,
-        engine_user: a.engine_user,
-        engine_dirs: non_empty_dirs(&a.engine_dirs),
-        catalogue: load_catalogue(&a.source)?,
-        public_url: a.public_url,
-        tls: a.tls_cert.zip(a.tls_key),
+        log_spool_bytes: args.log_spool,
+        engine_user: args.engine_user,
+        engine_dirs: non_empty_dirs(&args.engine_dirs),
+        catalogue: load_catalogue(&args.source)?,
+        public_url: args.public_url,
+        tls: args.tls_cert.zip(args.tls_key),
         acme,
-        copy_again_after: a.copy_again_after,
-        storage_roots: non_empty_dirs(&a.storage_roots),
-        machine_timeout: a.testing.machine_timeout,
-        pause_dir: a.testing.pause_dir.clone(),
-        lease_ms: a.testing.lease_ms,
-        tasks: testing::task_overrides(a.testing),
+        copy_again_after: args.copy_again_after,
+        storage_roots: non_empty_dirs(&args.storage_roots),
+        machine_timeout: args.testing.machine_timeout,
+        pause_dir: args.testing.pause_dir.clone(),
+        lease_ms: args.testing.lease_ms,
+        tasks: testing::task_overrides(args.testing),
     })
 }
 

@@ -144,7 +144,7 @@ impl BuildSourceArgs {
     pub fn from_environment() -> Result<BuildSourceArgs, String> {
         let mirror = std::env::var(MIRROR)
             .ok()
-            .map(|url| url.parse().map_err(|why| format!("{MIRROR} {why}")))
+            .map(|url| url.parse().map_err(|reason| format!("{MIRROR} {reason}")))
             .transpose()?;
         Ok(BuildSourceArgs { mirror, catalogue: std::env::var_os(CATALOGUE).map(PathBuf::from) })
     }

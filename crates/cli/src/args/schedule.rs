@@ -217,10 +217,10 @@ fn parse_gfs_rule(text: &str) -> Result<Rule<Gfs>, String> {
 }
 
 fn parse_overlap(text: &str) -> Result<OverlapPolicy, String> {
-    let found = [OverlapPolicy::Skip, OverlapPolicy::Queue]
+    let matching = [OverlapPolicy::Skip, OverlapPolicy::Queue]
         .into_iter()
         .find(|policy| policy.as_str() == text);
-    found.ok_or_else(|| "expected skip or queue".into())
+    matching.ok_or_else(|| "expected skip or queue".into())
 }
 
 fn parse_weekdays(text: &str) -> Result<BTreeSet<Weekday>, String> {

@@ -12,18 +12,18 @@ use mainstay_api_types::{AllowList, AllowListEntry, Credentials, SetAllowList, r
 use mainstay_model::{AllowEntry, allow_list};
 use std::net::IpAddr;
 
-pub(crate) async fn credentials(s: &Session, name: &str) -> Outcome {
-    let found = s.get(routes::show_credentials(name)).await?;
-    show_credentials(s, &found)?;
-    if found.extra.is_none() && s.format() == Format::Table {
-        note_closed_extra_endpoint(s, name).await;
+pub(crate) async fn credentials(session: &Session, name: &str) -> Outcome {
+    let credentials = session.get(routes::show_credentials(name)).await?;
+    show_credentials(session, &credentials)?;
+    if credentials.extra.is_none() && session.format() == Format::Table {
+        note_closed_extra_endpoint(session, name).await;
     }
     Ok(Exit::Done)
 }
 
 /// The credentials are already printed, so a failed lookup does not fail the command.
-async fn note_closed_extra_endpoint(s: &Session, name: &str) {
-    let Ok(cluster) = s.get(routes::show_cluster(name)).await else { return };
+async fn note_closed_extra_endpoint(session: &Session, name: &str) {
+    let Ok(cluster) = session.get(routes::show_cluster(name)).await else { return };
     if let Some(extra) = cluster.endpoints.extra.filter(|extra| extra.endpoint.is_none()) {
         note(format!(
             "the {} is off; to turn it on: mainstay cluster extra-endpoint {name} on",
@@ -32,17 +32,18 @@ async fn note_closed_extra_endpoint(s: &Session, name: &str) {
     }
 }
 
-pub fn show_credentials(s: &Session, found: &Credentials) -> Outcome<()> {
-    s.show(found)?;
-    if found.tls_url.is_some() && s.format() == Format::Table {
+pub fn show_credentials(session: &Session, credentials: &Credentials) -> Outcome<()> {
+    session.show(credentials)?;
+    if credentials.tls_url.is_some() && session.format() == Format::Table {
         note("to verify TLS, save the CA certificate: mainstay cluster ca-certificate > ca.pem");
     }
     Ok(())
 }
 
-/// As it is, whatever the output form: it goes into a file.
-pub(crate) async fn ca_certificate(s: &Session) -> Outcome {
-    let (mut stream, ..) = s.heard(s.client.download(&routes::show_ca_certificate()).await)?;
+/// Prints the certificate as PEM in every output format, because it usually goes into a file.
+pub(crate) async fn ca_certificate(session: &Session) -> Outcome {
+    let (mut stream, ..) =
+        session.check_reply(session.client.download(&routes::show_ca_certificate()).await)?;
     let mut pem = Vec::new();
     while let Some(chunk) = stream.next().await {
         pem.extend_from_slice(&chunk?);
@@ -51,32 +52,33 @@ pub(crate) async fn ca_certificate(s: &Session) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub(crate) async fn allow(s: &Session, a: Allow) -> Outcome {
-    let Some(list) = changed(s, &a).await? else {
-        s.show(&s.get(routes::show_allow_list(&a.name)).await?)?;
+pub(crate) async fn allow(session: &Session, args: Allow) -> Outcome {
+    let Some(list) = new_allow_list(session, &args).await? else {
+        session.show(&session.get(routes::show_allow_list(&args.name)).await?)?;
         return Ok(Exit::Done);
     };
-    let locked_out = ask_before_lockout(s, &a.name, &list).await?;
-    if s.perform(routes::set_allow_list(&a.name, &SetAllowList { allow_list: list }))
+    let locked_out = ask_before_lockout(session, &args.name, &list).await?;
+    if session
+        .perform(routes::set_allow_list(&args.name, &SetAllowList { allow_list: list }))
         .await?
         .is_some()
     {
-        s.show(&s.get(routes::show_allow_list(&a.name)).await?)?;
-        if let Some(own) = locked_out {
+        session.show(&session.get(routes::show_allow_list(&args.name)).await?)?;
+        if let Some(own_address) = locked_out {
             note(format!(
-                "to allow your own address again: mainstay cluster allow {} --add {own}",
-                a.name
+                "to allow your own address again: mainstay cluster allow {} --add {own_address}",
+                args.name
             ));
         }
     }
     Ok(Exit::Done)
 }
 
-/// The caller's own address if the list leaves it out, which a script is only warned of: most of
-/// them run on the host of Mainstay and allow the addresses of others. What is no list is for the
-/// server to refuse.
+/// Returns the caller's own address if the list leaves it out, after a user at a terminal has
+/// confirmed that. Scripts are not asked, as most run on Mainstay's host and allow other addresses.
+/// An invalid list is left for the server to refuse.
 async fn ask_before_lockout(
-    s: &Session,
+    session: &Session,
     name: &str,
     list: &[AllowListEntry],
 ) -> Outcome<Option<IpAddr>> {
@@ -85,73 +87,75 @@ async fn ask_before_lockout(
     else {
         return Ok(None);
     };
-    let Ok(own) = s.get(routes::show_me()).await?.address.parse() else { return Ok(None) };
-    if allow_list::allows(&entries, own) {
+    let Ok(own_address) = session.get(routes::show_me()).await?.address.parse() else {
+        return Ok(None);
+    };
+    if allow_list::allows(&entries, own_address) {
         return Ok(None);
     }
-    let what = format!(
-        "your own address {own} is not in the new list: you will not be able to connect to {name} from this machine"
+    let consequence = format!(
+        "your own address {own_address} is not in the new list: you will not be able to connect to {name} from this machine"
     );
-    s.agree(&what, name).await.map(|()| Some(own))
+    session.confirm_if_interactive(&consequence, name).await.map(|()| Some(own_address))
 }
 
-/// The whole list as it should be; `None` where nothing was asked for.
-async fn changed(s: &Session, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>> {
-    let noted = |cidrs: Vec<String>| {
+/// Returns the whole new list, or `None` if the arguments change nothing.
+async fn new_allow_list(session: &Session, args: &Allow) -> Outcome<Option<Vec<AllowListEntry>>> {
+    let with_note = |cidrs: Vec<String>| {
         cidrs
             .into_iter()
-            .map(|cidr| AllowListEntry { cidr, note: a.note.clone() })
+            .map(|cidr| AllowListEntry { cidr, note: args.note.clone() })
             .collect::<Vec<_>>()
     };
-    if a.clear {
+    if args.clear {
         return Ok(Some(vec![]));
     }
-    if let Some(set) = &a.set {
-        let set = input::list(set);
+    if let Some(set) = &args.set {
+        let set = input::split_lists(set);
         if set.is_empty() {
             return Err(Failure::usage(
                 "--set needs at least one address; to allow every address, use --clear",
             ));
         }
-        return Ok(Some(noted(set)));
+        return Ok(Some(with_note(set)));
     }
-    if a.add.is_none() && a.remove.is_none() {
+    if args.add.is_none() && args.remove.is_none() {
         return Ok(None);
     }
-    let now = s.get(routes::show_allow_list(&a.name)).await?;
-    let mut list: Vec<AllowListEntry> = now
+    let current = session.get(routes::show_allow_list(&args.name)).await?;
+    let mut list: Vec<AllowListEntry> = current
         .allow_list
         .into_iter()
-        .map(|e| AllowListEntry { cidr: e.cidr.to_string(), note: e.note })
+        .map(|entry| AllowListEntry { cidr: entry.cidr.to_string(), note: entry.note })
         .collect();
-    for cidr in input::list(a.remove.as_deref().unwrap_or_default()) {
+    for cidr in input::split_lists(args.remove.as_deref().unwrap_or_default()) {
         let before = list.len();
-        list.retain(|e| !same(&e.cidr, &cidr));
+        list.retain(|entry| !is_same_network(&entry.cidr, &cidr));
         if list.len() == before {
             return Err(Failure::new(
                 Exit::NotFound,
-                format!("{cidr} is not in the allow-list of {}", a.name),
+                format!("{cidr} is not in the allow-list of {}", args.name),
             ));
         }
     }
-    if list.is_empty() && a.remove.is_some() {
+    if list.is_empty() && args.remove.is_some() {
         note(
             "warning: this removes the last entry of the allow-list, so that every address may connect",
         );
     }
-    list.extend(noted(input::list(a.add.as_deref().unwrap_or_default())));
+    list.extend(with_note(input::split_lists(args.add.as_deref().unwrap_or_default())));
     Ok(Some(list))
 }
 
 /// `192.0.2.7` and `192.0.2.7/32` are one entry.
-fn same(kept: &str, typed: &str) -> bool {
-    kept == typed
-        || allow_list::parse_network(kept)
-            .is_some_and(|kept| allow_list::parse_network(typed) == Some(kept))
+fn is_same_network(stored: &str, typed: &str) -> bool {
+    stored == typed
+        || allow_list::parse_network(stored)
+            .is_some_and(|stored| allow_list::parse_network(typed) == Some(stored))
 }
 
 impl Show for Credentials {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let tls_url = self
             .tls_url
             .iter()
@@ -191,7 +195,7 @@ impl Show for Credentials {
 }
 
 impl Show for AllowList {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.allow_list.is_empty() {
             return "the allow-list is empty: every address may connect".into();
         }
@@ -209,12 +213,12 @@ impl Show for AllowList {
 
 #[cfg(test)]
 mod tests {
-    use super::same;
+    use super::is_same_network;
 
     #[test]
     fn an_address_is_its_own_network() {
-        assert!(same("192.0.2.7/32", "192.0.2.7"));
-        assert!(same("::1/128", "::1"));
-        assert!(!same("192.0.2.0/24", "192.0.2.0"));
+        assert!(is_same_network("192.0.2.7/32", "192.0.2.7"));
+        assert!(is_same_network("::1/128", "::1"));
+        assert!(!is_same_network("192.0.2.0/24", "192.0.2.0"));
     }
 }

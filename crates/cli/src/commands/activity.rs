@@ -1,11 +1,11 @@
 //! `mainstay cluster activity`
 
-use super::{cluster, query_analysis::mean};
+use super::{cluster, query_analysis::mean_time};
 use crate::{
     args::inspect::Activity,
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word, yes_no},
+    output::{Show, bytes, cell, grid, local_time, note, or_dash, seconds, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -15,8 +15,8 @@ use mainstay_api_types::{
 use mainstay_model::{browse::truncate_chars, text::pluralize};
 use serde::Serialize;
 
-/// Rows of top queries and of the largest tables, for people.
-const SHOWN: usize = 10;
+/// How many top queries and largest tables the text output shows.
+const MAX_ROWS: usize = 10;
 
 #[derive(Serialize)]
 struct Report {
@@ -29,18 +29,19 @@ struct Report {
     with_idle: bool,
 }
 
-pub(crate) async fn run(s: &Session, a: Activity) -> Outcome {
-    let period = input::period(a.period)?;
-    let found = s.get(routes::list_db_sessions(&a.cluster)).await?;
+pub(crate) async fn run(session: &Session, args: Activity) -> Outcome {
+    let period = input::parse_period(args.period)?;
+    let activity = session.get(routes::list_db_sessions(&args.cluster)).await?;
     if let Some((id, verb)) =
-        a.cancel.map(|id| (id, "cancel")).or(a.terminate.map(|id| (id, "terminate")))
+        args.cancel.map(|id| (id, "cancel")).or(args.terminate.map(|id| (id, "terminate")))
     {
-        let node = a.node.map_or_else(|| node_of(&found.sessions, id), Ok)?;
+        let node = args.node.map_or_else(|| find_node_of_session(&activity.sessions, id), Ok)?;
         let route =
-            if a.cancel.is_some() { routes::cancel_query } else { routes::terminate_session };
-        let ask = route(&a.cluster, &node, &id.to_string());
-        if s.at_once(ask, &format!("{verb} session {id} on {node}")).await?.is_some() {
-            note(if a.cancel.is_some() {
+            if args.cancel.is_some() { routes::cancel_query } else { routes::terminate_session };
+        let request = route(&args.cluster, &node, &id.to_string());
+        if session.send_or_plan(request, &format!("{verb} session {id} on {node}")).await?.is_some()
+        {
+            note(if args.cancel.is_some() {
                 format!("session {id} was asked to cancel its query")
             } else {
                 format!("session {id} terminated")
@@ -48,32 +49,36 @@ pub(crate) async fn run(s: &Session, a: Activity) -> Outcome {
         }
         return Ok(Exit::Done);
     }
-    let top_queries =
-        s.get(routes::show_top_queries(&a.cluster).with_query(&input::pairs(&period))).await;
+    let top_queries = session
+        .get(routes::show_top_queries(&args.cluster).with_query(&input::query_pairs(&period)))
+        .await;
     // The keys of shards are not listed.
-    let has_shards = !cluster::get(s, &a.cluster).await?.shards.is_empty();
-    let largest =
-        if has_shards { Ok(None) } else { s.get(routes::show_largest(&a.cluster)).await.map(Some) };
-    s.show(&Report {
-        sessions: found.sessions,
-        prepared_transactions: found.prepared_transactions,
+    let has_shards = !cluster::get(session, &args.cluster).await?.shards.is_empty();
+    let largest = if has_shards {
+        Ok(None)
+    } else {
+        session.get(routes::show_largest(&args.cluster)).await.map(Some)
+    };
+    session.show(&Report {
+        sessions: activity.sessions,
+        prepared_transactions: activity.prepared_transactions,
         top_queries: top_queries.as_ref().ok().cloned(),
         largest: largest.as_ref().ok().cloned().flatten(),
-        with_idle: a.idle,
+        with_idle: args.idle,
     })?;
-    found.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    activity.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
     if let Some(setting) = top_queries?.needs_setting {
         note(format!(
             "queries are not recorded; to record them: mainstay cluster settings {0} --set {setting}, then mainstay cluster restart {0}",
-            a.cluster
+            args.cluster
         ));
     }
     largest.map(|_| Exit::Done)
 }
 
-fn node_of(sessions: &[DbSession], id: u64) -> Outcome<String> {
-    match sessions.iter().filter(|session| session.id == id).collect::<Vec<_>>()[..] {
-        [session] => Ok(session.node.clone()),
+fn find_node_of_session(sessions: &[DbSession], id: u64) -> Outcome<String> {
+    match sessions.iter().filter(|db_session| db_session.id == id).collect::<Vec<_>>()[..] {
+        [db_session] => Ok(db_session.node.clone()),
         [] => Err(Failure::new(
             Exit::NotFound,
             format!("no node has a client session {id}; it may have ended"),
@@ -84,14 +89,14 @@ fn node_of(sessions: &[DbSession], id: u64) -> Outcome<String> {
     }
 }
 
-fn query(text: &Option<String>) -> String {
+fn shorten_query(text: &Option<String>) -> String {
     or_dash(text.as_ref(), |text| {
         truncate_chars(&text.split_whitespace().collect::<Vec<_>>().join(" "), 70)
     })
 }
 
-/// A session of the pooler serves several clients in turn, so it has no address.
-fn client(session: &DbSession) -> String {
+/// Names the client. A session of the pooler serves several clients in turn, so it has no address.
+fn client_address(session: &DbSession) -> String {
     or_dash(session.client.as_ref(), |client| {
         client.address.map_or_else(|| "pooler".into(), |address| address.to_string())
     })
@@ -111,18 +116,22 @@ fn section<T>(
 }
 
 impl Report {
-    fn sessions(&self) -> String {
-        let blocked_by = |one: &DbSession| {
+    fn sessions_section(&self) -> String {
+        let count_blocked = |session: &DbSession| {
             self.sessions
                 .iter()
-                .filter(|other| other.node == one.node && other.blocked_by.contains(&one.id))
+                .filter(|other| {
+                    other.node == session.node && other.blocked_by.contains(&session.id)
+                })
                 .count()
         };
         let shown: Vec<_> = self
             .sessions
             .iter()
-            .filter(|one| {
-                self.with_idle || one.state != DbSessionState::Idle || blocked_by(one) > 0
+            .filter(|session| {
+                self.with_idle
+                    || session.state != DbSessionState::Idle
+                    || count_blocked(session) > 0
             })
             .collect();
         let title = match self.sessions.len() - shown.len() {
@@ -142,9 +151,10 @@ impl Report {
             "blocking",
             "query",
         ];
-        section(title, &header, &shown, |one| {
-            let prepared = one.blocked_by_prepared.then(|| "a prepared transaction".to_string());
-            let waits_for = one
+        section(title, &header, &shown, |session| {
+            let prepared =
+                session.blocked_by_prepared.then(|| "a prepared transaction".to_string());
+            let waits_for = session
                 .blocked_by
                 .iter()
                 .map(u64::to_string)
@@ -152,96 +162,109 @@ impl Report {
                 .collect::<Vec<_>>()
                 .join(", ");
             let state = if waits_for.is_empty() {
-                word(&one.state).replace('_', " ")
+                variant_name(&session.state).replace('_', " ")
             } else {
                 format!("blocked by {waits_for}")
             };
-            let database = or_dash(one.database.clone(), String::from);
-            let blocking = Some(blocked_by(one)).filter(|n| *n > 0);
+            let database = or_dash(session.database.clone(), String::from);
+            let blocking = Some(count_blocked(session)).filter(|n| *n > 0);
             let blocking = or_dash(blocking, |n| pluralize(n, "session"));
-            let application = or_dash(one.application.as_deref(), |name| truncate_chars(name, 30));
+            let application =
+                or_dash(session.application.as_deref(), |name| truncate_chars(name, 30));
             vec![
-                one.id.to_string(),
-                one.node.clone(),
-                one.user.clone(),
-                client(one),
-                or_dash(one.client.as_ref().and_then(|client| client.tls), yes_no),
+                session.id.to_string(),
+                session.node.clone(),
+                session.user.clone(),
+                client_address(session),
+                or_dash(session.client.as_ref().and_then(|client| client.tls), yes_no),
                 application,
                 database,
                 state,
-                seconds(one.seconds),
+                seconds(session.seconds),
                 blocking,
-                query(&one.query),
+                shorten_query(&session.query),
             ]
         })
     }
 }
 
-fn prepared_transactions(all: &[PreparedTransaction]) -> String {
+fn prepared_section(transactions: &[PreparedTransaction]) -> String {
     let header = ["name", "node", "user", "database", "age", "to roll it back"];
-    section("prepared transactions".into(), &header, all, |one: &PreparedTransaction| {
-        let age = or_dash(one.seconds, |age| seconds(age as f64));
-        let [user, database] =
-            [&one.user, &one.database].map(|name| or_dash(name.clone(), String::from));
-        vec![one.name.clone(), one.node.clone(), user, database, age, one.rollback.clone()]
-    })
-}
-
-fn top_queries(top: &TopQueries) -> String {
-    let period = top
-        .since
-        .zip(top.until)
-        .map(|(since, until)| format!(" from {} to {}", local(since), local(until)))
-        .unwrap_or_default();
-    let header = ["id", "total", "calls", "mean", "rows", "database", "query"];
     section(
-        format!("top queries{period}"),
+        "prepared transactions".into(),
         &header,
-        &top.queries[..top.queries.len().min(SHOWN)],
-        |one: &QueryStats| {
-            let rows = or_dash(one.rows, |rows| rows.to_string());
-            let database = or_dash(one.database.clone(), String::from);
+        transactions,
+        |transaction: &PreparedTransaction| {
+            let age = or_dash(transaction.seconds, |age| seconds(age as f64));
+            let [user, database] = [&transaction.user, &transaction.database]
+                .map(|name| or_dash(name.clone(), String::from));
             vec![
-                one.id.clone(),
-                seconds(one.total_seconds),
-                one.calls.to_string(),
-                mean(one.total_seconds, one.calls),
-                rows,
+                transaction.name.clone(),
+                transaction.node.clone(),
+                user,
                 database,
-                query(&one.query),
+                age,
+                transaction.rollback.clone(),
             ]
         },
     )
 }
 
-fn largest(found: &LargestItems) -> String {
+fn top_queries_section(top: &TopQueries) -> String {
+    let period = top
+        .since
+        .zip(top.until)
+        .map(|(since, until)| format!(" from {} to {}", local_time(since), local_time(until)))
+        .unwrap_or_default();
+    let header = ["id", "total", "calls", "mean", "rows", "database", "query"];
+    section(
+        format!("top queries{period}"),
+        &header,
+        &top.queries[..top.queries.len().min(MAX_ROWS)],
+        |stats: &QueryStats| {
+            let rows = or_dash(stats.rows, |rows| rows.to_string());
+            let database = or_dash(stats.database.clone(), String::from);
+            vec![
+                stats.id.clone(),
+                seconds(stats.total_seconds),
+                stats.calls.to_string(),
+                mean_time(stats.total_seconds, stats.calls),
+                rows,
+                database,
+                shorten_query(&stats.query),
+            ]
+        },
+    )
+}
+
+fn largest_section(largest: &LargestItems) -> String {
     let title =
-        found.note.as_ref().map_or("largest".into(), |note| format!("largest ({})", cell(note)));
+        largest.note.as_ref().map_or("largest".into(), |note| format!("largest ({})", cell(note)));
     section(
         title,
         &["size", "type", "rows", "database", "name"],
-        &found.items[..found.items.len().min(SHOWN)],
-        |one: &LargeItem| {
+        &largest.items[..largest.items.len().min(MAX_ROWS)],
+        |item: &LargeItem| {
             vec![
-                bytes(one.size_bytes),
-                one.kind.clone(),
-                or_dash(one.rows, |rows| rows.to_string()),
-                one.database.clone(),
-                query(&one.name),
+                bytes(item.size_bytes),
+                item.kind.clone(),
+                or_dash(item.rows, |rows| rows.to_string()),
+                item.database.clone(),
+                shorten_query(&item.name),
             ]
         },
     )
 }
 
 impl Show for Report {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let prepared = (!self.prepared_transactions.is_empty())
-            .then(|| prepared_transactions(&self.prepared_transactions));
+            .then(|| prepared_section(&self.prepared_transactions));
         let parts = [
-            Some(self.sessions()),
+            Some(self.sessions_section()),
             prepared,
-            self.top_queries.as_ref().map(top_queries),
-            self.largest.as_ref().map(largest),
+            self.top_queries.as_ref().map(top_queries_section),
+            self.largest.as_ref().map(largest_section),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     }

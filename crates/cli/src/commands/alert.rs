@@ -3,65 +3,68 @@
 use crate::{
     args::notifier::{self, AlertVerb, State},
     exit::{Exit, Outcome},
-    output::{Row, Show, WithLinks, card, local, or_dash, word},
+    output::{Row, Show, WithLinks, card, local_time, or_dash, variant_name},
     session::Session,
 };
 use mainstay_api_types::{Alert, PatchThresholds, Threshold, routes};
 
-pub(crate) async fn run(s: &Session, verb: AlertVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: AlertVerb) -> Outcome {
     match verb {
-        AlertVerb::List { filter, state } => list(s, filter.name().as_deref(), state).await?,
-        AlertVerb::Show(a) => show(s, s.get(routes::show_alert(&a.alert)).await?)?,
-        AlertVerb::Acknowledge(a) => acknowledge(s, &a.alert).await?,
-        AlertVerb::Thresholds(a) => thresholds(s, a).await?,
+        AlertVerb::List { filter, state } => list(session, filter.name().as_deref(), state).await?,
+        AlertVerb::Show(args) => {
+            show(session, session.get(routes::show_alert(&args.alert)).await?)?
+        }
+        AlertVerb::Acknowledge(args) => acknowledge(session, &args.alert).await?,
+        AlertVerb::Thresholds(args) => thresholds(session, args).await?,
     }
     Ok(Exit::Done)
 }
 
-fn show(s: &Session, alert: Alert) -> Outcome<()> {
-    s.show(&WithLinks { value: alert, server: s.client.server() })
+fn show(session: &Session, alert: Alert) -> Outcome<()> {
+    session.show(&WithLinks { value: alert, server: session.client.server() })
 }
 
-async fn list(s: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
+async fn list(session: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
     let state = match state {
         State::Open => "open",
         State::Cleared => "cleared",
         State::All => "all",
     };
     let query: Vec<_> =
-        std::iter::once(("state", state)).chain(cluster.map(|c| ("cluster", c))).collect();
-    s.show(&s.list(routes::list_alerts().with_query(&query)).await?)
+        std::iter::once(("state", state)).chain(cluster.map(|name| ("cluster", name))).collect();
+    session.show(&session.list(routes::list_alerts().with_query(&query)).await?)
 }
 
-async fn acknowledge(s: &Session, id: &str) -> Outcome<()> {
-    let ask = routes::acknowledge_alert(id);
-    if let Some(alert) = s.at_once(ask, &format!("acknowledge alert {id}")).await? {
-        show(s, alert)?;
+async fn acknowledge(session: &Session, id: &str) -> Outcome<()> {
+    let request = routes::acknowledge_alert(id);
+    if let Some(alert) = session.send_or_plan(request, &format!("acknowledge alert {id}")).await? {
+        show(session, alert)?;
     }
     Ok(())
 }
 
-async fn thresholds(s: &Session, a: notifier::Thresholds) -> Outcome<()> {
-    let query = Vec::from_iter(a.cluster.as_deref().map(|name| ("cluster", name)));
-    let set = a.set.into_iter().map(|(name, value)| (name, Some(value)));
+async fn thresholds(session: &Session, args: notifier::Thresholds) -> Outcome<()> {
+    let query = Vec::from_iter(args.cluster.as_deref().map(|name| ("cluster", name)));
+    let set = args.set.into_iter().map(|(name, value)| (name, Some(value)));
     let changes = PatchThresholds {
-        thresholds: set.chain(a.reset.concat().into_iter().map(|name| (name, None))).collect(),
+        thresholds: set.chain(args.reset.concat().into_iter().map(|name| (name, None))).collect(),
     };
-    let now = match changes.thresholds.is_empty() {
-        true => Some(s.get(routes::show_thresholds().with_query(&query)).await?),
+    let current = match changes.thresholds.is_empty() {
+        true => Some(session.get(routes::show_thresholds().with_query(&query)).await?),
         false => {
-            s.at_once(
-                routes::patch_thresholds(&changes).with_query(&query),
-                "change the alert thresholds",
-            )
-            .await?
+            session
+                .send_or_plan(
+                    routes::patch_thresholds(&changes).with_query(&query),
+                    "change the alert thresholds",
+                )
+                .await?
         }
     };
-    now.map_or(Ok(()), |now| s.show(&now.thresholds))
+    current.map_or(Ok(()), |current| session.show(&current.thresholds))
 }
 
 impl Row for Threshold {
-    const NONE: &'static str = "no thresholds";
+    const EMPTY_MESSAGE: &'static str = "no thresholds";
     const HEADER: &'static [&'static str] = &["name", "value", "set by", "meaning"];
     fn cells(&self) -> Vec<String> {
         vec![self.name.clone(), self.value.to_string(), self.from.clone(), self.meaning.clone()]
@@ -69,15 +72,15 @@ impl Row for Threshold {
 }
 
 impl Row for Alert {
-    const NONE: &'static str = "no alerts";
+    const EMPTY_MESSAGE: &'static str = "no alerts";
     const HEADER: &'static [&'static str] =
         &["id", "kind", "object", "since", "state", "acknowledged by", "message"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
-            word(&self.kind),
+            variant_name(&self.kind),
             self.object_name.clone(),
-            local(self.raised_at),
+            local_time(self.raised_at),
             self.state.clone(),
             self.acknowledged_by.clone().unwrap_or_else(|| "-".into()),
             self.sentence.clone(),
@@ -86,18 +89,18 @@ impl Row for Alert {
 }
 
 impl Show for WithLinks<'_, Alert> {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let alert = &self.value;
         let mut fields = vec![
             ("id", alert.id.clone()),
-            ("kind", word(&alert.kind)),
+            ("kind", variant_name(&alert.kind)),
             ("object", format!("{} {}", alert.object_kind, alert.object_name)),
             ("message", alert.sentence.clone()),
             ("state", alert.state.clone()),
-            ("raised", local(alert.raised_at)),
-            ("acknowledged", or_dash(alert.acknowledged_at, local)),
+            ("raised", local_time(alert.raised_at)),
+            ("acknowledged", or_dash(alert.acknowledged_at, local_time)),
             ("acknowledged by", alert.acknowledged_by.clone().unwrap_or_else(|| "-".into())),
-            ("resolved", or_dash(alert.cleared_at, local)),
+            ("resolved", or_dash(alert.cleared_at, local_time)),
         ];
         let link = alert.manual_path.as_ref().map(|path| format!("{}{path}", self.server));
         fields.extend(link.map(|link| ("manual", link)));
@@ -119,9 +122,9 @@ mod tests {
         }))
         .unwrap();
         let mut shown = WithLinks { value: alert, server: "http://db1:8420" };
-        assert!(!shown.people().contains("manual"));
+        assert!(!shown.to_text().contains("manual"));
         shown.value.manual_path = Some("/docs/run/alerts#node_down".into());
-        assert!(shown.people().ends_with(" http://db1:8420/docs/run/alerts#node_down"));
+        assert!(shown.to_text().ends_with(" http://db1:8420/docs/run/alerts#node_down"));
         assert_eq!(json!(shown), json!(shown.value));
     }
 }

@@ -1,9 +1,9 @@
 //! The assertions of a cluster's restore tests.
 
 use crate::{
-    args::assertions::Assertions as Wanted,
+    args::assertions::Assertions as AssertionsArgs,
     exit::{Exit, Failure, Outcome},
-    output::{Show, grid, note, passed},
+    output::{Show, check_result, grid, note},
     session::Session,
 };
 use mainstay_api_types::{
@@ -11,34 +11,37 @@ use mainstay_api_types::{
 };
 use mainstay_model::assertion::CHECK_PREFIX;
 
-pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
-    if a.try_now {
-        return try_now(s, &a).await;
+pub(crate) async fn run(session: &Session, args: AssertionsArgs) -> Outcome {
+    if args.try_now {
+        return try_now(session, &args).await;
     }
-    let named = named(&a)?;
-    if named.is_none() && a.remove.is_none() {
-        s.show(&s.get(routes::list_assertions(&a.name)).await?)?;
+    let new = new_assertion(&args)?;
+    if new.is_none() && args.remove.is_none() {
+        session.show(&session.get(routes::list_assertions(&args.name)).await?)?;
         return Ok(Exit::Done);
     }
-    let assertions =
-        changed(s.get(routes::list_assertions(&a.name)).await?.assertions, &a, named.clone())?;
-    let ask = routes::set_assertions(&a.name, &SetAssertions { assertions });
-    if s.is_dry_run() {
-        s.show(&s.plan(&ask).await?)?;
+    let assertions = apply_changes(
+        session.get(routes::list_assertions(&args.name)).await?.assertions,
+        &args,
+        new.clone(),
+    )?;
+    let request = routes::set_assertions(&args.name, &SetAssertions { assertions });
+    if session.is_dry_run() {
+        session.show(&session.plan(&request).await?)?;
         return Ok(Exit::Done);
     }
-    s.show(&s.send(&ask).await?)?;
-    if let Some(saved) = named {
-        note(on_live_data(s, &a.name, saved).await);
+    session.show(&session.send(&request).await?)?;
+    if let Some(saved) = new {
+        note(try_saved(session, &args.name, saved).await);
     }
     Ok(Exit::Done)
 }
 
-/// A mistake in an assertion would otherwise show only when it fails the restore test of a good
-/// backup.
-async fn on_live_data(s: &Session, cluster: &str, saved: Assertion) -> String {
-    let ask = routes::try_assertions(cluster, &TryAssertions { assertions: Some(vec![saved]) });
-    let Ok(tried) = s.send(&ask).await else {
+/// Tries a saved assertion on the live data, and returns the message for the user. A mistake would
+/// otherwise show only when it fails the restore test of a good backup.
+async fn try_saved(session: &Session, cluster: &str, saved: Assertion) -> String {
+    let request = routes::try_assertions(cluster, &TryAssertions { assertions: Some(vec![saved]) });
+    let Ok(tried) = session.send(&request).await else {
         return format!(
             "saved, but not tried on the live data; to do that: mainstay cluster assertions {cluster} --try"
         );
@@ -54,9 +57,9 @@ async fn on_live_data(s: &Session, cluster: &str, saved: Assertion) -> String {
     }
 }
 
-/// The one that `--add` or `--set` names.
-fn named(a: &Wanted) -> Outcome<Option<Assertion>> {
-    match (a.add.as_ref().or(a.set.as_ref()), &a.query, &a.expect) {
+/// Returns the assertion that `--add` or `--set` describes.
+fn new_assertion(args: &AssertionsArgs) -> Outcome<Option<Assertion>> {
+    match (args.add.as_ref().or(args.set.as_ref()), &args.query, &args.expect) {
         (Some(name), Some(query), Some(expect)) => {
             Ok(Some(Assertion { name: name.clone(), query: query.clone(), expect: expect.clone() }))
         }
@@ -65,49 +68,53 @@ fn named(a: &Wanted) -> Outcome<Option<Assertion>> {
     }
 }
 
-fn changed(
+/// Applies `--remove`, `--add` or `--set` to the list.
+fn apply_changes(
     mut list: Vec<Assertion>,
-    a: &Wanted,
-    named: Option<Assertion>,
+    args: &AssertionsArgs,
+    new: Option<Assertion>,
 ) -> Outcome<Vec<Assertion>> {
-    if let Some(name) = &a.remove {
+    if let Some(name) = &args.remove {
         let before = list.len();
-        list.retain(|known| &known.name != name);
+        list.retain(|existing| &existing.name != name);
         if list.len() == before {
             return Err(Failure::new(
                 Exit::NotFound,
-                format!("cluster {} has no assertion {name}", a.name),
+                format!("cluster {} has no assertion {name}", args.name),
             ));
         }
     }
-    let Some(named) = named else { return Ok(list) };
-    match list.iter_mut().find(|known| known.name == named.name) {
-        Some(known) if a.set.is_some() => *known = named,
+    let Some(new) = new else { return Ok(list) };
+    match list.iter_mut().find(|existing| existing.name == new.name) {
+        Some(existing) if args.set.is_some() => *existing = new,
         Some(_) => {
             return Err(Failure::new(
                 Exit::Conflict,
-                format!("assertion {} already exists; use --set to replace it", named.name),
+                format!("assertion {} already exists; use --set to replace it", new.name),
             ));
         }
-        None => list.push(named),
+        None => list.push(new),
     }
     Ok(list)
 }
 
-async fn try_now(s: &Session, a: &Wanted) -> Outcome {
-    let body = TryAssertions { assertions: named(a)?.map(|one| vec![one]) };
-    let Some(tried) = s
-        .unchecked(routes::try_assertions(&a.name, &body), "run the assertions on the live data")
+async fn try_now(session: &Session, args: &AssertionsArgs) -> Outcome {
+    let body = TryAssertions { assertions: new_assertion(args)?.map(|assertion| vec![assertion]) };
+    let Some(tried) = session
+        .send_or_describe(
+            routes::try_assertions(&args.name, &body),
+            "run the assertions on the live data",
+        )
         .await?
     else {
         return Ok(Exit::Done);
     };
-    s.show(&tried)?;
+    session.show(&tried)?;
     Ok(if tried.ok { Exit::Done } else { Exit::Failed })
 }
 
 impl Show for Assertions {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.assertions.is_empty() {
             note(format!(
                 "no assertions; add one with `--add NAME --query Q --expect E`. Allowed as a query: {}",
@@ -117,22 +124,24 @@ impl Show for Assertions {
         }
         grid(
             &["name", "query", "expected"],
-            self.assertions.iter().map(|a| vec![a.name.clone(), a.query.clone(), a.expect.clone()]),
+            self.assertions.iter().map(|assertion| {
+                vec![assertion.name.clone(), assertion.query.clone(), assertion.expect.clone()]
+            }),
         )
     }
 }
 
 impl Show for TriedAssertions {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.checks.is_empty() {
             note("no assertions to run");
             return String::new();
         }
-        let row = |c: &mainstay_model::backup::Check| {
+        let row = |check: &mainstay_model::backup::Check| {
             vec![
-                c.name.strip_prefix(CHECK_PREFIX).unwrap_or(&c.name).to_string(),
-                passed(c),
-                c.detail.clone(),
+                check.name.strip_prefix(CHECK_PREFIX).unwrap_or(&check.name).to_string(),
+                check_result(check),
+                check.detail.clone(),
             ]
         };
         grid(&["name", "passed", "detail"], self.checks.iter().map(row))

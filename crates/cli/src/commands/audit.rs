@@ -4,67 +4,72 @@ use crate::{
     args::audit::{AuditFilters, AuditVerb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, local, note},
+    output::{Row, Show, local_time, note},
     session::Session,
 };
 use futures::StreamExt;
 use mainstay_api_types::{AuditEntry, AuditVerified, routes};
 use std::path::Path;
 
-pub(crate) async fn run(s: &Session, verb: AuditVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: AuditVerb) -> Outcome {
     match verb {
-        AuditVerb::List(filters) => {
-            s.show(&s.list(routes::list_audit().with_query(&query(&timed(filters)?))).await?)?
-        }
+        AuditVerb::List(filters) => session.show(
+            &session.list(routes::list_audit().with_query(&query(&parse_times(filters)?))).await?,
+        )?,
         AuditVerb::Export { file, format, filters } => {
-            export(s, &file, &format, &timed(filters)?).await?
+            export(session, &file, &format, &parse_times(filters)?).await?
         }
         AuditVerb::Verify => {
             if let Some(verified) =
-                s.unchecked(routes::verify_audit(), "verify the audit log").await?
+                session.send_or_describe(routes::verify_audit(), "verify the audit log").await?
             {
-                s.show(&verified)?;
+                session.show(&verified)?;
             }
         }
     }
     Ok(Exit::Done)
 }
 
-fn timed(f: AuditFilters) -> Outcome<AuditFilters> {
+fn parse_times(filters: AuditFilters) -> Outcome<AuditFilters> {
     Ok(AuditFilters {
-        since: input::moment_or_age("--since", f.since)?,
-        until: input::moment_or_age("--until", f.until)?,
-        ..f
+        since: input::parse_time_or_age("--since", filters.since)?,
+        until: input::parse_time_or_age("--until", filters.until)?,
+        ..filters
     })
 }
 
-fn query(f: &AuditFilters) -> Vec<(&str, &str)> {
+fn query(filters: &AuditFilters) -> Vec<(&str, &str)> {
     let pairs = [
-        ("actor", &f.actor),
-        ("action", &f.action),
-        ("object", &f.object),
-        ("result", &f.result),
-        ("from", &f.from),
-        ("since", &f.since),
-        ("until", &f.until),
+        ("actor", &filters.actor),
+        ("action", &filters.action),
+        ("object", &filters.object),
+        ("result", &filters.result),
+        ("from", &filters.from),
+        ("since", &filters.since),
+        ("until", &filters.until),
     ];
     pairs.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect()
 }
 
-async fn export(s: &Session, file: &Path, format: &str, filters: &AuditFilters) -> Outcome<()> {
-    if file.exists() && !s.common.yes {
+async fn export(
+    session: &Session,
+    file: &Path,
+    format: &str,
+    filters: &AuditFilters,
+) -> Outcome<()> {
+    if file.exists() && !session.common.yes {
         return Err(Failure::usage(format!(
             "{} already exists; use --yes to replace it",
             file.display()
         )));
     }
-    if s.is_dry_run() {
+    if session.is_dry_run() {
         note(format!("would write the audit log to {}", file.display()));
         return Ok(());
     }
     let query = [query(filters), vec![("format", format)]].concat();
-    let (mut stream, ..) =
-        s.heard(s.client.download(&routes::export_audit().with_query(&query)).await)?;
+    let (mut stream, ..) = session
+        .check_reply(session.client.download(&routes::export_audit().with_query(&query)).await)?;
     let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await {
         bytes.extend_from_slice(&chunk?);
@@ -76,7 +81,7 @@ async fn export(s: &Session, file: &Path, format: &str, filters: &AuditFilters) 
 }
 
 impl Row for AuditEntry {
-    const NONE: &'static str = "no entries";
+    const EMPTY_MESSAGE: &'static str = "no entries";
     const HEADER: &'static [&'static str] =
         &["time", "actor", "from", "action", "object", "result", "detail"];
     fn cells(&self) -> Vec<String> {
@@ -84,9 +89,9 @@ impl Row for AuditEntry {
             .object_name
             .as_ref()
             .or(self.object_id.as_ref())
-            .map_or(self.object_kind.clone(), |o| format!("{} {o}", self.object_kind));
+            .map_or(self.object_kind.clone(), |name| format!("{} {name}", self.object_kind));
         vec![
-            local(self.at),
+            local_time(self.at),
             self.actor.clone(),
             self.from.clone().unwrap_or_else(|| "-".into()),
             self.action.clone(),
@@ -98,7 +103,7 @@ impl Row for AuditEntry {
 }
 
 impl Show for AuditVerified {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         format!("all {} entries of the audit log are unchanged", self.rows)
     }
 }

@@ -5,8 +5,8 @@ use crate::{
     args::backup::{Create, Verb},
     exit::{Exit, Failure, Outcome},
     output::{
-        Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds,
-        status_word, word, yes_no,
+        Format, Row, Show, bytes, card, check_result, clean, grid, local_time, note, or_dash,
+        seconds, status_name, variant_name, yes_no,
     },
     session::Session,
 };
@@ -20,156 +20,191 @@ use mainstay_model::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Create(a) => create(s, a).await,
+        Verb::Create(args) => create(session, args).await,
         Verb::List { filter, status, kind } => {
-            list(s, filter.name(), &[("status", status), ("kind", kind)]).await
+            list(session, filter.name(), &[("status", status), ("kind", kind)]).await
         }
-        Verb::Show(a) => show(s, &resolve(s, a).await?).await,
-        Verb::Verify(a) => {
-            show_after(s, routes::verify_backup(&resolve(s, a).await?), |done| done.backup).await
+        Verb::Show(args) => show(session, &resolve(session, args).await?).await,
+        Verb::Verify(args) => {
+            show_after(session, routes::verify_backup(&resolve(session, args).await?), |result| {
+                result.backup
+            })
+            .await
         }
-        Verb::Drill(a) => {
-            show_after(s, routes::drill_backup(&resolve(s, a).await?), |done| done.backup).await
+        Verb::Drill(args) => {
+            show_after(session, routes::drill_backup(&resolve(session, args).await?), |result| {
+                result.backup
+            })
+            .await
         }
-        Verb::Drills { cluster } => super::restore_tests::list(s, &cluster).await,
-        Verb::Download(a) => download::run(s, a).await,
-        Verb::Delete(a) => delete(s, &a.backup).await,
-        Verb::Undelete(a) => change(s, routes::undelete_backup, &a.backup, "undelete").await,
-        Verb::Pin(a) => change(s, routes::pin_backup, &resolve(s, a).await?, "pin").await,
-        Verb::Copy(a) => {
+        Verb::Drills { cluster } => super::restore_tests::list(session, &cluster).await,
+        Verb::Download(args) => download::run(session, args).await,
+        Verb::Delete(args) => delete(session, &args.backup).await,
+        Verb::Undelete(args) => {
+            change(session, routes::undelete_backup, &args.backup, "undelete").await
+        }
+        Verb::Pin(args) => {
+            change(session, routes::pin_backup, &resolve(session, args).await?, "pin").await
+        }
+        Verb::Copy(args) => {
             show_after(
-                s,
+                session,
                 routes::copy_backup(
-                    &resolve(s, a.backup).await?,
-                    &CopyBackup { storage: a.storage },
+                    &resolve(session, args.backup).await?,
+                    &CopyBackup { storage: args.storage },
                 ),
-                |done| done.backup,
+                |result| result.backup,
             )
             .await
         }
-        Verb::Unpin(a) => change(s, routes::unpin_backup, &a.backup, "unpin").await,
+        Verb::Unpin(args) => change(session, routes::unpin_backup, &args.backup, "unpin").await,
         Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => {
-            control_plane::save_kit(s, file, rotate_key).await
+            control_plane::save_kit(session, file, rotate_key).await
         }
-        Verb::ControlPlane { delete_earlier: true, .. } => control_plane::delete_earlier(s).await,
-        Verb::ControlPlane { now, .. } => control_plane::run(s, now).await,
+        Verb::ControlPlane { delete_earlier: true, .. } => {
+            control_plane::delete_earlier(session).await
+        }
+        Verb::ControlPlane { now, .. } => control_plane::run(session, now).await,
     }
 }
 
-async fn get(s: &Session, id: &str) -> Outcome<Backup> {
-    s.get(routes::show_backup(id)).await
+async fn get(session: &Session, id: &str) -> Outcome<Backup> {
+    session.get(routes::show_backup(id)).await
 }
 
-async fn list(s: &Session, cluster: Option<String>, filters: &[(&str, Option<String>)]) -> Outcome {
+async fn list(
+    session: &Session,
+    cluster: Option<String>,
+    filters: &[(&str, Option<String>)],
+) -> Outcome {
     let request =
         cluster.as_deref().map_or_else(routes::list_backups, routes::list_cluster_backups);
     let filters: Vec<(&str, &str)> =
         filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-    s.show(&BackupList(s.list(request.with_query(&filters)).await?))?;
+    session.show(&BackupList(session.list(request.with_query(&filters)).await?))?;
     Ok(Exit::Done)
 }
 
-async fn show(s: &Session, id: &str) -> Outcome {
-    let backup = get(s, id).await?;
-    s.show(&backup)?;
-    if s.format() == Format::Table && backup.copies.iter().any(|c| c.snapshot.is_some()) {
-        let commands = s.get(routes::show_commands(id)).await?;
-        crate::output::write(&format!("\n{}", commands.people()))?;
+async fn show(session: &Session, id: &str) -> Outcome {
+    let backup = get(session, id).await?;
+    session.show(&backup)?;
+    if session.format() == Format::Table && backup.copies.iter().any(|copy| copy.snapshot.is_some())
+    {
+        let commands = session.get(routes::show_commands(id)).await?;
+        crate::output::write(&format!("\n{}", commands.to_text()))?;
     }
     Ok(Exit::Done)
 }
 
-async fn create(s: &Session, a: Create) -> Outcome {
+async fn create(session: &Session, args: Create) -> Outcome {
     let body = CreateBackup {
-        description: a.description,
-        retention_days: a.retention_days,
-        keep: a.keep,
-        storages: a.storages.concat(),
-        dual_region: a.dual_region,
-        copy_retention: a.copy_retention.into_iter().flatten().collect(),
-        stop_nodes: a.stop_nodes,
+        description: args.description,
+        retention_days: args.retention_days,
+        keep: args.keep,
+        storages: args.storages.concat(),
+        dual_region: args.dual_region,
+        copy_retention: args.copy_retention.into_iter().flatten().collect(),
+        stop_nodes: args.stop_nodes,
     };
-    let ask = routes::create_backup(&a.cluster, &body);
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    let backup = get(s, done.backup.as_str()).await?;
-    s.show(&backup)?;
+    let request = routes::create_backup(&args.cluster, &body);
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let backup = get(session, result.backup.as_str()).await?;
+    session.show(&backup)?;
     if backup.status != BackupStatus::Completed {
-        let why = backup.error.clone().unwrap_or_else(|| copies_at_fault(&backup));
-        let sentence =
-            format!("backup {} ended with status {}: {why}", backup.id, word(&backup.status));
+        let reason = backup.error.clone().unwrap_or_else(|| describe_failed_copies(&backup));
+        let message = format!(
+            "backup {} ended with status {}: {reason}",
+            backup.id,
+            variant_name(&backup.status)
+        );
         if !body.storages.is_empty()
             || body.dual_region
-            || !super::offsite::lack_only_offsite_copies(s, &[&backup]).await?
+            || !super::offsite::lack_only_offsite_copies(session, &[&backup]).await?
         {
-            return Err(Failure::new(Exit::Failed, sentence));
+            return Err(Failure::new(Exit::Failed, message));
         }
-        note(format!("warning: {sentence}; the off-site copy will be retried"));
+        note(format!("warning: {message}; the off-site copy will be retried"));
     }
     note(format!("next: mainstay restore plan {} --to {}", backup.id, backup.cluster));
     Ok(Exit::Done)
 }
 
-fn copies_at_fault(b: &Backup) -> String {
-    let bad = b.copies.iter().filter(|c| {
+/// Lists the copies that are not completed, each with its error.
+fn describe_failed_copies(backup: &Backup) -> String {
+    let failed = backup.copies.iter().filter(|copy| {
         !matches!(
-            c.status,
+            copy.status,
             BackupStatus::Completed | BackupStatus::Deleting | BackupStatus::Expired
         )
     });
-    bad.map(|c| format!("storage {}: {}", c.storage, c.error.as_deref().unwrap_or("not completed")))
+    failed
+        .map(|copy| {
+            format!(
+                "storage {}: {}",
+                copy.storage,
+                copy.error.as_deref().unwrap_or("not completed")
+            )
+        })
         .collect::<Vec<_>>()
         .join("; ")
 }
 
 /// Runs an operation, and shows the backup that its result names.
 async fn show_after<O: DeserializeOwned>(
-    s: &Session,
-    ask: Request<Operation, O>,
+    session: &Session,
+    request: Request<Operation, O>,
     backup: fn(O) -> BackupId,
 ) -> Outcome {
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    s.show(&get(s, backup(done).as_str()).await?)?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    session.show(&get(session, backup(result).as_str()).await?)?;
     Ok(Exit::Done)
 }
 
-async fn delete(s: &Session, id: &str) -> Outcome {
-    let backup = get(s, id).await?;
-    let ask = routes::delete_backup(id, &Confirm { confirm: Some(backup.id.clone()) });
-    s.confirm(&ask, &backup.id).await?;
-    if s.perform(ask).await?.is_some() {
-        s.show(&backup)?;
+async fn delete(session: &Session, id: &str) -> Outcome {
+    let backup = get(session, id).await?;
+    let request = routes::delete_backup(id, &Confirm { confirm: Some(backup.id.clone()) });
+    session.confirm(&request, &backup.id).await?;
+    if session.perform(request).await?.is_some() {
+        session.show(&backup)?;
         note(format!("backup {} deleted", backup.id));
     }
     Ok(Exit::Done)
 }
 
-async fn change(s: &Session, route: fn(&str) -> Request<Backup>, id: &str, verb: &str) -> Outcome {
-    if let Some(backup) = s.at_once(route(id), &format!("{verb} backup {id}")).await? {
-        s.show(&backup)?;
+/// Sends a request that changes a backup, such as `pin`, and shows the backup.
+async fn change(
+    session: &Session,
+    route: fn(&str) -> Request<Backup>,
+    id: &str,
+    verb: &str,
+) -> Outcome {
+    if let Some(backup) = session.send_or_plan(route(id), &format!("{verb} backup {id}")).await? {
+        session.show(&backup)?;
     }
     Ok(Exit::Done)
 }
 
-/// The API also calls a backup `scheduled` that Mainstay made for its own work, such as rebuilding
-/// replicas.
+/// Names a backup's kind. The API also calls those `scheduled` that Mainstay made for its own work,
+/// such as rebuilding replicas.
 fn kind(backup: &Backup) -> String {
     if backup.kind == BackupKind::Scheduled && backup.schedule.is_none() {
         "automatic".into()
     } else {
-        word(&backup.kind)
+        variant_name(&backup.kind)
     }
 }
 
-/// How far a backup was checked, for people.
+/// Says how far a backup was checked.
 pub fn verification(proof: &Verification) -> String {
-    let word = word(proof);
-    if word == "drilled" { "restore tested".into() } else { word }
+    let name = variant_name(proof);
+    if name == "drilled" { "restore tested".into() } else { name }
 }
 
 impl Row for Backup {
-    const NONE: &'static str = "no backups; create one with `mainstay backup create CLUSTER`";
+    const EMPTY_MESSAGE: &'static str =
+        "no backups; create one with `mainstay backup create CLUSTER`";
     const HEADER: &'static [&'static str] = &[
         "id",
         "cluster",
@@ -186,11 +221,11 @@ impl Row for Backup {
             self.id.clone(),
             self.cluster.clone(),
             kind(self),
-            status_word(&self.status, self.cancelled),
+            status_name(&self.status, self.cancelled),
             verification(&self.proof),
             or_dash(self.data_bytes, bytes),
-            local(self.data_as_of.unwrap_or(self.created_at)),
-            or_dash(self.expires_at, local),
+            local_time(self.data_as_of.unwrap_or(self.created_at)),
+            or_dash(self.expires_at, local_time),
             self.description.clone(),
         ]
     }
@@ -202,9 +237,9 @@ impl Row for Backup {
 struct BackupList(Vec<Backup>);
 
 impl Show for BackupList {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.0.iter().all(|backup| backup.contents.is_none()) {
-            return self.0.people();
+            return self.0.to_text();
         }
         let header = [<Backup as Row>::HEADER, &["contains"][..]].concat();
         let row = |backup: &Backup| {
@@ -217,14 +252,14 @@ impl Show for BackupList {
 }
 
 impl Show for Backup {
-    fn people(&self) -> String {
-        let took = self.finished_at.map(|t| t.seconds_since(self.created_at));
+    fn to_text(&self) -> String {
+        let duration = self.finished_at.map(|time| time.seconds_since(self.created_at));
         let mut fields = vec![
             ("id", self.id.clone()),
             ("cluster", self.cluster.clone()),
             ("description", self.description.clone()),
             ("kind", kind(self)),
-            ("status", status_word(&self.status, self.cancelled)),
+            ("status", status_name(&self.status, self.cancelled)),
             ("verification", verification(&self.proof)),
             (
                 "engine",
@@ -236,49 +271,55 @@ impl Show for Backup {
             ),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
             ("size", or_dash(self.data_bytes, bytes)),
-            ("data as of", or_dash(self.data_as_of, local)),
-            ("created", local(self.created_at)),
-            ("duration", or_dash(took, seconds)),
+            ("data as of", or_dash(self.data_as_of, local_time)),
+            ("created", local_time(self.created_at)),
+            ("duration", or_dash(duration, seconds)),
             ("kept", self.keep_reason.clone()),
-            ("expires", or_dash(self.expires_at, local)),
+            ("expires", or_dash(self.expires_at, local_time)),
             ("pinned", yes_no(self.pinned)),
         ];
         fields.extend(self.contents.clone().map(|contents| ("contains", contents)));
         fields.extend(self.left_out.clone().map(|rows| ("left out", rows)));
-        fields.extend(self.group_backup.clone().map(|g| ("group backup", g)));
-        fields.extend(self.deleting_until.map(|t| ("undelete until", local(t))));
-        fields.extend(self.drill.as_ref().map(|d| {
-            let result = if d.ok { "passed" } else { "failed" };
+        fields.extend(self.group_backup.clone().map(|group| ("group backup", group)));
+        fields.extend(self.deleting_until.map(|time| ("undelete until", local_time(time))));
+        fields.extend(self.drill.as_ref().map(|test| {
+            let result = if test.ok { "passed" } else { "failed" };
             // A test that broke off has no duration.
-            let took =
-                if d.seconds > 0.0 { format!(" in {}", seconds(d.seconds)) } else { String::new() };
-            ("last restore test", format!("{result}{took} at {}", local(d.at)))
+            let duration = if test.seconds > 0.0 {
+                format!(" in {}", seconds(test.seconds))
+            } else {
+                String::new()
+            };
+            ("last restore test", format!("{result}{duration} at {}", local_time(test.at)))
         }));
         fields.extend(self.error.clone().filter(|_| !self.cancelled).map(|e| ("error", e)));
-        let copy = |c: &mainstay_api_types::BackupCopy| {
-            let unlocked =
-                c.lock_error.as_ref().map(|e| format!("; not locked: {e}")).unwrap_or_default();
-            let why = c
+        let copy = |copy_row: &mainstay_api_types::BackupCopy| {
+            let unlocked = copy_row
+                .lock_error
+                .as_ref()
+                .map(|e| format!("; not locked: {e}"))
+                .unwrap_or_default();
+            let detail = copy_row
                 .error
                 .as_ref()
-                .or(c.keep_reason.as_ref())
+                .or(copy_row.keep_reason.as_ref())
                 .map(|e| format!(": {e}"))
                 .unwrap_or_default()
                 + &unlocked;
             let status = if self.cancelled {
                 "cancelled".into()
             } else {
-                format!("{}{why}", word(&c.status))
+                format!("{}{detail}", variant_name(&copy_row.status))
             };
             let snapshot =
-                c.snapshot.as_deref().map_or("-".into(), |s| s.chars().take(12).collect());
+                copy_row.snapshot.as_deref().map_or("-".into(), |id| id.chars().take(12).collect());
             vec![
-                c.storage.clone(),
+                copy_row.storage.clone(),
                 status,
-                or_dash(c.added_bytes, bytes),
-                or_dash(c.verified_at, local),
-                or_dash(c.locked_until, local),
-                or_dash(c.expires_at, local),
+                or_dash(copy_row.added_bytes, bytes),
+                or_dash(copy_row.verified_at, local_time),
+                or_dash(copy_row.locked_until, local_time),
+                or_dash(copy_row.expires_at, local_time),
                 snapshot,
             ]
         };
@@ -286,8 +327,9 @@ impl Show for Backup {
             &["storage", "status", "new data", "verified", "locked until", "expires", "snapshot"],
             self.copies.iter().map(copy),
         );
-        let check =
-            |c: &mainstay_model::backup::Check| vec![c.name.clone(), passed(c), c.detail.clone()];
+        let check = |check_row: &mainstay_model::backup::Check| {
+            vec![check_row.name.clone(), check_result(check_row), check_row.detail.clone()]
+        };
         let checks = if self.checks.is_empty() {
             String::new()
         } else {
@@ -297,24 +339,32 @@ impl Show for Backup {
     }
 }
 
-fn by_hand(copy: &CopyCommands) -> String {
+/// Formats the commands that restore a copy without Mainstay.
+fn manual_restore_text(copy: &CopyCommands) -> String {
     let lines = match &copy.error {
-        Some(why) => format!("  not available now: {}", clean(why)),
-        None => {
-            copy.commands.iter().map(|c| format!("  {}", clean(c))).collect::<Vec<_>>().join("\n")
-        }
+        Some(reason) => format!("  not available now: {}", clean(reason)),
+        None => copy
+            .commands
+            .iter()
+            .map(|command| format!("  {}", clean(command)))
+            .collect::<Vec<_>>()
+            .join("\n"),
     };
-    let beside = if copy.commands.iter().any(|c| c.starts_with("restic ")) { BESIDE } else { "" };
-    format!("To restore without Mainstay from storage {}:\n{lines}\n{beside}", copy.storage)
+    let restic_note = if copy.commands.iter().any(|command| command.starts_with("restic ")) {
+        RESTIC_NOTE
+    } else {
+        ""
+    };
+    format!("To restore without Mainstay from storage {}:\n{lines}\n{restic_note}", copy.storage)
 }
 
-/// What restic may do while Mainstay is at work.
-const BESIDE: &str = "  Reading with restic is always safe; if it misses a file that Mainstay has just replaced, repeat the command.\n  \
+/// Says which restic commands are safe while Mainstay uses the repository.
+const RESTIC_NOTE: &str = "  Reading with restic is always safe; if it misses a file that Mainstay has just replaced, repeat the command.\n  \
                       restic forget and restic prune fail while Mainstay writes to the repository: try\n  \
                       again later. Do not run restic unlock --remove-all before them: they could delete a backup that is being made.\n";
 
 impl Show for Commands {
-    fn people(&self) -> String {
-        self.copies.iter().map(by_hand).collect::<Vec<_>>().join("\n")
+    fn to_text(&self) -> String {
+        self.copies.iter().map(manual_restore_text).collect::<Vec<_>>().join("\n")
     }
 }

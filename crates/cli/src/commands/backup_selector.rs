@@ -3,15 +3,15 @@
 use crate::{
     args::backup::BackupSelector,
     exit::{Failure, Outcome},
-    output::{local, note},
+    output::{local_time, note},
     session::Session,
 };
 use mainstay_api_types::{Backup, routes};
 use mainstay_model::restore::is_latest;
 use std::fmt::Display;
 
-/// The ID of the selected backup.
-pub(super) async fn resolve(s: &Session, selector: BackupSelector) -> Outcome<String> {
+/// Returns the ID of the selected backup.
+pub(super) async fn resolve(session: &Session, selector: BackupSelector) -> Outcome<String> {
     match (is_latest(&selector.backup), selector.from_cluster) {
         (false, None) => Ok(selector.backup),
         (false, Some(_)) => {
@@ -20,20 +20,20 @@ pub(super) async fn resolve(s: &Session, selector: BackupSelector) -> Outcome<St
         (true, None) => {
             Err(Failure::usage("`latest` needs a cluster; name it with --from-cluster"))
         }
-        (true, Some(cluster)) => find_latest(s, &cluster).await,
+        (true, Some(cluster)) => find_latest(session, &cluster).await,
     }
 }
 
-pub(super) async fn find_latest(s: &Session, cluster: &str) -> Outcome<String> {
-    let backup = s.get(routes::show_latest_backup(cluster)).await?;
+pub(super) async fn find_latest(session: &Session, cluster: &str) -> Outcome<String> {
+    let backup = session.get(routes::show_latest_backup(cluster)).await?;
     note(format!("latest: using {}", describe(&backup)));
     Ok(backup.id)
 }
 
 /// Says which backup the server has chosen. The restore does not depend on this, so a backup that
 /// cannot be looked up is named without its time.
-pub(super) async fn tell_backup(s: &Session, id: &str, until: Option<impl Display>) {
-    let backup = match s.get(routes::show_backup(id)).await {
+pub(super) async fn note_backup(session: &Session, id: &str, until: Option<impl Display>) {
+    let backup = match session.get(routes::show_backup(id)).await {
         Ok(backup) => describe(&backup),
         Err(_) => format!("backup {id}, whose time could not be read"),
     };
@@ -42,14 +42,18 @@ pub(super) async fn tell_backup(s: &Session, id: &str, until: Option<impl Displa
     note(format!("using {backup}{replay}"));
 }
 
-/// The same for a restore that has ended.
-pub(super) async fn tell_backup_of_restore(s: &Session, id: &str) {
-    match s.get(routes::show_restore(id)).await {
-        Ok(restore) => tell_backup(s, &restore.backup, restore.until.map(local)).await,
+/// Says which backup a finished restore has used.
+pub(super) async fn note_backup_of_restore(session: &Session, id: &str) {
+    match session.get(routes::show_restore(id)).await {
+        Ok(restore) => note_backup(session, &restore.backup, restore.until.map(local_time)).await,
         Err(_) => note(format!("to see which backup was restored: mainstay restore show {id}")),
     }
 }
 
 fn describe(backup: &Backup) -> String {
-    format!("backup {} from {}", backup.id, local(backup.data_as_of.unwrap_or(backup.created_at)))
+    format!(
+        "backup {} from {}",
+        backup.id,
+        local_time(backup.data_as_of.unwrap_or(backup.created_at))
+    )
 }

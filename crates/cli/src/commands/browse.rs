@@ -10,36 +10,38 @@ use crate::{
 use mainstay_api_types::{DataItem, DataItems, DataRows, routes};
 use mainstay_model::browse::truncate_chars;
 
-pub(crate) async fn run(s: &Session, a: Browse) -> Outcome {
-    let filter = (!a.filter.is_empty()).then(|| a.filter.join(" and "));
+pub(crate) async fn run(session: &Session, args: Browse) -> Outcome {
+    let filter = (!args.filter.is_empty()).then(|| args.filter.join(" and "));
     let query = [
-        ("name", a.name.clone()),
-        ("database", a.database),
-        ("pattern", a.pattern),
+        ("name", args.name.clone()),
+        ("database", args.database),
+        ("pattern", args.pattern),
         ("filter", filter),
-        ("sort", a.sort),
-        ("cursor", a.cursor),
+        ("sort", args.sort),
+        ("cursor", args.cursor),
     ];
-    let next = match a.name {
+    let next_cursor = match args.name {
         Some(_) => {
-            let page =
-                s.get(routes::browse_rows(&a.cluster).with_query(&input::pairs(&query))).await?;
-            s.show(&page).map(|()| page.next_cursor)?
+            let page = session
+                .get(routes::browse_rows(&args.cluster).with_query(&input::query_pairs(&query)))
+                .await?;
+            session.show(&page).map(|()| page.next_cursor)?
         }
         None => {
-            let page =
-                s.get(routes::browse_data(&a.cluster).with_query(&input::pairs(&query))).await?;
-            s.show(&page).map(|()| page.next_cursor)?
+            let page = session
+                .get(routes::browse_data(&args.cluster).with_query(&input::query_pairs(&query)))
+                .await?;
+            session.show(&page).map(|()| page.next_cursor)?
         }
     };
-    next.into_iter().for_each(|cursor| {
+    next_cursor.into_iter().for_each(|cursor| {
         note(format!("there is more; for the next page, add --cursor {cursor}"))
     });
     Ok(Exit::Done)
 }
 
 impl Show for DataItems {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.items.is_empty() {
             let others = Vec::from_iter(
                 self.databases.iter().filter(|name| **name != self.database).cloned(),
@@ -63,7 +65,7 @@ impl Show for DataItems {
 }
 
 impl Show for DataRows {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if let ([_], [row]) = (&self.columns[..], &self.rows[..]) {
             return clean(&nullable(row[0].as_deref()).replace('\t', "    "));
         }
@@ -88,6 +90,6 @@ mod tests {
     fn tabs_and_line_ends_are_told_from_spaces() {
         let rows = ["a b", "a\tb", "a\r\nb"].map(|text| vec![Some(text.to_string())]).to_vec();
         let page = DataRows { columns: vec!["note".into()], rows, ..DataRows::default() };
-        assert_eq!(page.people(), "NOTE\na b\na\\tb\na\\r\\nb");
+        assert_eq!(page.to_text(), "NOTE\na b\na\\tb\na\\r\\nb");
     }
 }

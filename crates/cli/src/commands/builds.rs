@@ -3,7 +3,7 @@
 use crate::{
     args::engine::{ExtensionArgs, Install},
     exit::{Exit, Failure, Outcome},
-    output::{Format, Row, Show, clean, note, word},
+    output::{Format, Row, Show, clean, note, variant_name},
     progress::byte_bar,
     session::Session,
 };
@@ -15,15 +15,15 @@ use mainstay_model::{amount::approximate_size, build, text::pluralize};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
 
-const PART: u64 = 512 << 10;
+const UPLOAD_PART_BYTES: u64 = 512 << 10;
 /// How many differences a row shows.
-const SHOWN: usize = 3;
+const MAX_DETAILS: usize = 3;
 
-pub(crate) async fn list(s: &Session) -> Outcome<()> {
-    let all = s.list(routes::list_engine_builds()).await?;
-    s.show(&all)?;
-    if s.format() != Format::Json {
-        warn(&Vec::from_iter(all.iter().map(BuildOnHosts::build)));
+pub(crate) async fn list(session: &Session) -> Outcome<()> {
+    let builds = session.list(routes::list_engine_builds()).await?;
+    session.show(&builds)?;
+    if session.format() != Format::Json {
+        warn_of_vulnerabilities(&Vec::from_iter(builds.iter().map(BuildOnHosts::build)));
         note(
             "to install one: mainstay engine install NAME@VERSION [--with EXTENSION]; for other engines: mainstay engine list",
         );
@@ -32,31 +32,38 @@ pub(crate) async fn list(s: &Session) -> Outcome<()> {
 }
 
 /// Says which of the builds have known vulnerabilities.
-pub fn warn<'a>(builds: impl IntoIterator<Item = &'a EngineBuild>) {
+pub fn warn_of_vulnerabilities<'a>(builds: impl IntoIterator<Item = &'a EngineBuild>) {
     for warning in builds.into_iter().filter_map(EngineBuild::warning) {
         note(format!("warning: {}", clean(&warning)));
     }
 }
 
-pub(crate) async fn update(s: &Session, engine: Option<String>) -> Outcome<()> {
-    let Some(done) = s.result(routes::update_engines(&UpdateEngines { engine })).await? else {
+pub(crate) async fn update(session: &Session, engine: Option<String>) -> Outcome<()> {
+    let Some(result) =
+        session.perform_for_result(routes::update_engines(&UpdateEngines { engine })).await?
+    else {
         return Ok(());
     };
-    s.show(&done)?;
-    if !done.removed.is_empty() {
+    session.show(&result)?;
+    if !result.removed.is_empty() {
         note(format!(
             "removed {} that nothing needs",
-            pluralize(done.removed.len() as u64, "old build")
+            pluralize(result.removed.len() as u64, "old build")
         ));
     }
-    if !done.builds.is_empty() {
+    if !result.builds.is_empty() {
         note("next, for each cluster: mainstay cluster upgrade NAME");
     }
     Ok(())
 }
 
-/// The engines as the API takes them. Extensions go to those of them that have builds with any.
-pub fn specs(engines: &[Vec<String>], with: &ExtensionArgs, known: &[EngineBuild]) -> Vec<String> {
+/// Converts the engines on the command line to the API's form. `--with` applies to the engines that
+/// have builds with extensions, or to all if none has.
+pub fn engine_specs(
+    engines: &[Vec<String>],
+    with: &ExtensionArgs,
+    known: &[EngineBuild],
+) -> Vec<String> {
     let mut specs: Vec<String> = vec![];
     for word in engines.iter().flatten() {
         // `postgres 18` means one engine.
@@ -72,67 +79,71 @@ pub fn specs(engines: &[Vec<String>], with: &ExtensionArgs, known: &[EngineBuild
     let takes_extensions = |spec: &String| {
         build::matching_builds(spec, known).iter().any(|build| !build.extensions.is_empty())
     };
-    let to_all = !specs.iter().any(takes_extensions);
+    let applies_to_all = !specs.iter().any(takes_extensions);
     specs
         .into_iter()
         .filter_map(|spec| {
-            if to_all || takes_extensions(&spec) { with.version(Some(spec)) } else { Some(spec) }
+            if applies_to_all || takes_extensions(&spec) {
+                with.version(Some(spec))
+            } else {
+                Some(spec)
+            }
         })
         .collect()
 }
 
-pub(crate) async fn install(s: &Session, a: Install) -> Outcome<()> {
-    let engines = match &a.from {
-        None => specs(
-            &a.engines,
-            &a.with,
+pub(crate) async fn install(session: &Session, args: Install) -> Outcome<()> {
+    let engines = match &args.from {
+        None => engine_specs(
+            &args.engines,
+            &args.with,
             &Vec::from_iter(
-                s.list(routes::list_engine_builds()).await?.iter().map(BuildOnHosts::build),
+                session.list(routes::list_engine_builds()).await?.iter().map(BuildOnHosts::build),
             ),
         ),
         Some(file) => {
-            let Some(found) = upload(s, file).await? else { return Ok(()) };
-            let named = specs(&a.engines, &a.with, &found)
+            let Some(uploaded) = upload(session, file).await? else { return Ok(()) };
+            let chosen = engine_specs(&args.engines, &args.with, &uploaded)
                 .iter()
-                .map(|spec| build::choose_build(spec, &found))
+                .map(|spec| build::choose_build(spec, &uploaded))
                 .collect::<Result<Vec<_>, _>>();
-            let has = || found.iter().map(EngineBuild::label).collect::<Vec<_>>().join(", ");
-            let named = named.map_err(|_| {
+            let labels = || uploaded.iter().map(EngineBuild::label).collect::<Vec<_>>().join(", ");
+            let chosen = chosen.map_err(|_| {
                 Failure::usage(format!(
                     "{} does not have all of that; it has {}",
                     file.display(),
-                    has()
+                    labels()
                 ))
             })?;
-            (if named.is_empty() { found } else { named })
+            (if chosen.is_empty() { uploaded } else { chosen })
                 .into_iter()
                 .map(|build| build.id)
                 .collect()
         }
     };
-    let ask = routes::install_engine(&InstallEngines { engines, hosts: a.hosts.concat() });
-    if !s.is_dry_run() {
-        s.plan(&ask).await?.summary.iter().skip(1).for_each(|line| note(clean(line)));
+    let request = routes::install_engine(&InstallEngines { engines, hosts: args.hosts.concat() });
+    if !session.is_dry_run() {
+        session.plan(&request).await?.summary.iter().skip(1).for_each(|line| note(clean(line)));
     }
-    let Some(done) = s.result(ask).await? else { return Ok(()) };
-    if done.repaired > 0 {
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    if result.repaired > 0 {
         note(format!(
             "repaired {}; restart the clusters that run on the build",
-            pluralize(done.repaired, "file")
+            pluralize(result.repaired, "file")
         ));
     }
-    let mut installed = s.list(routes::list_engine_builds()).await?;
-    installed.retain(|build| done.builds.contains(&build.id));
-    s.show(&installed)
+    let mut installed = session.list(routes::list_engine_builds()).await?;
+    installed.retain(|build| result.builds.contains(&build.id));
+    session.show(&installed)
 }
 
-/// The builds in the file. `None` in a dry run.
-async fn upload(s: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
+/// Uploads a bundle in parts and returns its builds, or `None` in a dry run.
+async fn upload(session: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
     let unreadable =
         |e: std::io::Error| Failure::usage(format!("cannot read {}: {e}", file.display()));
-    let mut from = tokio::fs::File::open(file).await.map_err(unreadable)?;
-    let found = from.metadata().await.map_err(unreadable)?;
-    if found.is_dir() {
+    let mut reader = tokio::fs::File::open(file).await.map_err(unreadable)?;
+    let metadata = reader.metadata().await.map_err(unreadable)?;
+    if metadata.is_dir() {
         return Err(Failure::usage(format!(
             "{} is a directory; name the bundle or the .tar.gz itself",
             file.display()
@@ -140,58 +151,62 @@ async fn upload(s: &Session, file: &Path) -> Outcome<Option<Vec<EngineBuild>>> {
     }
     let id = format!("{:032x}", rand::random::<u128>());
     let import = routes::import_engine(&id);
-    if s.is_dry_run() {
-        s.unchecked(
-            import,
-            &format!(
-                "upload {} ({}) and install its builds",
-                file.display(),
-                approximate_size(found.len())
-            ),
-        )
-        .await?;
+    if session.is_dry_run() {
+        session
+            .send_or_describe(
+                import,
+                &format!(
+                    "upload {} ({}) and install its builds",
+                    file.display(),
+                    approximate_size(metadata.len())
+                ),
+            )
+            .await?;
         return Ok(None);
     }
     let mut offset = 0;
-    let bar = byte_bar(found.is_file().then_some(found.len()));
+    let bar = byte_bar(metadata.is_file().then_some(metadata.len()));
     loop {
         let mut data = vec![];
-        let length =
-            (&mut from).take(PART).read_to_end(&mut data).await.map_err(unreadable)? as u64;
-        s.send(&routes::upload_engine(&id, &DumpPart { offset, data })).await?;
+        let length = (&mut reader)
+            .take(UPLOAD_PART_BYTES)
+            .read_to_end(&mut data)
+            .await
+            .map_err(unreadable)? as u64;
+        session.send(&routes::upload_engine(&id, &DumpPart { offset, data })).await?;
         offset += length;
         bar.iter().for_each(|bar| bar.set_position(offset));
-        if length < PART {
+        if length < UPLOAD_PART_BYTES {
             drop(bar);
             note(format!("{} uploaded", approximate_size(offset)));
-            return Ok(Some(s.send(&import).await?.items));
+            return Ok(Some(session.send(&import).await?.items));
         }
     }
 }
 
-pub(crate) async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
-    let all = s.list(routes::list_engine_builds()).await?;
+pub(crate) async fn verify(session: &Session, engines: Vec<String>) -> Outcome {
+    let builds = session.list(routes::list_engine_builds()).await?;
     let installed: Vec<EngineBuild> =
-        all.iter().filter(|build| !build.hosts.is_empty()).map(BuildOnHosts::build).collect();
+        builds.iter().filter(|build| !build.hosts.is_empty()).map(BuildOnHosts::build).collect();
     let mut ids: Vec<String> = if engines.is_empty() {
         installed.iter().map(|build| build.id.clone()).collect()
     } else {
         vec![]
     };
-    for spec in specs(&[engines], &ExtensionArgs::default(), &[]) {
-        let found = build::matching_builds(&spec, &installed);
+    for spec in engine_specs(&[engines], &ExtensionArgs::default(), &[]) {
+        let matching = build::matching_builds(&spec, &installed);
         // The server says why there is none.
-        ids.extend(if found.is_empty() {
+        ids.extend(if matching.is_empty() {
             vec![spec]
         } else {
-            found.into_iter().map(|build| build.id).collect()
+            matching.into_iter().map(|build| build.id).collect()
         });
     }
     let mut checks = vec![];
     for id in ids {
-        checks.extend(s.send(&routes::verify_engine(&id)).await?.items);
+        checks.extend(session.send(&routes::verify_engine(&id)).await?.items);
     }
-    s.show(&checks)?;
+    session.show(&checks)?;
     match [BuildState::Changed, BuildState::Unknown]
         .iter()
         .find_map(|state| checks.iter().find(|check| check.state == *state))
@@ -212,18 +227,18 @@ pub(crate) async fn verify(s: &Session, engines: Vec<String>) -> Outcome {
     }
 }
 
-pub(crate) async fn remove(s: &Session, engine: &str) -> Outcome<()> {
-    match s.perform(routes::remove_engine(engine)).await? {
-        Some(done) if s.format() == Format::Json => s.show(&done),
+pub(crate) async fn remove(session: &Session, engine: &str) -> Outcome<()> {
+    match session.perform(routes::remove_engine(engine)).await? {
+        Some(result) if session.format() == Format::Json => session.show(&result),
         Some(_) => crate::output::write(&format!("{} is removed", clean(engine))),
         None => Ok(()),
     }
 }
 
 impl Show for EnginesUpdated {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.summary.is_empty() {
-            BuildCheck::NONE.into()
+            BuildCheck::EMPTY_MESSAGE.into()
         } else {
             clean(&self.summary.join("\n"))
         }
@@ -231,7 +246,7 @@ impl Show for EnginesUpdated {
 }
 
 impl Row for BuildOnHosts {
-    const NONE: &'static str = "Mainstay has no builds for this kind of processor";
+    const EMPTY_MESSAGE: &'static str = "Mainstay has no builds for this kind of processor";
     const HEADER: &'static [&'static str] =
         &["name", "version", "with", "build", "download", "disk", "replaced by", "installed on"];
     fn cells(&self) -> Vec<String> {
@@ -263,11 +278,17 @@ impl Row for BuildOnHosts {
 }
 
 impl Row for BuildCheck {
-    const NONE: &'static str = "no builds are installed; packages of the machine are not checked";
+    const EMPTY_MESSAGE: &'static str =
+        "no builds are installed; packages of the machine are not checked";
     const HEADER: &'static [&'static str] = &["build", "host", "state", "details"];
     fn cells(&self) -> Vec<String> {
-        let more = if self.details.len() > SHOWN { "; and more" } else { "" };
-        let details = clean(&self.details[..self.details.len().min(SHOWN)].join("; "));
-        vec![self.build.clone(), self.host.clone(), word(&self.state), format!("{details}{more}")]
+        let more = if self.details.len() > MAX_DETAILS { "; and more" } else { "" };
+        let details = clean(&self.details[..self.details.len().min(MAX_DETAILS)].join("; "));
+        vec![
+            self.build.clone(),
+            self.host.clone(),
+            variant_name(&self.state),
+            format!("{details}{more}"),
+        ]
     }
 }

@@ -1,7 +1,7 @@
 //! `mainstay engine bundle` and `engine install --into`, which download in this process and need no
 //! server.
 
-use super::builds::specs;
+use super::builds::engine_specs;
 use crate::{
     args::{
         Common,
@@ -29,22 +29,22 @@ use tempfile::TempDir;
 
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
 
-pub fn bundle(common: &Common, a: Bundle) -> LocalBoxFuture<'_, Outcome> {
-    Box::pin(download_to_file(common, a))
+pub fn bundle(common: &Common, args: Bundle) -> LocalBoxFuture<'_, Outcome> {
+    Box::pin(download_to_file(common, args))
 }
 
 pub fn unpack<'a>(
     common: &'a Common,
-    a: &'a Install,
+    args: &'a Install,
     dir: &'a Path,
 ) -> LocalBoxFuture<'a, Outcome> {
-    Box::pin(download_to_dir(common, a, dir))
+    Box::pin(download_to_dir(common, args, dir))
 }
 
-async fn download_to_file(common: &Common, a: Bundle) -> Outcome {
-    let catalogue = load_catalogue(&a.source)?;
-    let builds = choose(&catalogue, &a.engines, &a.with, &a.arch)?;
-    let file = std::path::absolute(&a.file).map_err(Error::from)?;
+async fn download_to_file(common: &Common, args: Bundle) -> Outcome {
+    let catalogue = load_catalogue(&args.source)?;
+    let builds = choose_builds(&catalogue, &args.engines, &args.with, &args.arch)?;
+    let file = std::path::absolute(&args.file).map_err(Error::from)?;
     if file.is_dir() {
         return Err(Failure::usage(format!(
             "{} is a directory; name a file, such as engines.tar",
@@ -57,27 +57,27 @@ async fn download_to_file(common: &Common, a: Bundle) -> Outcome {
             format!("{} exists; to replace it, repeat the command with --yes", file.display()),
         ));
     }
-    let builds = if a.update { newest(&catalogue, builds).await? } else { builds };
+    let builds = if args.update { find_newest(&catalogue, builds).await? } else { builds };
     if !common.dry_run {
         let (scratch, cache) = fetch(&catalogue, &builds, &file).await?;
-        let new = scratch.path().join("bundle");
+        let partial = scratch.path().join("bundle");
         let write = || {
-            write_bundle(&builds, &cache, BufWriter::new(std::fs::File::create(&new)?))?;
-            std::fs::File::open(&new)?.sync_all()?;
-            Ok(std::fs::rename(&new, &file)?)
+            write_bundle(&builds, &cache, BufWriter::new(std::fs::File::create(&partial)?))?;
+            std::fs::File::open(&partial)?.sync_all()?;
+            Ok(std::fs::rename(&partial, &file)?)
         };
         write().map_err(|e: Error| e.context(file.display()))?;
         note(format!(
             "next, on the other machine: mainstay engine install --from {}",
-            a.file.display()
+            args.file.display()
         ));
     }
     show(common, &builds)
 }
 
-async fn download_to_dir(common: &Common, a: &Install, dir: &Path) -> Outcome {
+async fn download_to_dir(common: &Common, args: &Install, dir: &Path) -> Outcome {
     let catalogue = load_catalogue(&BuildSourceArgs::from_environment().map_err(Failure::usage)?)?;
-    let builds = choose(&catalogue, &a.engines, &a.with, ARCH)?;
+    let builds = choose_builds(&catalogue, &args.engines, &args.with, ARCH)?;
     let dir = std::path::absolute(dir).map_err(Error::from)?;
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };
     if dir.symlink_metadata().is_ok()
@@ -100,8 +100,8 @@ async fn download_to_dir(common: &Common, a: &Install, dir: &Path) -> Outcome {
     show(common, &builds)
 }
 
-/// Each build's successor in the channel, or the build itself if it has none.
-async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>> {
+/// Replaces each build with its successor in the channel, if it has one.
+async fn find_newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>> {
     let scratch = tempfile::tempdir().map_err(Error::from)?;
     let installs = Installs::open(scratch.path().into());
     let progress = Progress::default();
@@ -118,26 +118,26 @@ async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>
         .collect())
 }
 
-fn entry(build: &Build) -> EngineBuild {
+fn to_engine_build(build: &Build) -> EngineBuild {
     build.to_engine_build(false, build.files.iter().map(|file| file.size).sum())
 }
 
-fn choose(
+fn choose_builds(
     catalogue: &Catalogue,
     engines: &[Vec<String>],
     with: &ExtensionArgs,
     arch: &str,
 ) -> Outcome<Vec<Build>> {
     let known: Vec<EngineBuild> =
-        catalogue.builds.iter().filter(|build| build.arch == arch).map(entry).collect();
-    let chosen = specs(engines, with, &known)
+        catalogue.builds.iter().filter(|build| build.arch == arch).map(to_engine_build).collect();
+    let chosen = engine_specs(engines, with, &known)
         .iter()
         .map(|spec| build::choose_build(spec, &known))
         .collect::<Result<Vec<_>, _>>()?;
     Ok(catalogue
         .builds
         .iter()
-        .filter(|build| chosen.iter().any(|one| one.id == build.id))
+        .filter(|build| chosen.iter().any(|chosen| chosen.id == build.id))
         .cloned()
         .collect())
 }
@@ -163,12 +163,12 @@ async fn fetch(
     for build in builds {
         note(format!(
             "downloading {} ({})",
-            entry(build).label(),
+            to_engine_build(build).label(),
             approximate_size(cache.missing_bytes(build))
         ));
         let progress = Progress::default();
         let bar = byte_bar(Some(cache.missing_bytes(build)));
-        let shown = async {
+        let update_bar = async {
             loop {
                 tokio::time::sleep(BAR_INTERVAL).await;
                 bar.iter().for_each(|bar| bar.set_position(progress.sample().done));
@@ -177,14 +177,16 @@ async fn fetch(
         tokio::select! {
             done = download(build, &cache, catalogue.mirror.as_ref(), &progress) => done?,
             _ = tokio::signal::ctrl_c() => return Err(Failure::new(Exit::Interrupted, "interrupted; nothing was written")),
-            () = shown => {}
+            () = update_bar => {}
         }
     }
     Ok((scratch, cache))
 }
 
 fn show(common: &Common, builds: &[Build]) -> Outcome {
-    let rows: Vec<BuildOnHosts> =
-        builds.iter().map(|build| BuildOnHosts::new(entry(build), vec![], vec![])).collect();
+    let rows: Vec<BuildOnHosts> = builds
+        .iter()
+        .map(|build| BuildOnHosts::new(to_engine_build(build), vec![], vec![]))
+        .collect();
     output::show(&rows, common.output.unwrap_or_default()).map(|()| Exit::Done)
 }

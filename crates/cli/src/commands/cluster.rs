@@ -4,18 +4,18 @@
 use crate::{args::cluster::FirstSchedule, exit::Outcome, session::Session};
 use mainstay_api_types::{Cluster, SetSchedule, routes};
 
-pub(crate) async fn get(s: &Session, name: &str) -> Outcome<Cluster> {
-    s.get(routes::show_cluster(name)).await
+pub(crate) async fn get(session: &Session, name: &str) -> Outcome<Cluster> {
+    session.get(routes::show_cluster(name)).await
 }
 
-/// `None` where nothing was said of it: a server that does not know the field yet takes the
-/// request.
-pub(super) fn first_schedule(a: FirstSchedule) -> Option<SetSchedule> {
-    let times = a.backup_times;
-    let time_zone = a.backup_time_zone;
-    let storages = a.backup_storages.concat();
+/// Builds the first schedule. Returns `None` if no option is given, so that an older server, which
+/// does not know the field, accepts the request.
+pub(super) fn first_schedule(args: FirstSchedule) -> Option<SetSchedule> {
+    let times = args.backup_times;
+    let time_zone = args.backup_time_zone;
+    let storages = args.backup_storages.concat();
     let storages = (!storages.is_empty()).then_some(storages);
     let times = times.map(|times| times.into_iter().collect());
-    let is_said = times.is_some() || time_zone.is_some() || storages.is_some();
-    is_said.then(|| SetSchedule { times, time_zone, storages, ..SetSchedule::default() })
+    let is_given = times.is_some() || time_zone.is_some() || storages.is_some();
+    is_given.then(|| SetSchedule { times, time_zone, storages, ..SetSchedule::default() })
 }

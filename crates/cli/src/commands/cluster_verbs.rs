@@ -11,7 +11,8 @@ use crate::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{
-        Format, Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no,
+        Format, Row, Show, card, cell, in_local_time, local_time, note, or_dash, seconds,
+        variant_name, yes_no,
     },
     session::Session,
 };
@@ -27,93 +28,95 @@ use mainstay_model::{
 };
 use serde::Serialize;
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Create(a) => create(s, *a).await,
-        Verb::Attach(a) => super::attached::attach(s, a).await,
-        Verb::List { deleted } => list(s, deleted).await,
-        Verb::Show { cluster, explain_failover: false } => show(s, &cluster.name).await,
+        Verb::Create(args) => create(session, *args).await,
+        Verb::Attach(args) => super::attached::attach(session, args).await,
+        Verb::List { deleted } => list(session, deleted).await,
+        Verb::Show { cluster, explain_failover: false } => show(session, &cluster.name).await,
         Verb::Show { cluster, explain_failover: true } => {
-            coordination::explain(s, &get(s, &cluster.name).await?)
+            coordination::explain_failover(session, &get(session, &cluster.name).await?)
         }
         Verb::Replication { cluster, mode } => {
             let body = PatchCluster {
                 replication: serde_json::from_value(mode.into()).ok(),
                 ..PatchCluster::default()
             };
-            let changed = s
-                .at_once(
+            let changed = session
+                .send_or_plan(
                     routes::patch_cluster(&cluster.name, &body),
                     &format!("change the replication of {}", cluster.name),
                 )
                 .await?;
-            changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
+            changed.map_or(Ok(Exit::Done), |changed| show_cluster(session, &changed))
         }
-        Verb::Delete(a) => delete(s, a).await,
-        Verb::Undelete(a) => recycle_bin::undelete(s, a).await,
-        Verb::BackupPolicy(a) => recycle_bin::policy(s, a).await,
-        Verb::Assertions(a) => assertions::run(s, a).await,
-        Verb::Stop(a) => stop(s, &a.name).await,
-        Verb::Start(a) if a.empty => start_empty(s, &a.cluster.name).await,
-        Verb::Start(a) => show_after(s, routes::start_cluster(&a.cluster.name)).await,
-        Verb::Storages(a) => super::offsite::cluster_storages(s, a).await,
-        Verb::Restart(a) => super::resize::run(s, &a.cluster, None, a.timing).await,
-        Verb::Resize(a) => super::resize::resize(s, a).await,
-        Verb::Maintenance(a) => super::maintenance::run(s, a).await,
-        Verb::Shards(a) => shards::run(s, a).await,
-        Verb::Activity(a) => super::activity::run(s, a).await,
-        Verb::Trend(a) => super::query_analysis::trend(s, a).await,
-        Verb::Explain(a) => super::query_analysis::explain(s, a).await,
-        Verb::IndexAdvice(a) => super::query_analysis::index_advice(s, a).await,
-        Verb::Browse(a) => super::browse::run(s, a).await,
-        Verb::Topics(a) => super::objects::run(s, a, ObjectKind::Topics).await,
-        Verb::Queues(a) => super::objects::run(s, a, ObjectKind::Queues).await,
-        Verb::Indices(a) => super::objects::run(s, a, ObjectKind::Indices).await,
-        Verb::Slots(a) => super::db_user::slots(s, a).await,
-        Verb::Reindex(a) => reindex(s, &a.name).await,
-        Verb::Rotate(a) => rotate(s, &a.name).await,
-        Verb::MoveEndpoint(a) => show_after(s, routes::move_endpoint(&a.name)).await,
-        Verb::Pooling(a) => pooling(s, a).await,
-        Verb::ExtraEndpoint(a) => set_or_show_extra_endpoint(s, a).await,
-        Verb::Connect(a) => connect::run(s, a).await,
-        Verb::Resync(a) => resync(s, &a.name, a.nodes.concat(), a.rewind).await,
-        Verb::Repair(a) => super::repair::run(s, &a.cluster.name).await,
-        Verb::Protect(a) => {
-            let on = a.state == Switch::On;
-            switch(
-                s,
-                a,
+        Verb::Delete(args) => delete(session, args).await,
+        Verb::Undelete(args) => recycle_bin::undelete(session, args).await,
+        Verb::BackupPolicy(args) => recycle_bin::policy(session, args).await,
+        Verb::Assertions(args) => assertions::run(session, args).await,
+        Verb::Stop(args) => stop(session, &args.name).await,
+        Verb::Start(args) if args.empty => start_empty(session, &args.cluster.name).await,
+        Verb::Start(args) => show_after(session, routes::start_cluster(&args.cluster.name)).await,
+        Verb::Storages(args) => super::offsite::cluster_storages(session, args).await,
+        Verb::Restart(args) => {
+            super::resize::resize_or_restart(session, &args.cluster, None, args.timing).await
+        }
+        Verb::Resize(args) => super::resize::resize(session, args).await,
+        Verb::Maintenance(args) => super::maintenance::run(session, args).await,
+        Verb::Shards(args) => shards::run(session, args).await,
+        Verb::Activity(args) => super::activity::run(session, args).await,
+        Verb::Trend(args) => super::query_analysis::trend(session, args).await,
+        Verb::Explain(args) => super::query_analysis::explain(session, args).await,
+        Verb::IndexAdvice(args) => super::query_analysis::index_advice(session, args).await,
+        Verb::Browse(args) => super::browse::run(session, args).await,
+        Verb::Topics(args) => super::objects::run(session, args, ObjectKind::Topics).await,
+        Verb::Queues(args) => super::objects::run(session, args, ObjectKind::Queues).await,
+        Verb::Indices(args) => super::objects::run(session, args, ObjectKind::Indices).await,
+        Verb::Slots(args) => super::db_user::run_slots(session, args).await,
+        Verb::Reindex(args) => reindex(session, &args.name).await,
+        Verb::Rotate(args) => rotate(session, &args.name).await,
+        Verb::MoveEndpoint(args) => show_after(session, routes::move_endpoint(&args.name)).await,
+        Verb::Pooling(args) => set_pooling(session, args).await,
+        Verb::ExtraEndpoint(args) => set_or_show_extra_endpoint(session, args).await,
+        Verb::Connect(args) => connect::run(session, args).await,
+        Verb::Resync(args) => resync(session, &args.name, args.nodes.concat(), args.rewind).await,
+        Verb::Repair(args) => super::repair::run(session, &args.cluster.name).await,
+        Verb::Protect(args) => {
+            let on = args.state == Switch::On;
+            switch_feature(
+                session,
+                args,
                 PatchCluster { protected: Some(on), ..PatchCluster::default() },
                 "termination protection",
             )
             .await
         }
-        Verb::Pitr(a) => pitr::set(s, a).await,
-        Verb::Failover(a) => {
-            let on = a.state == Switch::On;
-            switch(
-                s,
-                a,
+        Verb::Pitr(args) => pitr::run(session, args).await,
+        Verb::Failover(args) => {
+            let on = args.state == Switch::On;
+            switch_feature(
+                session,
+                args,
                 PatchCluster { auto_failover: Some(on), ..PatchCluster::default() },
                 "automatic failover",
             )
             .await
         }
-        Verb::Credentials(a) => access::credentials(s, &a.name).await,
-        Verb::CaCertificate => access::ca_certificate(s).await,
-        Verb::Settings(a) => settings::run(s, a).await,
-        Verb::Extensions(a) => extensions::run(s, a).await,
-        Verb::Upgrade(a) => upgrade::run(s, a).await,
-        Verb::Copy(a) => test_copies::copy(s, a).await,
-        Verb::Refresh(a) => test_copies::refresh(s, a).await,
-        Verb::Expire(a) => test_copies::expire(s, a).await,
-        Verb::Allow(a) => access::allow(s, a).await,
-        Verb::Tls(a) => super::connections::tls(s, a).await,
-        Verb::Connections(a) => super::connections::log(s, a).await,
+        Verb::Credentials(args) => access::credentials(session, &args.name).await,
+        Verb::CaCertificate => access::ca_certificate(session).await,
+        Verb::Settings(args) => settings::run(session, args).await,
+        Verb::Extensions(args) => extensions::run(session, args).await,
+        Verb::Upgrade(args) => upgrade::run(session, args).await,
+        Verb::Copy(args) => test_copies::copy(session, args).await,
+        Verb::Refresh(args) => test_copies::refresh(session, args).await,
+        Verb::Expire(args) => test_copies::expire(session, args).await,
+        Verb::Allow(args) => access::allow(session, args).await,
+        Verb::Tls(args) => super::connections::tls(session, args).await,
+        Verb::Connections(args) => super::connections::log(session, args).await,
     }
 }
 
-/// A cluster and what happened to it lately.
+/// A cluster and its latest events.
 #[derive(Serialize)]
 struct Overview {
     #[serde(flatten)]
@@ -122,43 +125,48 @@ struct Overview {
     latest: ClusterEvents,
 }
 
-async fn show(s: &Session, name: &str) -> Outcome {
-    let cluster = get(s, name).await?;
-    let latest = s.get(routes::show_activity(&cluster.id)).await?;
-    s.show(&Overview { cluster, latest })?;
+async fn show(session: &Session, name: &str) -> Outcome {
+    let cluster = get(session, name).await?;
+    let latest = session.get(routes::show_activity(&cluster.id)).await?;
+    session.show(&Overview { cluster, latest })?;
     Ok(Exit::Done)
 }
 
 impl Show for Overview {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let events: String = self
             .latest
             .events
             .iter()
-            .map(|e| format!("\n{}  {}", local(e.at), cell(&e.sentence)))
+            .map(|e| format!("\n{}  {}", local_time(e.at), cell(&e.sentence)))
             .collect();
         let head = if events.is_empty() { "" } else { "\n\nlatest events:" };
-        format!("{}{head}{events}", self.cluster.people())
+        format!("{}{head}{events}", self.cluster.to_text())
     }
 }
 
-fn shown(s: &Session, cluster: &Cluster) -> Outcome {
-    s.show(cluster)?;
+fn show_cluster(session: &Session, cluster: &Cluster) -> Outcome {
+    session.show(cluster)?;
     Ok(Exit::Done)
 }
 
-async fn list(s: &Session, deleted: bool) -> Outcome {
+async fn list(session: &Session, deleted: bool) -> Outcome {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
-    let mut found = s.list(routes::list_clusters().with_query(query)).await?;
+    let mut clusters = session.list(routes::list_clusters().with_query(query)).await?;
     // An older server sends only `deleted_until`.
-    found.retain(|c| {
-        if deleted { c.in_recycle_bin || c.deleted_until.is_some() } else { c.deleted_at.is_none() }
+    clusters.retain(|cluster| {
+        if deleted {
+            cluster.in_recycle_bin || cluster.deleted_until.is_some()
+        } else {
+            cluster.deleted_at.is_none()
+        }
     });
     if deleted {
-        s.show(&found.into_iter().map(recycle_bin::DeletedClusterRow).collect::<Vec<_>>())?;
-    } else if found.is_empty()
-        && s.format() == Format::Table
-        && let Some(used) = crate::project_hint::used_project(s).await
+        session
+            .show(&clusters.into_iter().map(recycle_bin::DeletedClusterRow).collect::<Vec<_>>())?;
+    } else if clusters.is_empty()
+        && session.format() == Format::Table
+        && let Some(used) = crate::project_hint::used_project(session).await
     {
         // A token that is limited to copies counts as a viewer.
         let create = if used.role == Role::Viewer {
@@ -168,96 +176,99 @@ async fn list(s: &Session, deleted: bool) -> Outcome {
         };
         note(format!("no clusters{}{create}", used.hint));
     } else {
-        s.show(&found)?;
+        session.show(&clusters)?;
     }
     Ok(Exit::Done)
 }
 
-async fn create(s: &Session, mut a: Create) -> Outcome {
-    let machines = super::provider::order(s, a.machines, &mut a.plan).await?;
+async fn create(session: &Session, mut args: Create) -> Outcome {
+    let machines = super::provider::order(session, args.machines, &mut args.plan).await?;
     let body = CreateCluster {
-        name: a.name.clone(),
-        engine: a.engine,
-        version: a.with.version(a.version),
+        name: args.name.clone(),
+        engine: args.engine,
+        version: args.with.version(args.version),
         install: false,
-        mode: a.mode.as_deref().and_then(ClusterMode::parse),
-        replicas: a.replicas,
-        shards: a.shards,
-        auto_failover: a.no_auto_failover.then_some(false),
-        plan: a.plan,
-        hosts: crate::input::list(&a.hosts),
+        mode: args.mode.as_deref().and_then(ClusterMode::parse),
+        replicas: args.replicas,
+        shards: args.shards,
+        auto_failover: args.no_auto_failover.then_some(false),
+        plan: args.plan,
+        hosts: crate::input::split_lists(&args.hosts),
         machines,
-        locale: a.locale,
-        settings: a.settings.into_iter().collect(),
-        allow_list: input::list(&a.allow)
+        locale: args.locale,
+        settings: args.settings.into_iter().collect(),
+        allow_list: input::split_lists(&args.allow)
             .into_iter()
             .map(|cidr| AllowListEntry { cidr, note: String::new() })
             .collect(),
-        require_tls: a.require_tls,
-        maintenance_window: a.maintenance.requested_change(),
-        schedule: first_schedule(a.schedule),
-        storages: (!a.storages.is_empty()).then(|| a.storages.concat()),
-        point_in_time: a.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
+        require_tls: args.require_tls,
+        maintenance_window: args.maintenance.requested_change(),
+        schedule: first_schedule(args.schedule),
+        storages: (!args.storages.is_empty()).then(|| args.storages.concat()),
+        point_in_time: args.pitr.then(|| SetPointInTime { on: true, ..SetPointInTime::default() }),
     };
-    let ask = routes::create_cluster(&body);
+    let request = routes::create_cluster(&body);
     if body.machines.is_some() {
-        s.announce(&ask, true).await?;
+        session.announce(&request, true).await?;
     }
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    shown(s, &get(s, done.cluster.as_str()).await?)?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    show_cluster(session, &get(session, result.cluster.as_str()).await?)?;
     note(format!(
         "automatic backups are enabled; to see the schedule: mainstay schedule show {}",
-        a.name
+        args.name
     ));
-    note(format!("next: mainstay cluster credentials {}", a.name));
+    note(format!("next: mainstay cluster credentials {}", args.name));
     Ok(Exit::Done)
 }
 
 /// Runs an operation, and shows its cluster.
-async fn show_after(s: &Session, ask: Request<Operation, ClusterOutput>) -> Outcome {
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    shown(s, &get(s, done.cluster.as_str()).await?)
+async fn show_after(session: &Session, request: Request<Operation, ClusterOutput>) -> Outcome {
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    show_cluster(session, &get(session, result.cluster.as_str()).await?)
 }
 
-async fn pooling(s: &Session, a: crate::args::pooling::Pooling) -> Outcome {
+async fn set_pooling(session: &Session, args: crate::args::pooling::Pooling) -> Outcome {
     let mode =
-        serde_json::from_value(if a.mode == "on" { "transaction" } else { &a.mode }.into()).ok();
+        serde_json::from_value(if args.mode == "on" { "transaction" } else { &args.mode }.into())
+            .ok();
     show_after(
-        s,
+        session,
         routes::set_pooling(
-            &a.cluster.name,
-            &mainstay_api_types::SetPooling { mode, size: a.size },
+            &args.cluster.name,
+            &mainstay_api_types::SetPooling { mode, size: args.size },
         ),
     )
     .await
 }
 
-async fn set_or_show_extra_endpoint(s: &Session, a: ExtraEndpoint) -> Outcome {
-    if let Some(state) = a.state {
+async fn set_or_show_extra_endpoint(session: &Session, args: ExtraEndpoint) -> Outcome {
+    if let Some(state) = args.state {
         let body = SetExtraEndpoint { enabled: state == Switch::On };
-        return show_after(s, routes::set_extra_endpoint(&a.name, &body)).await;
+        return show_after(session, routes::set_extra_endpoint(&args.name, &body)).await;
     }
-    let cluster = get(s, &a.name).await?;
-    let Some(state) = extra_endpoint(&cluster) else {
+    let cluster = get(session, &args.name).await?;
+    let Some(state) = describe_extra_endpoint(&cluster) else {
         return Err(Failure::usage(format!("the engine {} has no extra endpoint", cluster.engine)));
     };
-    if s.format() == Format::Table {
+    if session.format() == Format::Table {
         crate::output::write(&card(&[("extra endpoint", state)]))?;
     } else {
-        s.show(&cluster)?;
+        session.show(&cluster)?;
     }
     Ok(Exit::Done)
 }
 
-async fn reindex(s: &Session, name: &str) -> Outcome {
-    let Some(done) = s.result(routes::reindex_cluster(name)).await? else { return Ok(Exit::Done) };
-    note(format!("indexes rebuilt: {}", done.indexes));
-    shown(s, &get(s, name).await?)
+async fn reindex(session: &Session, name: &str) -> Outcome {
+    let Some(result) = session.perform_for_result(routes::reindex_cluster(name)).await? else {
+        return Ok(Exit::Done);
+    };
+    note(format!("indexes rebuilt: {}", result.indexes));
+    show_cluster(session, &get(session, name).await?)
 }
 
-async fn rotate(s: &Session, name: &str) -> Outcome {
-    let exit = show_after(s, routes::rotate_credentials(name)).await?;
-    if !s.is_dry_run() && !s.common.no_wait {
+async fn rotate(session: &Session, name: &str) -> Outcome {
+    let exit = show_after(session, routes::rotate_credentials(name)).await?;
+    if !session.is_dry_run() && !session.common.no_wait {
         note(format!(
             "the old password no longer works; to see the new one: mainstay cluster credentials {name}"
         ));
@@ -265,75 +276,75 @@ async fn rotate(s: &Session, name: &str) -> Outcome {
     Ok(exit)
 }
 
-async fn start_empty(s: &Session, name: &str) -> Outcome {
-    let cluster = get(s, name).await?;
-    let ask = routes::start_cluster_empty(
+async fn start_empty(session: &Session, name: &str) -> Outcome {
+    let cluster = get(session, name).await?;
+    let request = routes::start_cluster_empty(
         name,
         &mainstay_api_types::Confirm { confirm: Some(cluster.name.clone()) },
     );
-    s.confirm(&ask, &cluster.name).await?;
-    show_after(s, ask).await
+    session.confirm(&request, &cluster.name).await?;
+    show_after(session, request).await
 }
 
-async fn stop(s: &Session, name: &str) -> Outcome {
-    let cluster = get(s, name).await?;
-    let ask = routes::stop_cluster(name);
-    s.confirm(&ask, &cluster.name).await?;
-    if s.perform(ask).await?.is_some() {
-        shown(s, &get(s, &cluster.id).await?)?;
+async fn stop(session: &Session, name: &str) -> Outcome {
+    let cluster = get(session, name).await?;
+    let request = routes::stop_cluster(name);
+    session.confirm(&request, &cluster.name).await?;
+    if session.perform(request).await?.is_some() {
+        show_cluster(session, &get(session, &cluster.id).await?)?;
         note(format!("next: mainstay cluster start {}", cluster.name));
     }
     Ok(Exit::Done)
 }
 
-async fn delete(s: &Session, a: Delete) -> Outcome {
-    if a.now {
-        return recycle_bin::purge(s, &a.name).await;
+async fn delete(session: &Session, args: Delete) -> Outcome {
+    if args.now {
+        return recycle_bin::purge(session, &args.name).await;
     }
-    let cluster = get(s, &a.name).await?;
+    let cluster = get(session, &args.name).await?;
     let body = DeleteCluster {
-        skip_final_backup: a.skip_final_backup,
-        delete_backups: a.delete_backups,
-        keep_backups: a.keep_backups,
-        destroy: a.destroy,
+        skip_final_backup: args.skip_final_backup,
+        delete_backups: args.delete_backups,
+        keep_backups: args.keep_backups,
+        destroy: args.destroy,
         now: false,
         confirm: Some(cluster.name.clone()),
     };
-    let ask = routes::delete_cluster(&a.name, &body);
-    s.confirm(&ask, &cluster.name).await?;
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    let gone = get(s, &cluster.id).await?;
-    s.show(&gone)?;
-    super::provider::note_machines(&done.destroyed_machines, &done.kept_machines);
-    if gone.recoverability.to.is_some() {
+    let request = routes::delete_cluster(&args.name, &body);
+    session.confirm(&request, &cluster.name).await?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let deleted = get(session, &cluster.id).await?;
+    session.show(&deleted)?;
+    super::provider::note_machines(&result.destroyed_machines, &result.kept_machines);
+    if deleted.recoverability.to.is_some() {
         note(format!("to recreate the cluster: mainstay cluster undelete {}", cluster.name));
     }
     Ok(Exit::Done)
 }
 
-async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
-    let cluster = get(s, name).await?;
-    let ask = routes::resync_cluster(
+async fn resync(session: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
+    let cluster = get(session, name).await?;
+    let request = routes::resync_cluster(
         name,
         &Resync { nodes, rewind, confirm: Some(cluster.name.clone()) },
     );
     // A refusal comes before the request for --yes.
-    if !s.common.yes
-        && let Err(refusal) = s.try_plan(&ask).await
+    if !session.common.yes
+        && let Err(refusal) = session.try_plan(&request).await
         && matches!(refusal.kind, ErrorKind::Conflict | ErrorKind::NotFound | ErrorKind::Forbidden)
     {
         return Err(refusal.into());
     }
-    s.confirm(&ask, &cluster.name).await?;
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    let mut rebuilt = get(s, &cluster.id).await?;
+    session.confirm(&request, &cluster.name).await?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let mut rebuilt = get(session, &cluster.id).await?;
     // The rebuilt nodes run, but the server clears their alerts only at its next check.
     rebuilt.alerts.retain(|alert| {
         alert.kind != AlertKind::NodeDown
-            || done.nodes.iter().all(|node| node.as_str() != alert.object)
+            || result.nodes.iter().all(|node| node.as_str() != alert.object)
     });
-    shown(s, &rebuilt)?;
-    for NodeRebuilt { node, rebuild, .. } in done.rebuilt {
+    show_cluster(session, &rebuilt)?;
+    for NodeRebuilt { node, rebuild, .. } in result.rebuilt {
         let name = cluster
             .nodes
             .iter()
@@ -358,16 +369,25 @@ async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Ou
     Ok(Exit::Done)
 }
 
-async fn switch(s: &Session, a: SwitchArgs, body: PatchCluster, what: &str) -> Outcome {
-    let act = if a.state == Switch::On { "enable" } else { "disable" };
-    let changed = s
-        .at_once(routes::patch_cluster(&a.name, &body), &format!("{act} {what} of {}", a.name))
+/// Turns a feature of the cluster on or off with the patch in `body`.
+async fn switch_feature(
+    session: &Session,
+    args: SwitchArgs,
+    body: PatchCluster,
+    feature: &str,
+) -> Outcome {
+    let verb = if args.state == Switch::On { "enable" } else { "disable" };
+    let changed = session
+        .send_or_plan(
+            routes::patch_cluster(&args.name, &body),
+            &format!("{verb} {feature} of {}", args.name),
+        )
         .await?;
-    changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
+    changed.map_or(Ok(Exit::Done), |changed| show_cluster(session, &changed))
 }
 
 impl Row for Cluster {
-    const NONE: &'static str =
+    const EMPTY_MESSAGE: &'static str =
         "no clusters; create one with `mainstay cluster create NAME --engine ENGINE`";
     const HEADER: &'static [&'static str] = &[
         "name",
@@ -388,26 +408,30 @@ impl Row for Cluster {
             self.engine.clone(),
             self.version.clone(),
             mode(self),
-            word(&self.status),
+            variant_name(&self.status),
             self.nodes.len().to_string(),
             format!("{}:{}", endpoint.host, endpoint.port),
-            or_dash(self.recoverability.to, local),
-            or_dash(self.offsite.to, local),
+            or_dash(self.recoverability.to, local_time),
+            or_dash(self.offsite.to, local_time),
             or_dash(self.copy.as_ref(), |copy| {
                 copy.expires_at
-                    .map_or_else(|| "yes".to_string(), |at| format!("expires {}", local(at)))
+                    .map_or_else(|| "yes".to_string(), |at| format!("expires {}", local_time(at)))
             }),
         ]
     }
 }
 
 fn node_endpoints(cluster: &Cluster) -> Option<String> {
-    let all: Vec<_> =
-        cluster.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();
-    (!all.is_empty()).then(|| all.join(", "))
+    let addresses: Vec<_> = cluster
+        .endpoints
+        .nodes
+        .iter()
+        .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
+        .collect();
+    (!addresses.is_empty()).then(|| addresses.join(", "))
 }
 
-fn extra_endpoint(cluster: &Cluster) -> Option<String> {
+fn describe_extra_endpoint(cluster: &Cluster) -> Option<String> {
     let extra = cluster.endpoints.extra.as_ref()?;
     Some(match &extra.endpoint {
         Some(endpoint) => format!("{} ({})", endpoint.url, extra.title),
@@ -418,113 +442,135 @@ fn extra_endpoint(cluster: &Cluster) -> Option<String> {
     })
 }
 
-impl Show for Cluster {
-    fn people(&self) -> String {
-        let reason = self.status_reason.as_ref().map(|r| format!(": {r}")).unwrap_or_default();
-        let allowed = if self.allow_list.is_empty() {
-            "any address (the allow-list is empty)".into()
-        } else {
-            self.allow_list.iter().map(|e| e.cidr.to_string()).collect::<Vec<_>>().join(", ")
-        };
-        let mut fields = vec![
-            ("name", self.name.clone()),
-            ("id", self.id.clone()),
-            ("project", self.project.clone()),
-            (
-                "engine",
-                super::engine::with_build(&self.engine, &self.version, self.build.as_deref()),
-            ),
-            ("mode", mode(self)),
-            ("status", format!("{}{reason}", word(&self.status))),
-            ("read-write", self.endpoints.read_write.url.clone()),
-            ("read-only", or_dash(self.endpoints.read_only.as_ref(), |e| e.url.clone())),
-            ("allowed addresses", allowed),
-            ("TLS", if self.require_tls { "required" } else { "optional" }.into()),
-            ("protected", yes_no(self.protected)),
-            ("automatic failover", yes_no(self.auto_failover)),
-            ("created", local(self.created_at)),
-            ("recovery", self.recoverability.sentence.clone()),
-            ("copies", self.recoverability.three_two_one.clone()),
-        ];
-        // An older server sends neither.
-        if !self.storages.is_empty() {
-            fields.extend([
-                ("off-site", self.offsite.sentence.clone()),
-                ("storages", self.storages.join(", ")),
-            ]);
-        }
-        if self.attached {
-            fields.retain(|(name, _)| {
-                ![
-                    "mode",
-                    "read-write",
-                    "read-only",
-                    "allowed addresses",
-                    "TLS",
-                    "automatic failover",
-                ]
+/// Returns the main fields of `cluster show`.
+fn main_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
+    let reason =
+        cluster.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let allowed = if cluster.allow_list.is_empty() {
+        "any address (the allow-list is empty)".into()
+    } else {
+        cluster.allow_list.iter().map(|e| e.cidr.to_string()).collect::<Vec<_>>().join(", ")
+    };
+    let mut fields = vec![
+        ("name", cluster.name.clone()),
+        ("id", cluster.id.clone()),
+        ("project", cluster.project.clone()),
+        (
+            "engine",
+            super::engine::with_build(&cluster.engine, &cluster.version, cluster.build.as_deref()),
+        ),
+        ("mode", mode(cluster)),
+        ("status", format!("{}{reason}", variant_name(&cluster.status))),
+        ("read-write", cluster.endpoints.read_write.url.clone()),
+        ("read-only", or_dash(cluster.endpoints.read_only.as_ref(), |e| e.url.clone())),
+        ("allowed addresses", allowed),
+        ("TLS", if cluster.require_tls { "required" } else { "optional" }.into()),
+        ("protected", yes_no(cluster.protected)),
+        ("automatic failover", yes_no(cluster.auto_failover)),
+        ("created", local_time(cluster.created_at)),
+        ("recovery", cluster.recoverability.sentence.clone()),
+        ("copies", cluster.recoverability.three_two_one.clone()),
+    ];
+    // An older server sends neither.
+    if !cluster.storages.is_empty() {
+        fields.extend([
+            ("off-site", cluster.offsite.sentence.clone()),
+            ("storages", cluster.storages.join(", ")),
+        ]);
+    }
+    if cluster.attached {
+        fields.retain(|(name, _)| {
+            !["mode", "read-write", "read-only", "allowed addresses", "TLS", "automatic failover"]
                 .contains(name)
-            });
-            fields.push((
-                "attached at",
-                format!("{}:{}", self.endpoints.read_write.host, self.endpoints.read_write.port),
-            ));
-        }
-        fields.extend(node_endpoints(self).map(|text| ("endpoints of the nodes", text)));
-        fields.extend(extra_endpoint(self).map(|text| ("extra endpoint", text)));
-        fields.extend(self.host_failover.iter().map(|f| ("host failure", host_failure(self, f))));
-        fields.extend(self.pooling.iter().map(|p| {
-            let problem =
-                p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
-            (
-                "pooled",
-                format!(
-                    "{} ({} mode, pool size {}){problem}",
-                    p.endpoint.url,
-                    word(&p.mode),
-                    p.size
-                ),
-            )
-        }));
-        fields.extend(
-            self.size
-                .as_ref()
-                .map(super::resize::in_words)
-                .or(self.plan.clone())
-                .map(|plan| ("plan", plan)),
-        );
-        let sized_apart = self.nodes.iter().filter(|node| node.size != self.size);
-        fields.extend(sized_apart.filter_map(|n| {
-            Some((
-                "other size",
-                format!("{}: {}", n.name, super::resize::in_words(n.size.as_ref()?)),
-            ))
-        }));
-        let receiver = self
-            .nodes
+        });
+        fields.push((
+            "attached at",
+            format!("{}:{}", cluster.endpoints.read_write.host, cluster.endpoints.read_write.port),
+        ));
+    }
+    fields
+}
+
+/// Returns the fields that only some clusters have.
+fn optional_fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
+    let mut fields =
+        Vec::from_iter(node_endpoints(cluster).map(|text| ("endpoints of the nodes", text)));
+    fields.extend(describe_extra_endpoint(cluster).map(|text| ("extra endpoint", text)));
+    fields.extend(
+        cluster
+            .host_failover
             .iter()
-            .find(|n| n.receives_clients && self.mode == ClusterMode::MultiPrimary);
-        fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
-        fields.extend(super::node_limits::fields(&self.nodes));
-        fields.extend(
-            self.copy.iter().filter(|_| self.deleted_at.is_none()).flat_map(test_copies::fields),
-        );
-        fields.extend(super::maintenance::fields(self));
-        fields
-            .extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", pitr::line(p))));
-        fields.extend(
-            self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))),
-        );
-        fields.extend(self.deleted_at.map(|t| ("deleted", local(t))));
-        fields.extend(self.deleted_until.map(|t| ("undelete until", local(t))));
+            .map(|failover| ("host failure", describe_host_failure(cluster, failover))),
+    );
+    fields.extend(cluster.pooling.iter().map(|pooling| {
+        let problem =
+            pooling.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+        (
+            "pooled",
+            format!(
+                "{} ({} mode, pool size {}){problem}",
+                pooling.endpoint.url,
+                variant_name(&pooling.mode),
+                pooling.size
+            ),
+        )
+    }));
+    fields.extend(
+        cluster
+            .size
+            .as_ref()
+            .map(super::resize::describe_size)
+            .or(cluster.plan.clone())
+            .map(|plan| ("plan", plan)),
+    );
+    let other_sizes = cluster.nodes.iter().filter(|node| node.size != cluster.size);
+    fields.extend(other_sizes.filter_map(|node| {
+        Some((
+            "other size",
+            format!("{}: {}", node.name, super::resize::describe_size(node.size.as_ref()?)),
+        ))
+    }));
+    let write_node = cluster
+        .nodes
+        .iter()
+        .find(|node| node.receives_clients && cluster.mode == ClusterMode::MultiPrimary);
+    fields.extend(write_node.map(|node| ("clients are sent to", node.name.clone())));
+    fields.extend(super::node_limits::fields(&cluster.nodes));
+    fields.extend(
+        cluster.copy.iter().filter(|_| cluster.deleted_at.is_none()).flat_map(test_copies::fields),
+    );
+    fields.extend(super::maintenance::fields(cluster));
+    fields.extend(
+        cluster
+            .point_in_time
+            .as_ref()
+            .map(|pitr| ("point-in-time recovery", pitr::describe_window(pitr))),
+    );
+    fields.extend(
+        cluster
+            .recoverability
+            .last_drill_seconds
+            .map(|duration| ("last restore test", seconds(duration))),
+    );
+    fields.extend(cluster.deleted_at.map(|time| ("deleted", local_time(time))));
+    fields.extend(cluster.deleted_until.map(|time| ("undelete until", local_time(time))));
+    fields
+}
+
+impl Show for Cluster {
+    fn to_text(&self) -> String {
+        let fields = [main_fields(self), optional_fields(self)].concat();
         let nodes = if self.nodes.is_empty() {
             String::new()
         } else {
             format!("\n\n{}", node::table(&self.nodes))
         };
-        let alerts = self.alerts.iter().map(|a| format!("\nalert: {}", in_local_time(&a.sentence)));
+        let alerts =
+            self.alerts.iter().map(|alert| format!("\nalert: {}", in_local_time(&alert.sentence)));
         let warnings: String = alerts
-            .chain(self.warnings.iter().map(|w| format!("\nnote: {}", in_local_time(w))))
+            .chain(
+                self.warnings.iter().map(|warning| format!("\nnote: {}", in_local_time(warning))),
+            )
             .collect();
         let gap = if warnings.is_empty() { "" } else { "\n" };
         let shards = if self.shards.is_empty() {
@@ -535,12 +581,12 @@ impl Show for Cluster {
         format!(
             "{}{shards}{nodes}{gap}{warnings}{}",
             card(&fields),
-            super::repair::steps(&self.remedies)
+            super::repair::format_remedies(&self.remedies)
         )
     }
 }
 
-/// Older servers send no label.
+/// Names the cluster's mode. Older servers send no label.
 fn mode(cluster: &Cluster) -> String {
     if cluster.mode_label.is_empty() {
         cluster.mode.as_str().into()
@@ -549,22 +595,22 @@ fn mode(cluster: &Cluster) -> String {
     }
 }
 
-fn host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostFailover) -> String {
+fn describe_host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostFailover) -> String {
     match cluster.mode {
         ClusterMode::MultiPrimary | ClusterMode::Sharded => failover.sentence.clone(),
         ClusterMode::Single | ClusterMode::PrimaryReplica => {
-            format!("{} (replication: {})", failover.sentence, replication(failover))
+            format!("{} (replication: {})", failover.sentence, describe_replication(failover))
         }
     }
 }
 
-fn replication(failover: &mainstay_api_types::HostFailover) -> String {
+fn describe_replication(failover: &mainstay_api_types::HostFailover) -> String {
     match failover.replication_in_force {
-        Some(now) if now == failover.replication => word(&now),
-        now => format!(
+        Some(in_force) if in_force == failover.replication => variant_name(&in_force),
+        in_force => format!(
             "{} is set, in force: {}",
-            word(&failover.replication),
-            now.map_or("unknown".into(), |now| word(&now))
+            variant_name(&failover.replication),
+            in_force.map_or("unknown".into(), |in_force| variant_name(&in_force))
         ),
     }
 }

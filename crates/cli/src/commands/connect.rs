@@ -26,48 +26,58 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-pub(crate) async fn run(s: &Session, a: Connect) -> Outcome {
-    if s.is_dry_run() {
+pub(crate) async fn run(session: &Session, args: Connect) -> Outcome {
+    if session.is_dry_run() {
         return Err(Failure::usage("--dry-run cannot be used with a console"));
     }
-    if s.format() == Format::Yaml {
+    if session.format() == Format::Yaml {
         return Err(Failure::usage("--output must be table or json for a console"));
     }
-    let found = cluster::get(s, &a.name).await?;
-    let primary =
-        || found.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| n.name.clone());
-    let none = || {
+    let cluster = cluster::get(session, &args.name).await?;
+    let primary = || {
+        cluster
+            .nodes
+            .iter()
+            .find(|node| node.role == NodeRole::Primary)
+            .map(|node| node.name.clone())
+    };
+    let no_primary = || {
         Failure::new(
             Exit::Conflict,
-            format!("cluster {} has no primary at the moment; choose a node with --node", a.name),
+            format!(
+                "cluster {} has no primary at the moment; choose a node with --node",
+                args.name
+            ),
         )
     };
-    let node = a.node.clone().or_else(primary).ok_or_else(none)?;
-    let is_typed = s.format() == Format::Table
+    let node = args.node.clone().or_else(primary).ok_or_else(no_primary)?;
+    let is_interactive = session.format() == Format::Table
         && std::io::stdin().is_terminal()
         && std::io::stdout().is_terminal();
-    let mode = if is_typed {
-        (!s.common.yes).then_some(("confirm", "true"))
+    let mode = if is_interactive {
+        (!session.common.yes).then_some(("confirm", "true"))
     } else {
         Some(("full", "true"))
     };
     let query = Vec::from_iter(
-        mode.into_iter().chain(a.database.as_deref().map(|name| ("database", name))),
+        mode.into_iter().chain(args.database.as_deref().map(|name| ("database", name))),
     );
-    let mut terminal =
-        s.client.terminal(&routes::open_terminal(&a.name, &node).with_query(&query)).await?;
-    let ConsoleOutput::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else {
-        return Err(cut().into());
+    let mut terminal = session
+        .client
+        .terminal(&routes::open_terminal(&args.name, &node).with_query(&query))
+        .await?;
+    let ConsoleOutput::Opened(opened) = terminal.next().await?.ok_or_else(closed_early)? else {
+        return Err(closed_early().into());
     };
     let interrupts = signal(SignalKind::interrupt()).map_err(Error::from)?;
-    if is_typed {
-        by_hand(terminal, &opened, interrupts).await
+    if is_interactive {
+        run_interactive(terminal, &opened, interrupts).await
     } else {
-        script(terminal, s.format(), interrupts).await
+        run_script(terminal, session.format(), interrupts).await
     }
 }
 
-fn cut() -> Error {
+fn closed_early() -> Error {
     Error::unavailable(
         ErrorCode::ServerUnreachable,
         "the server closed the console before it was ready",
@@ -78,9 +88,8 @@ fn line(text: String) -> ConsoleInput {
     ConsoleInput::Line { text }
 }
 
-/// How it ended, as an exit code. Leaving is no failure, and neither is being sent away for the
-/// night.
-fn over(ended: &ConsoleEnded) -> Outcome {
+/// Converts the end of a console to an exit code. A normal close is not a failure.
+fn exit_for(ended: &ConsoleEnded) -> Outcome {
     let exit = match ended.code {
         ErrorCode::Closed => return Ok(Exit::Done),
         ErrorCode::NotAllowed => Exit::NotAllowed,
@@ -90,118 +99,119 @@ fn over(ended: &ConsoleEnded) -> Outcome {
     Err(Failure::new(exit, ended.reason.clone()))
 }
 
-// ---- a person ----
+// ---- interactive ----
 
-fn greeting(o: &ConsoleOpened) -> String {
-    let place = o.database.as_ref().map(|d| format!(", database {d}")).unwrap_or_default();
-    let role = if o.writable { "read-write" } else { "read-only replica" };
+fn greeting(opened: &ConsoleOpened) -> String {
+    let database =
+        opened.database.as_ref().map(|name| format!(", database {name}")).unwrap_or_default();
+    let role = if opened.writable { "read-write" } else { "read-only replica" };
     format!(
-        "{} {} on node {} ({role}), user {}{place}. Type help for instructions; press Ctrl-D to leave.",
-        o.engine, o.version, o.node, o.user
+        "{} {} on node {} ({role}), user {}{database}. Type help for instructions; press Ctrl-D to leave.",
+        opened.engine, opened.version, opened.node, opened.user
     )
 }
 
-async fn by_hand(
+async fn run_interactive(
     mut terminal: Terminal,
     opened: &ConsoleOpened,
     mut interrupts: Signal,
 ) -> Outcome {
     note(greeting(opened));
     let mut keyboard = Keyboard::open()?;
-    let mut paper = ConsoleRenderer::default();
-    let mut types = false;
+    let mut renderer = ConsoleRenderer::default();
+    let mut is_typing = false;
     loop {
         tokio::select! {
-            said = terminal.next() => match said {
+            event = terminal.next() => match event {
                 Ok(Some(ConsoleOutput::Prompt(prompt))) => {
-                    if !types {
-                        keyboard.ask(prompt.text);
+                    if !is_typing {
+                        keyboard.prompt(prompt.text);
                     }
-                    types = true;
+                    is_typing = true;
                 }
                 Ok(Some(ConsoleOutput::Ended(ended))) => {
-                    keyboard.leave(types);
-                    return over(&ended);
+                    keyboard.restore_terminal(is_typing);
+                    return exit_for(&ended);
                 }
-                Ok(Some(said)) => output::write_raw(paper.of(&said))?,
+                Ok(Some(event)) => output::write_raw(renderer.render(&event))?,
                 Ok(None) => {
-                    keyboard.leave(types);
+                    keyboard.restore_terminal(is_typing);
                     return Ok(Exit::Done);
                 }
                 Err(e) => {
-                    keyboard.leave(types);
+                    keyboard.restore_terminal(is_typing);
                     return Err(e.into());
                 }
             },
-            typed = keyboard.typed(), if types => {
-                types = false;
-                match typed {
+            input = keyboard.next_input(), if is_typing => {
+                is_typing = false;
+                match input {
                     KeyboardInput::Line(text) => terminal.tell(&line(text)).await?,
                     KeyboardInput::Interrupted => terminal.tell(&ConsoleInput::Cancel).await?,
                     KeyboardInput::Ended => {
-                        keyboard.leave(false);
+                        keyboard.restore_terminal(false);
                         return Ok(Exit::Done);
                     }
                 }
             }
-            _ = interrupts.recv(), if !types => terminal.tell(&ConsoleInput::Cancel).await?,
+            _ = interrupts.recv(), if !is_typing => terminal.tell(&ConsoleInput::Cancel).await?,
         }
     }
 }
 
-// ---- a script ----
+// ---- from standard input ----
 
-/// What one line, or the end of the input, came to.
+/// The server's response to one line of input.
 enum LineOutcome {
     Prompt(ConsolePrompt),
     Failed(ConsoleError),
     Ended(ConsoleEnded),
 }
 
-async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome {
+async fn run_script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome {
     let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
-    let is_shown = std::io::stdout().is_terminal();
-    let mut out = ConsolePrinter {
+    let is_terminal = std::io::stdout().is_terminal();
+    let mut printer = ConsolePrinter {
         format,
-        is_shown,
-        paper: ConsoleRenderer::default(),
+        is_terminal,
+        renderer: ConsoleRenderer::default(),
         statement: Statement::default(),
     };
-    let mut at = match out.until_prompt(&mut terminal, &mut interrupts).await? {
+    let mut last_prompt = match printer.print_until_prompt(&mut terminal, &mut interrupts).await? {
         LineOutcome::Prompt(prompt) => prompt,
-        LineOutcome::Failed(e) => return Err(failed(&e)),
-        LineOutcome::Ended(ended) => return over(&ended),
+        LineOutcome::Failed(e) => return Err(statement_failure(&e)),
+        LineOutcome::Ended(ended) => return exit_for(&ended),
     };
-    let unread = |e: Error| Failure::usage(format!("standard input: {}", e.message));
+    let unreadable = |e: Error| Failure::usage(format!("standard input: {}", e.message));
     loop {
         let next = tokio::select! {
-            next = lines.next() => next.map_err(unread)?,
+            next = lines.next() => next.map_err(unreadable)?,
             _ = interrupts.recv() => return Err(Failure::new(Exit::Interrupted, "interrupted")),
         };
         let text = match next {
             Some(text) => text,
-            // What has no semicolon at its end is meant all the same.
-            None if at.more => ";".into(),
+            // The last statement is run even if it has no semicolon.
+            None if last_prompt.more => ";".into(),
             None => return Ok(Exit::Done),
         };
-        let was_end = text == ";" && at.more;
+        let is_final_semicolon = text == ";" && last_prompt.more;
         terminal.tell(&line(text)).await?;
-        match out.until_prompt(&mut terminal, &mut interrupts).await? {
-            LineOutcome::Prompt(prompt) if was_end && prompt.more => {
+        match printer.print_until_prompt(&mut terminal, &mut interrupts).await? {
+            LineOutcome::Prompt(prompt) if is_final_semicolon && prompt.more => {
                 return Err(Failure::usage(
                     "the last statement is incomplete: a quote, comment or parenthesis is not closed",
                 ));
             }
-            LineOutcome::Prompt(prompt) => at = prompt,
-            LineOutcome::Failed(e) => return Err(failed(&e)),
-            LineOutcome::Ended(ended) => return over(&ended),
+            LineOutcome::Prompt(prompt) => last_prompt = prompt,
+            LineOutcome::Failed(e) => return Err(statement_failure(&e)),
+            LineOutcome::Ended(ended) => return exit_for(&ended),
         }
     }
 }
 
-fn failed(e: &ConsoleError) -> Failure {
+fn statement_failure(e: &ConsoleError) -> Failure {
     let exit = if e.code.as_deref() == Some("refused") {
-        Exit::of(&Error::new(ErrorKind::Conflict, ErrorCode::Refused, ""))
+        Exit::from_error(&Error::new(ErrorKind::Conflict, ErrorCode::Refused, ""))
     } else {
         Exit::Failed
     };
@@ -211,27 +221,27 @@ fn failed(e: &ConsoleError) -> Failure {
 struct ConsolePrinter {
     format: Format,
     /// Whether standard output is a terminal.
-    is_shown: bool,
-    paper: ConsoleRenderer,
+    is_terminal: bool,
+    renderer: ConsoleRenderer,
     statement: Statement,
 }
 
 impl ConsolePrinter {
-    async fn until_prompt(
+    async fn print_until_prompt(
         &mut self,
         terminal: &mut Terminal,
         interrupts: &mut Signal,
     ) -> Outcome<LineOutcome> {
         let mut error = None;
         loop {
-            let said = tokio::select! {
-                said = terminal.next() => said?,
+            let event = tokio::select! {
+                event = terminal.next() => event?,
                 _ = interrupts.recv() => {
                     terminal.tell(&ConsoleInput::Cancel).await?;
                     continue;
                 }
             };
-            match said {
+            match event {
                 Some(ConsoleOutput::Prompt(prompt)) => {
                     return Ok(error.map_or(LineOutcome::Prompt(prompt), LineOutcome::Failed));
                 }
@@ -243,53 +253,57 @@ impl ConsolePrinter {
                     )
                     .into());
                 }
-                Some(said) => {
-                    if let Some(e) = failure(&said) {
+                Some(event) => {
+                    if let Some(e) = error_in(&event) {
                         error.get_or_insert(e);
                     }
-                    let (out, beside) = self.printed(said);
-                    if !beside.is_empty() {
-                        note(beside.trim_end());
+                    let (stdout, stderr) = self.split_output(event);
+                    if !stderr.is_empty() {
+                        note(stderr.trim_end());
                     }
-                    output::write_raw(out)?;
+                    output::write_raw(stdout)?;
                 }
             }
         }
     }
 
-    /// What belongs on standard output and what on standard error, so that the file of an export
-    /// has nothing else in it.
-    fn printed(&mut self, said: ConsoleOutput) -> (Vec<u8>, String) {
+    /// Splits an output into its parts for standard output and standard error, so that the file of
+    /// an export contains only data.
+    fn split_output(&mut self, event: ConsoleOutput) -> (Vec<u8>, String) {
         if self.format != Format::Table {
-            let beside =
-                if failure(&said).is_some() { self.paper.of(&said) } else { String::new() };
+            let stderr = if error_in(&event).is_some() {
+                self.renderer.render(&event)
+            } else {
+                String::new()
+            };
             return (
                 self.statement
-                    .hear(said)
-                    .map(|whole| format!("{whole}\n").into())
+                    .push(event)
+                    .map(|json| format!("{json}\n").into())
                     .unwrap_or_default(),
-                beside,
+                stderr,
             );
         }
-        match said {
-            ConsoleOutput::Data { bytes } if !self.is_shown => (bytes, String::new()),
+        match event {
+            ConsoleOutput::Data { bytes } if !self.is_terminal => (bytes, String::new()),
             ConsoleOutput::Error(_) | ConsoleOutput::Notice { .. } => {
-                (vec![], self.paper.of(&said))
+                (vec![], self.renderer.render(&event))
             }
             ConsoleOutput::Done(mut done) => {
                 let cut = done.cut.take().unwrap_or_default();
                 let is_export = done.tag.as_deref().is_some_and(|tag| tag.starts_with("COPY "));
-                let end = self.paper.of(&ConsoleOutput::Done(done));
+                let end = self.renderer.render(&ConsoleOutput::Done(done));
                 if is_export { (vec![], end + &cut) } else { (end.into(), cut) }
             }
-            said => (self.paper.of(&said).into(), String::new()),
+            event => (self.renderer.render(&event).into(), String::new()),
         }
     }
 }
 
-/// An incomplete result is a failure too: a script would take it for the whole.
-fn failure(said: &ConsoleOutput) -> Option<ConsoleError> {
-    match said {
+/// Returns the error in an output. A truncated result is an error too, as a script would take it
+/// for the whole.
+fn error_in(event: &ConsoleOutput) -> Option<ConsoleError> {
+    match event {
         ConsoleOutput::Error(e) => Some(e.clone()),
         ConsoleOutput::Done(done) => {
             done.cut.clone().map(|message| ConsoleError { message, ..ConsoleError::default() })
@@ -303,11 +317,11 @@ mod tests {
     use super::*;
     use mainstay_api_types::{ConsoleColumn, ConsoleDone};
 
-    fn out(format: Format, is_shown: bool) -> ConsolePrinter {
+    fn printer_for(format: Format, is_terminal: bool) -> ConsolePrinter {
         ConsolePrinter {
             format,
-            is_shown,
-            paper: ConsoleRenderer::default(),
+            is_terminal,
+            renderer: ConsoleRenderer::default(),
             statement: Statement::default(),
         }
     }
@@ -324,13 +338,19 @@ mod tests {
     fn an_export_has_its_bytes_and_nothing_else() {
         let row = b"1\t\xff\x1b\n";
         let copied = || ConsoleOutput::Data { bytes: row.into() };
-        let mut file = out(Format::Table, false);
-        assert_eq!(file.printed(done("INSERT 0 1", None)), ("INSERT 0 1\n".into(), String::new()));
-        assert_eq!(file.printed(copied()), (row.into(), String::new()));
-        assert_eq!(file.printed(ConsoleOutput::notice("careful")), (vec![], "careful\n".into()));
-        assert_eq!(file.printed(done("COPY 1", None)), (vec![], "COPY 1\n".into()));
+        let mut file = printer_for(Format::Table, false);
         assert_eq!(
-            out(Format::Table, true).printed(copied()).0,
+            file.split_output(done("INSERT 0 1", None)),
+            ("INSERT 0 1\n".into(), String::new())
+        );
+        assert_eq!(file.split_output(copied()), (row.into(), String::new()));
+        assert_eq!(
+            file.split_output(ConsoleOutput::notice("careful")),
+            (vec![], "careful\n".into())
+        );
+        assert_eq!(file.split_output(done("COPY 1", None)), (vec![], "COPY 1\n".into()));
+        assert_eq!(
+            printer_for(Format::Table, true).split_output(copied()).0,
             "1\t\u{fffd}\u{fffd}\n".as_bytes(),
             "a terminal is not steered"
         );
@@ -339,15 +359,15 @@ mod tests {
     #[test]
     fn an_incomplete_result_is_a_failure() {
         for format in [Format::Table, Format::Json] {
-            let mut out = out(format, false);
-            out.printed(ConsoleOutput::Columns {
+            let mut printer = printer_for(format, false);
+            printer.split_output(ConsoleOutput::Columns {
                 columns: vec![ConsoleColumn { name: "a".into(), r#type: None, numeric: true }],
             });
             let end = done("SELECT 1", Some("truncated: a row is too large"));
-            assert_eq!(failure(&end).unwrap().message, "truncated: a row is too large");
-            let (_, beside) = out.printed(end);
-            assert!(beside.contains("truncated"), "{beside}");
+            assert_eq!(error_in(&end).unwrap().message, "truncated: a row is too large");
+            let (_, stderr) = printer.split_output(end);
+            assert!(stderr.contains("truncated"), "{stderr}");
         }
-        assert!(failure(&done("SELECT 1", None)).is_none());
+        assert!(error_in(&done("SELECT 1", None)).is_none());
     }
 }

@@ -4,50 +4,52 @@ use crate::{
     args::connections::{Connections, Tls, TlsMode},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Show, grid, local, note, or_dash, word, yes_no},
+    output::{Show, grid, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
     ClusterTls, ConnectionEntry, ConnectionLog, ConnectionOutcome, PlainTextClient, SetTls, routes,
 };
 
-pub(crate) async fn tls(s: &Session, a: Tls) -> Outcome {
-    let name = &a.cluster.name;
-    if let Some(mode) = a.mode {
-        let ask = routes::set_tls(name, &SetTls { require_tls: mode == TlsMode::Require });
+pub(crate) async fn tls(session: &Session, args: Tls) -> Outcome {
+    let name = &args.cluster.name;
+    if let Some(mode) = args.mode {
+        let request = routes::set_tls(name, &SetTls { require_tls: mode == TlsMode::Require });
         if mode == TlsMode::Require {
-            s.confirm_warned(&ask, name).await?;
+            session.confirm_with_warnings(&request, name).await?;
         }
-        if s.perform(ask).await?.is_none() {
+        if session.perform(request).await?.is_none() {
             return Ok(Exit::Done);
         }
     }
-    let state = s.get(routes::show_tls(name)).await?;
-    s.show(&state)?;
+    let state = session.get(routes::show_tls(name)).await?;
+    session.show(&state)?;
     state.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
-    if a.mode == Some(TlsMode::Require) && !state.enforced {
-        let sentence = "the setting is saved, but not every host has confirmed it; a host that does not answer gets it when it is back";
-        return Err(Failure::new(Exit::Failed, sentence));
+    if args.mode == Some(TlsMode::Require) && !state.enforced {
+        let message = "the setting is saved, but not every host has confirmed it; a host that does not answer gets it when it is back";
+        return Err(Failure::new(Exit::Failed, message));
     }
     Ok(Exit::Done)
 }
 
-pub(crate) async fn log(s: &Session, a: Connections) -> Outcome {
+pub(crate) async fn log(session: &Session, args: Connections) -> Outcome {
     let query = [
-        ("address", a.address),
-        ("refused", a.refused.then(|| "true".into())),
-        ("lines", a.lines.map(|lines| lines.to_string())),
+        ("address", args.address),
+        ("refused", args.refused.then(|| "true".into())),
+        ("lines", args.lines.map(|lines| lines.to_string())),
     ];
-    let log = s
-        .get(routes::show_connection_log(&a.cluster.name).with_query(&input::pairs(&query)))
+    let log = session
+        .get(
+            routes::show_connection_log(&args.cluster.name).with_query(&input::query_pairs(&query)),
+        )
         .await?;
-    s.show(&log)?;
+    session.show(&log)?;
     log.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
     Ok(Exit::Done)
 }
 
 impl Show for ClusterTls {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let state = match (self.require_tls, self.enforced) {
             (true, true) => "TLS is required: every endpoint refuses clients without it",
             (true, false) => {
@@ -62,7 +64,7 @@ impl Show for ClusterTls {
             vec![
                 client.address.to_string(),
                 client.open.to_string(),
-                or_dash(client.last_at, local),
+                or_dash(client.last_at, local_time),
             ]
         };
         let clients = grid(
@@ -74,19 +76,19 @@ impl Show for ClusterTls {
 }
 
 impl Show for ConnectionLog {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.entries.is_empty() {
             return "no matching connections are in the log".into();
         }
         let cells = |entry: &ConnectionEntry| {
             vec![
-                local(entry.last_at),
+                local_time(entry.last_at),
                 entry.count.to_string(),
                 entry.address.clone(),
-                word(&entry.endpoint).replace('_', "-"),
+                variant_name(&entry.endpoint).replace('_', "-"),
                 entry.host.clone(),
                 or_dash(entry.tls, yes_no),
-                outcome(entry.outcome).into(),
+                describe_outcome(entry.outcome).into(),
             ]
         };
         grid(
@@ -96,7 +98,7 @@ impl Show for ConnectionLog {
     }
 }
 
-fn outcome(outcome: ConnectionOutcome) -> &'static str {
+fn describe_outcome(outcome: ConnectionOutcome) -> &'static str {
     match outcome {
         ConnectionOutcome::Accepted => "accepted",
         ConnectionOutcome::NotAllowed => "refused: not in the allow-list",

@@ -6,7 +6,7 @@ use crate::{
         UserVerb,
     },
     exit::{Exit, Outcome},
-    output::{Row, bytes, local, note, or_dash, yes_no},
+    output::{Row, bytes, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -15,11 +15,11 @@ use mainstay_api_types::{
 };
 use mainstay_model::{Time, amount::format_duration};
 
-pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
-    let shown = match verb {
-        DatabaseVerb::List(of) => of.cluster,
+pub(crate) async fn run_database(session: &Session, verb: DatabaseVerb) -> Outcome {
+    let cluster = match verb {
+        DatabaseVerb::List(args) => args.cluster,
         DatabaseVerb::Create(DatabaseArgs { cluster, database }) => {
-            let Some(_) = s
+            let Some(_) = session
                 .perform(routes::create_database(&cluster, &CreateDatabase { name: database }))
                 .await?
             else {
@@ -33,10 +33,12 @@ pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
         }) => {
             let body =
                 mainstay_api_types::DeleteDatabase { confirm: Some(database.clone()), skip_backup };
-            let ask = routes::delete_database(&cluster, &database, &body);
-            s.confirm_warned(&ask, &database).await?;
-            let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-            note(match done.backup {
+            let request = routes::delete_database(&cluster, &database, &body);
+            session.confirm_with_warnings(&request, &database).await?;
+            let Some(result) = session.perform_for_result(request).await? else {
+                return Ok(Exit::Done);
+            };
+            note(match result.backup {
                 Some(backup) => format!(
                     "database {database} deleted; backup {backup} still has it: see `mainstay restore extract --help`"
                 ),
@@ -45,67 +47,70 @@ pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
             cluster
         }
     };
-    s.show(&s.list(routes::list_databases(&shown)).await?).map(|()| Exit::Done)
+    session.show(&session.list(routes::list_databases(&cluster)).await?).map(|()| Exit::Done)
 }
 
-pub(crate) async fn user(s: &Session, verb: UserVerb) -> Outcome {
+pub(crate) async fn run_user(session: &Session, verb: UserVerb) -> Outcome {
     match verb {
-        UserVerb::Create(a) => create(s, a).await?,
-        UserVerb::Set(a) => set(s, a).await?,
-        UserVerb::List(of) => list(s, &of.cluster).await?,
-        UserVerb::Credentials(target) => credentials(s, &target).await?,
-        UserVerb::Rotate(a) => rotate(s, a).await?,
+        UserVerb::Create(args) => create(session, args).await?,
+        UserVerb::Set(args) => set(session, args).await?,
+        UserVerb::List(args) => list(session, &args.cluster).await?,
+        UserVerb::Credentials(target) => credentials(session, &target).await?,
+        UserVerb::Rotate(args) => rotate(session, args).await?,
         UserVerb::EndOverlap(target)
-            if s.perform(routes::end_db_user_overlap(&target.cluster, &target.user))
+            if session
+                .perform(routes::end_db_user_overlap(&target.cluster, &target.user))
                 .await?
                 .is_some() =>
         {
-            list(s, &target.cluster).await?
+            list(session, &target.cluster).await?
         }
         UserVerb::Disable(target)
-            if s.perform(routes::disable_db_user(&target.cluster, &target.user))
+            if session
+                .perform(routes::disable_db_user(&target.cluster, &target.user))
                 .await?
                 .is_some() =>
         {
-            list(s, &target.cluster).await?
+            list(session, &target.cluster).await?
         }
         UserVerb::Enable(target)
-            if s.perform(routes::enable_db_user(&target.cluster, &target.user))
+            if session
+                .perform(routes::enable_db_user(&target.cluster, &target.user))
                 .await?
                 .is_some() =>
         {
-            list(s, &target.cluster).await?
+            list(session, &target.cluster).await?
         }
         UserVerb::EndOverlap(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
         UserVerb::Delete(target) => {
-            let ask = routes::delete_db_user(
+            let request = routes::delete_db_user(
                 &target.cluster,
                 &target.user,
                 &Confirm { confirm: Some(target.user.clone()) },
             );
-            s.confirm_warned(&ask, &target.user).await?;
-            if s.perform(ask).await?.is_some() {
+            session.confirm_with_warnings(&request, &target.user).await?;
+            if session.perform(request).await?.is_some() {
                 note(format!("user {} deleted", target.user));
-                list(s, &target.cluster).await?;
+                list(session, &target.cluster).await?;
             }
         }
     }
     Ok(Exit::Done)
 }
 
-async fn list(s: &Session, cluster: &str) -> Outcome<()> {
-    s.show(&s.list(routes::list_db_users(cluster)).await?)
+async fn list(session: &Session, cluster: &str) -> Outcome<()> {
+    session.show(&session.list(routes::list_db_users(cluster)).await?)
 }
 
-async fn credentials(s: &Session, target: &DbUserArgs) -> Outcome<()> {
+async fn credentials(session: &Session, target: &DbUserArgs) -> Outcome<()> {
     super::access::show_credentials(
-        s,
-        &s.get(routes::show_db_user_credentials(&target.cluster, &target.user)).await?,
+        session,
+        &session.get(routes::show_db_user_credentials(&target.cluster, &target.user)).await?,
     )
 }
 
 async fn create(
-    s: &Session,
+    session: &Session,
     Create { target, access, databases, keys, limits, restart }: Create,
 ) -> Outcome<()> {
     let body = CreateDbUser {
@@ -116,14 +121,16 @@ async fn create(
         connection_limit: limits.connection_limit,
         statement_timeout_ms: limits.statement_timeout,
     };
-    let Some(done) = s.result(routes::create_db_user(&target.cluster, &body)).await? else {
+    let Some(result) =
+        session.perform_for_result(routes::create_db_user(&target.cluster, &body)).await?
+    else {
         return Ok(());
     };
-    let needs_restart = done.restart_needed;
+    let needs_restart = result.restart_needed;
     if needs_restart && restart {
-        s.perform(routes::restart_cluster(&target.cluster)).await?;
+        session.perform(routes::restart_cluster(&target.cluster)).await?;
     }
-    credentials(s, &target).await?;
+    credentials(session, &target).await?;
     if needs_restart && !restart {
         note(format!(
             "replication works only after a restart: mainstay cluster restart {}",
@@ -133,37 +140,37 @@ async fn create(
     Ok(())
 }
 
-async fn set(s: &Session, a: Set) -> Outcome<()> {
+async fn set(session: &Session, args: Set) -> Outcome<()> {
     let body = PatchDbUser {
-        access: a.access,
-        databases: (a.all_databases || !a.databases.is_empty()).then_some(a.databases),
-        keys: (a.all_keys || !a.keys.is_empty()).then(|| split_at_spaces(&a.keys)),
-        connection_limit: a.limits.connection_limit,
-        statement_timeout_ms: a.limits.statement_timeout,
+        access: args.access,
+        databases: (args.all_databases || !args.databases.is_empty()).then_some(args.databases),
+        keys: (args.all_keys || !args.keys.is_empty()).then(|| split_at_spaces(&args.keys)),
+        connection_limit: args.limits.connection_limit,
+        statement_timeout_ms: args.limits.statement_timeout,
     };
-    let cluster = &a.target.cluster;
-    let ask = routes::set_db_user(cluster, &a.target.user, &body);
-    s.warn(&ask).await?;
-    let Some(done) = s.result(ask).await? else { return Ok(()) };
-    if done.restart_needed && a.restart {
-        s.perform(routes::restart_cluster(cluster)).await?;
-    } else if done.restart_needed {
+    let cluster = &args.target.cluster;
+    let request = routes::set_db_user(cluster, &args.target.user, &body);
+    session.print_warnings(&request).await?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    if result.restart_needed && args.restart {
+        session.perform(routes::restart_cluster(cluster)).await?;
+    } else if result.restart_needed {
         note(format!("replication works only after a restart: mainstay cluster restart {cluster}"));
     }
-    list(s, cluster).await
+    list(session, cluster).await
 }
 
-async fn rotate(s: &Session, Rotate { target, overlap }: Rotate) -> Outcome<()> {
-    let ask = routes::rotate_db_user(
+async fn rotate(session: &Session, Rotate { target, overlap }: Rotate) -> Outcome<()> {
+    let request = routes::rotate_db_user(
         &target.cluster,
         &target.user,
         &RotateDbUser { overlap_seconds: overlap },
     );
     if overlap.is_some() {
-        s.warn(&ask).await?;
+        session.print_warnings(&request).await?;
     }
-    let Some(_) = s.perform(ask).await? else { return Ok(()) };
-    credentials(s, &target).await?;
+    let Some(_) = session.perform(request).await? else { return Ok(()) };
+    credentials(session, &target).await?;
     if let Some(seconds) = overlap {
         let time = format_duration(u64::from(seconds) * 1000);
         note(format!(
@@ -173,19 +180,22 @@ async fn rotate(s: &Session, Rotate { target, overlap }: Rotate) -> Outcome<()> 
     Ok(())
 }
 
-pub(crate) async fn slots(s: &Session, a: Slots) -> Outcome {
-    if let Some(slot) = a.delete {
-        let ask = routes::delete_slot(&a.cluster, &slot, &Confirm { confirm: Some(slot.clone()) });
-        s.confirm(&ask, &slot).await?;
-        let Some(_) = s.at_once(ask, &format!("delete the replication slot {slot}")).await? else {
+pub(crate) async fn run_slots(session: &Session, args: Slots) -> Outcome {
+    if let Some(slot) = args.delete {
+        let request =
+            routes::delete_slot(&args.cluster, &slot, &Confirm { confirm: Some(slot.clone()) });
+        session.confirm(&request, &slot).await?;
+        let Some(_) =
+            session.send_or_plan(request, &format!("delete the replication slot {slot}")).await?
+        else {
             return Ok(Exit::Done);
         };
     }
-    s.show(&s.list(routes::list_slots(&a.cluster)).await?).map(|()| Exit::Done)
+    session.show(&session.list(routes::list_slots(&args.cluster)).await?).map(|()| Exit::Done)
 }
 
 impl Row for Database {
-    const NONE: &'static str = "no databases";
+    const EMPTY_MESSAGE: &'static str = "no databases";
     const HEADER: &'static [&'static str] = &["database", "size", "default"];
     fn cells(&self) -> Vec<String> {
         vec![self.name.clone(), or_dash(self.size_bytes, bytes), yes_no(self.default)]
@@ -193,7 +203,7 @@ impl Row for Database {
 }
 
 impl Row for DbUser {
-    const NONE: &'static str =
+    const EMPTY_MESSAGE: &'static str =
         "no users besides the cluster's own; create one with `mainstay db-user create`";
     const HEADER: &'static [&'static str] =
         &["user", "access", "limited to", "status", "created", "notes"];
@@ -207,17 +217,17 @@ impl Row for DbUser {
             self.access.as_str().into(),
             or_dash(limits, String::from),
             status.into(),
-            local(self.created_at),
+            local_time(self.created_at),
             notes,
         ]
     }
 }
 
-/// Its login, old password and limits, as far as it has such.
+/// Describes the user's login name, old password and limits, if it has any.
 fn user_notes(user: &DbUser, now: Time) -> Option<String> {
     let old_password = |until: Time| match until > now {
-        true => format!("old password until {}", local(until)),
-        false => format!("old password not removed yet (due {})", local(until)),
+        true => format!("old password until {}", local_time(until)),
+        false => format!("old password not removed yet (due {})", local_time(until)),
     };
     let notes = [
         user.login.as_ref().map(|login| format!("logs in as {login}")),
@@ -231,7 +241,7 @@ fn user_notes(user: &DbUser, now: Time) -> Option<String> {
 }
 
 impl Row for ReplicationSlot {
-    const NONE: &'static str = "no replication slots";
+    const EMPTY_MESSAGE: &'static str = "no replication slots";
     const HEADER: &'static [&'static str] =
         &["slot", "database", "status", "wal held back", "limit", "follows a promotion"];
     fn cells(&self) -> Vec<String> {
@@ -250,8 +260,8 @@ impl Row for ReplicationSlot {
     }
 }
 
-/// Lists are also typed as `a, b` or `a b`. An empty entry stays, for the server to refuse: without
-/// it, the user might have no limit.
+/// Splits the entries at spaces, as lists are also typed as `a, b` or `a b`. An empty entry stays
+/// so that the server refuses it; without it, the user might have no limit.
 fn split_at_spaces(entries: &[String]) -> Vec<String> {
     let mut patterns = vec![];
     for entry in entries {

@@ -11,25 +11,25 @@ use mainstay_api_types::{
 };
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List => list(s).await?,
-        Verb::Free(a) => free(s, a).await?,
-        Verb::Release => release(s).await?,
+        Verb::List => list(session).await?,
+        Verb::Free(args) => free(session, args).await?,
+        Verb::Release => release(session).await?,
     }
     Ok(Exit::Done)
 }
 
-async fn list(s: &Session) -> Outcome<()> {
-    let disks = s.list(routes::list_disks()).await?;
-    s.show(&disks)?;
-    if !matches!(s.format(), Format::Table) {
+async fn list(session: &Session) -> Outcome<()> {
+    let disks = session.list(routes::list_disks()).await?;
+    session.show(&disks)?;
+    if !matches!(session.format(), Format::Table) {
         return Ok(());
     }
     let mut rows = vec![];
     for disk in &disks {
         match &disk.uses {
-            Some(uses) => rows.extend(uses.iter().map(|found| use_cells(disk, found))),
+            Some(uses) => rows.extend(uses.iter().map(|usage| usage_cells(disk, usage))),
             None => note(format!(
                 "the sizes of logs and temporary files on {} are unknown: its host does not tell them",
                 disk.path
@@ -45,8 +45,8 @@ async fn list(s: &Session) -> Outcome<()> {
     ))
 }
 
-fn use_cells(disk: &Disk, found: &DiskUse) -> Vec<String> {
-    let what = match found.kind {
+fn usage_cells(disk: &Disk, usage: &DiskUse) -> Vec<String> {
+    let kind = match usage.kind {
         DiskUseKind::Log => "WAL or binary log",
         DiskUseKind::WalBuffer => "WAL buffer",
         DiskUseKind::TemporaryFiles => "temporary files",
@@ -54,63 +54,67 @@ fn use_cells(disk: &Disk, found: &DiskUse) -> Vec<String> {
     };
     vec![
         disk.path.clone(),
-        found.node.clone(),
-        what.into(),
-        bytes(found.bytes),
-        or_dash(found.command.as_deref(), String::from),
+        usage.node.clone(),
+        kind.into(),
+        bytes(usage.bytes),
+        or_dash(usage.command.as_deref(), String::from),
     ]
 }
 
-/// How many bytes of this kind a cluster has. `None` if its hosts do not tell.
+/// Sums a cluster's bytes of this kind. Returns `None` if its hosts do not report them.
 fn size_of_kind(disks: &[Disk], cluster: &str, kind: DiskUseKind) -> Option<u64> {
-    let of_cluster = disks.iter().filter(|disk| disk.clusters.iter().any(|name| name == cluster));
+    let cluster_disks =
+        disks.iter().filter(|disk| disk.clusters.iter().any(|name| name == cluster));
     let mut total = None;
-    for disk in of_cluster {
+    for disk in cluster_disks {
         let uses = disk
             .uses
             .as_ref()?
             .iter()
-            .filter(|found| found.cluster == cluster && found.kind == kind);
-        total = Some(total.unwrap_or(0) + uses.map(|found| found.bytes).sum::<u64>());
+            .filter(|usage| usage.cluster == cluster && usage.kind == kind);
+        total = Some(total.unwrap_or(0) + uses.map(|usage| usage.bytes).sum::<u64>());
     }
     total
 }
 
-async fn free(s: &Session, a: Free) -> Outcome<()> {
-    let name = s.get(routes::show_cluster(&a.cluster)).await?.name;
-    let needs_sizes = s.is_dry_run() || (a.replaced_data && !s.common.yes);
+async fn free(session: &Session, args: Free) -> Outcome<()> {
+    let name = session.get(routes::show_cluster(&args.cluster)).await?.name;
+    let needs_sizes = session.is_dry_run() || (args.replaced_data && !session.common.yes);
     // Freeing space must also work if the disks cannot be measured.
-    let disks =
-        if needs_sizes { s.list(routes::list_disks()).await.unwrap_or_default() } else { vec![] };
-    let in_words = |size: Option<u64>| size.map_or("an unknown amount".into(), bytes);
+    let disks = if needs_sizes {
+        session.list(routes::list_disks()).await.unwrap_or_default()
+    } else {
+        vec![]
+    };
+    let describe = |size: Option<u64>| size.map_or("an unknown amount".into(), bytes);
     let logs = size_of_kind(&disks, &name, DiskUseKind::Log);
     let replaced = size_of_kind(&disks, &name, DiskUseKind::ReplacedData);
     // Without a confirmation the request leaves replaced data alone, also any that appears after
     // the measurement.
-    let replaced_data = a.replaced_data && (s.common.yes || replaced != Some(0));
-    let ask = routes::free_disk_space(
-        &a.cluster,
+    let replaced_data = args.replaced_data && (session.common.yes || replaced != Some(0));
+    let request = routes::free_disk_space(
+        &args.cluster,
         &FreeDiskSpace { replaced_data, confirm: Some(name.clone()) },
     );
-    let mut would = format!(
+    let mut action = format!(
         "delete the logs of {name} that nothing needs (all its logs take {})",
-        in_words(logs)
+        describe(logs)
     );
     if replaced_data {
         note(
             "replaced data may be the only copy of some writes; without it, restores and upgrades cannot be undone",
         );
-        s.confirm(&ask, &name).await?;
-        would.push_str(&format!(", and its replaced data ({})", in_words(replaced)));
-    } else if a.replaced_data {
+        session.confirm(&request, &name).await?;
+        action.push_str(&format!(", and its replaced data ({})", describe(replaced)));
+    } else if args.replaced_data {
         note(format!("no replaced data of {name} was found"));
     }
-    let freed = s.at_once(ask, &would).await?;
-    freed.map_or(Ok(()), |freed| s.show(&freed))
+    let freed = session.send_or_plan(request, &action).await?;
+    freed.map_or(Ok(()), |freed| session.show(&freed))
 }
 
 impl Show for FreedDiskSpace {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         match self.bytes {
             0 => "nothing was freed; logs are kept while a replica, the WAL archive, a consumer of changes or the server itself needs them"
                 .into(),
@@ -119,14 +123,14 @@ impl Show for FreedDiskSpace {
     }
 }
 
-async fn release(s: &Session) -> Outcome<()> {
-    let ask = routes::release_reserve();
-    let given = s.unchecked(ask, "free the reserved disk space").await?;
-    given.map_or(Ok(()), |given| s.show(&given))
+async fn release(session: &Session) -> Outcome<()> {
+    let request = routes::release_reserve();
+    let released = session.send_or_describe(request, "free the reserved disk space").await?;
+    released.map_or(Ok(()), |released| session.show(&released))
 }
 
 impl Show for ReleasedReserve {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         match self.bytes {
             0 => "no disk space was reserved".into(),
             freed => {
@@ -137,7 +141,7 @@ impl Show for ReleasedReserve {
 }
 
 impl Row for Disk {
-    const NONE: &'static str = "the project has no data on the disks of this machine";
+    const EMPTY_MESSAGE: &'static str = "the project has no data on the disks of this machine";
     const HEADER: &'static [&'static str] =
         &["disk", "used", "free", "size", "full in", "reserved", "clusters", "storages"];
     fn cells(&self) -> Vec<String> {

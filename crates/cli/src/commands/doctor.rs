@@ -3,7 +3,7 @@
 use crate::{
     args::doctor::{self, Verb},
     exit::{Exit, Outcome},
-    output::{Show, WithLinks, cell, clean, grid, local, note, word},
+    output::{Show, WithLinks, cell, clean, grid, local_time, note, variant_name},
     session::Session,
 };
 use mainstay_api_types::{
@@ -14,44 +14,44 @@ use mainstay_model::{project, text::pluralize};
 /// How many objects a row of the table names.
 const NAMES_SHOWN: usize = 3;
 
-pub(crate) async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Option<Verb>) -> Outcome {
     match verb {
-        None => report(s).await,
+        None => report(session).await,
         Some(Verb::Accept { finding, reason }) => {
-            let what = in_words(&finding);
-            let ask = routes::accept_finding(&AcceptFinding {
+            let subject = describe_finding(&finding);
+            let request = routes::accept_finding(&AcceptFinding {
                 code: finding.code,
                 name: finding.name,
                 reason,
             });
-            if s.at_once(ask, &format!("accept {what}")).await?.is_some() {
-                note(format!("{what} is accepted"));
+            if session.send_or_plan(request, &format!("accept {subject}")).await?.is_some() {
+                note(format!("{subject} is accepted"));
             }
             Ok(Exit::Done)
         }
         Some(Verb::Reopen(finding)) => {
-            let what = in_words(&finding);
-            let ask =
+            let subject = describe_finding(&finding);
+            let request =
                 routes::reopen_finding(&ReopenFinding { code: finding.code, name: finding.name });
-            if s.at_once(ask, &format!("reopen {what}")).await?.is_some() {
-                note(format!("{what} is no longer accepted"));
+            if session.send_or_plan(request, &format!("reopen {subject}")).await?.is_some() {
+                note(format!("{subject} is no longer accepted"));
             }
             Ok(Exit::Done)
         }
     }
 }
 
-async fn report(s: &Session) -> Outcome {
-    let report = s.get(routes::run_doctor()).await?;
+async fn report(session: &Session) -> Outcome {
+    let report = session.get(routes::run_doctor()).await?;
     let exit = if report.ready { Exit::Done } else { Exit::Findings };
-    match s.show(&WithLinks { value: report, server: s.client.server() }) {
-        // A reader that has gone, such as `head`, does not make the installation ready.
+    match session.show(&WithLinks { value: report, server: session.client.server() }) {
+        // A closed pipe, as with `head`, must not change the exit code.
         Err(failure) if failure.exit != Exit::Done => Err(failure),
         _ => Ok(exit),
     }
 }
 
-fn in_words(finding: &doctor::Finding) -> String {
+fn describe_finding(finding: &doctor::Finding) -> String {
     match &finding.name {
         Some(name) => format!("the finding {} of {name}", finding.code),
         None => format!("the finding {}", finding.code),
@@ -59,7 +59,7 @@ fn in_words(finding: &doctor::Finding) -> String {
 }
 
 impl Show for WithLinks<'_, DoctorReport> {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let findings = &self.value.findings;
         let mut parts = Vec::new();
         if !findings.is_empty() {
@@ -75,7 +75,7 @@ fn row(finding: &Finding) -> Vec<String> {
     let state = if finding.state == FindingState::Unknown {
         "could not check".into()
     } else {
-        word(&finding.state)
+        variant_name(&finding.state)
     };
     let names: Vec<String> =
         finding.objects.iter().take(NAMES_SHOWN).map(|object| label(finding, object)).collect();
@@ -86,7 +86,8 @@ fn row(finding: &Finding) -> Vec<String> {
     vec![finding.code.clone(), state, about, headline(finding)]
 }
 
-/// A title states a defect, so a check that could not be made shows the reason in its place.
+/// Returns the finding's title. A title states a defect, so a check that could not be made shows
+/// the reason in its place.
 fn headline(finding: &Finding) -> String {
     if finding.state != FindingState::Unknown {
         return finding.title.clone();
@@ -122,7 +123,7 @@ fn details(finding: &Finding, server: &str) -> String {
             lines.push(cell(&format!(
                 "    accepted by {} at {}{reason}",
                 accepted.by,
-                local(accepted.at)
+                local_time(accepted.at)
             )));
         } else if let Some(command) = &object.command {
             lines.push(format!("    {}", clean(command)));
@@ -139,14 +140,14 @@ fn details(finding: &Finding, server: &str) -> String {
 }
 
 fn summary(report: &DoctorReport) -> String {
-    let with = |state: FindingState| {
+    let count_in = |state: FindingState| {
         report.findings.iter().filter(|finding| finding.state == state).count()
     };
-    let open = pluralize(with(FindingState::Open), "open finding");
+    let open = pluralize(count_in(FindingState::Open), "open finding");
     let mut lines = vec![format!(
         "{open}, {} not checked, {} accepted",
-        with(FindingState::Unknown),
-        with(FindingState::Accepted)
+        count_in(FindingState::Unknown),
+        count_in(FindingState::Accepted)
     )];
     if !report.ready {
         lines.push(

@@ -28,20 +28,20 @@ struct DownloadReport {
     encrypted: bool,
 }
 
-pub(crate) async fn run(s: &Session, a: Download) -> Outcome {
-    refuse_existing(s, &a.file)?;
-    let backup = super::backup_selector::resolve(s, a.backup).await?;
-    if s.common.dry_run {
-        note(format!("would write backup {backup} to {} (not encrypted)", a.file.display()));
+pub(crate) async fn run(session: &Session, args: Download) -> Outcome {
+    refuse_existing(session, &args.file)?;
+    let backup = super::backup_selector::resolve(session, args.backup).await?;
+    if session.common.dry_run {
+        note(format!("would write backup {backup} to {} (not encrypted)", args.file.display()));
         return Ok(Exit::Done);
     }
-    let written = save(s, &routes::download_backup(&backup), &a.file).await?;
-    s.show(&DownloadReport { backup, file: a.file, bytes: written, encrypted: false })?;
+    let written = save(session, &routes::download_backup(&backup), &args.file).await?;
+    session.show(&DownloadReport { backup, file: args.file, bytes: written, encrypted: false })?;
     Ok(Exit::Done)
 }
 
-pub(super) fn refuse_existing(s: &Session, file: &Path) -> Outcome<()> {
-    if file.exists() && !s.common.yes {
+pub(super) fn refuse_existing(session: &Session, file: &Path) -> Outcome<()> {
+    if file.exists() && !session.common.yes {
         return Err(Failure::usage(format!(
             "{} already exists; use --yes to replace it",
             file.display()
@@ -50,9 +50,9 @@ pub(super) fn refuse_existing(s: &Session, file: &Path) -> Outcome<()> {
     Ok(())
 }
 
-/// Saves what a route sends, and returns its size.
+/// Downloads to a file, and returns its size.
 pub(super) async fn save(
-    s: &Session,
+    session: &Session,
     request: &Request<request::Download>,
     target: &Path,
 ) -> Outcome<u64> {
@@ -60,38 +60,39 @@ pub(super) async fn save(
         "warning: {} is not encrypted; everyone who can read the file can read the data",
         target.display()
     ));
-    let mut file = beside(target)?;
-    let written = fetch(s, request, &mut file).await?;
+    let mut file = temp_file_beside(target)?;
+    let written = fetch(session, request, &mut file).await?;
     file.as_file().sync_all().map_err(Error::from)?;
-    let kept = if s.common.yes { file.persist(target) } else { file.persist_noclobber(target) };
-    kept.map_err(|e| Error::from(e.error).context(target.display()))?;
+    let persisted =
+        if session.common.yes { file.persist(target) } else { file.persist_noclobber(target) };
+    persisted.map_err(|e| Error::from(e.error).context(target.display()))?;
     Ok(written)
 }
 
-/// Readable by its owner only, from the first byte.
-fn beside(file: &Path) -> Outcome<NamedTempFile> {
-    let dir = file.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let made = tempfile::Builder::new().prefix(".mainstay-").suffix(".part").tempfile_in(dir);
-    made.map_err(|e| Failure::usage(format!("cannot write to directory {}: {e}", dir.display())))
+/// Creates a temporary file in the same directory, which only its owner can read.
+fn temp_file_beside(file: &Path) -> Outcome<NamedTempFile> {
+    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let created = tempfile::Builder::new().prefix(".mainstay-").suffix(".part").tempfile_in(dir);
+    created.map_err(|e| Failure::usage(format!("cannot write to directory {}: {e}", dir.display())))
 }
 
 async fn fetch(
-    s: &Session,
+    session: &Session,
     request: &Request<request::Download>,
     file: &mut NamedTempFile,
 ) -> Outcome<u64> {
-    let (mut stream, size, _) = s.heard(s.client.download(request).await)?;
+    let (mut stream, size, _) = session.check_reply(session.client.download(request).await)?;
     let bar = byte_bar(size);
     let mut written = 0u64;
     while let Some(chunk) = stream.next().await {
-        // A download that has begun can only be broken off, without a reason.
+        // The server can only break off a running download, and cannot send the reason.
         let chunk =
             chunk.map_err(|e| e.with_hint("if this happens again, `mainstay backup verify` tells whether the backup is damaged"))?;
         file.write_all(&chunk).map_err(Error::from)?;
         written += chunk.len() as u64;
-        bar.iter().for_each(|b| b.set_position(written));
+        bar.iter().for_each(|bar| bar.set_position(written));
     }
-    if size.is_some_and(|n| n != written) {
+    if size.is_some_and(|expected| expected != written) {
         return Err(Error::integrity(format!(
             "the download is incomplete: received {} of {}",
             bytes(written),
@@ -103,7 +104,7 @@ async fn fetch(
 }
 
 impl Show for DownloadReport {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("file", self.file.display().to_string()),
             ("size", bytes(self.bytes)),

@@ -13,47 +13,50 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-pub(crate) async fn run(s: &Session, verb: EngineVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: EngineVerb) -> Outcome {
     match verb {
-        EngineVerb::Install(a) => builds::install(s, a).await?,
-        EngineVerb::Update { engine } => builds::update(s, engine).await?,
-        EngineVerb::Verify { engines } => return builds::verify(s, engines).await,
-        EngineVerb::Remove { engine } => builds::remove(s, &engine).await?,
-        EngineVerb::Bundle(a) => return super::bundle::bundle(&s.common, a).await,
-        EngineVerb::List { available: true } => builds::list(s).await?,
+        EngineVerb::Install(args) => builds::install(session, args).await?,
+        EngineVerb::Update { engine } => builds::update(session, engine).await?,
+        EngineVerb::Verify { engines } => return builds::verify(session, engines).await,
+        EngineVerb::Remove { engine } => builds::remove(session, &engine).await?,
+        EngineVerb::Bundle(args) => return super::bundle::bundle(&session.common, args).await,
+        EngineVerb::List { available: true } => builds::list(session).await?,
         EngineVerb::List { available: false } => {
-            let all = s.list(routes::list_engines()).await?;
-            s.show(&all)?;
-            if s.format() == Format::Table {
-                builds::warn(
-                    all.iter().flat_map(|engine| &engine.builds).filter(|build| build.installed),
+            let engines = session.list(routes::list_engines()).await?;
+            session.show(&engines)?;
+            if session.format() == Format::Table {
+                builds::warn_of_vulnerabilities(
+                    engines
+                        .iter()
+                        .flat_map(|engine| &engine.builds)
+                        .filter(|build| build.installed),
                 );
                 note(
                     "`mainstay engine show NAME` says how to install an engine, and what is experimental about it",
                 );
             }
         }
-        EngineVerb::Show { engine } => s.show(
-            &s.get(routes::show_engine(mainstay_model::build::parse_spec(&engine).0)).await?,
+        EngineVerb::Show { engine } => session.show(
+            &session.get(routes::show_engine(mainstay_model::build::parse_spec(&engine).0)).await?,
         )?,
     }
     Ok(Exit::Done)
 }
 
-/// `postgres 18.6 (build 3fa9c1d2e4b5)`
+/// Formats an engine as `postgres 18.6 (build 3fa9c1d2e4b5)`.
 pub fn with_build(engine: &str, version: &str, build: Option<&str>) -> String {
     format!("{engine} {version}{}", build.map(|id| format!(" (build {id})")).unwrap_or_default())
 }
 
-fn modes(e: &Engine) -> String {
-    if e.is_attached() {
+fn modes(engine: &Engine) -> String {
+    if engine.is_attached() {
         return "attached (backups only)".into();
     }
-    e.modes.iter().map(|m| m.as_str()).collect::<Vec<_>>().join(", ")
+    engine.modes.iter().map(|mode| mode.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 impl Row for Engine {
-    const NONE: &'static str = "no engines";
+    const EMPTY_MESSAGE: &'static str = "no engines";
     const HEADER: &'static [&'static str] = &["name", "title", "available", "versions", "modes"];
     fn cells(&self) -> Vec<String> {
         let versions =
@@ -73,7 +76,7 @@ impl Row for Engine {
 }
 
 impl Show for Engine {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let head = card(&[
             ("name", self.name.clone()),
             ("title", self.title.clone()),
@@ -100,18 +103,27 @@ impl Show for Engine {
             .as_ref()
             .map(|tested| format!("\n\nexperimental:\n  {tested}"))
             .unwrap_or_default();
-        format!("{head}{tested}{backups}{notes}\n\n{}", parameters(&self.parameters, |_| None))
+        format!("{head}{tested}{backups}{notes}\n\n{}", parameter_table(&self.parameters, |_| None))
     }
 }
 
-/// `set` says what a parameter was set to, where it was.
-pub fn parameters(all: &[Parameter], set: impl Fn(&Parameter) -> Option<String>) -> String {
-    let row = |p: &Parameter| {
-        let value = set(p).unwrap_or_else(|| p.default.clone());
-        let restart = if p.needs_restart { "after restart" } else { "immediately" };
-        vec![p.name.clone(), value, range(&p.kind), restart.into(), p.description.clone()]
+/// Formats a table of parameters. `value_of` returns a parameter's value if it is not the default.
+pub fn parameter_table(
+    parameters: &[Parameter],
+    value_of: impl Fn(&Parameter) -> Option<String>,
+) -> String {
+    let row = |parameter: &Parameter| {
+        let value = value_of(parameter).unwrap_or_else(|| parameter.default.clone());
+        let restart = if parameter.needs_restart { "after restart" } else { "immediately" };
+        vec![
+            parameter.name.clone(),
+            value,
+            range(&parameter.kind),
+            restart.into(),
+            parameter.description.clone(),
+        ]
     };
-    grid(&["parameter", "value", "range", "applies", "description"], all.iter().map(row))
+    grid(&["parameter", "value", "range", "applies", "description"], parameters.iter().map(row))
 }
 
 fn range(kind: &ParameterKind) -> String {

@@ -1,7 +1,7 @@
 //! `mainstay restore extract`: one table into a cluster, or to a file.
 
 use super::{
-    backup_selector::{find_latest, tell_backup},
+    backup_selector::{find_latest, note_backup},
     download::{refuse_existing, save},
 };
 use crate::{
@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
+pub(crate) async fn run(session: &Session, args: Extract) -> Outcome<()> {
     let Extract {
         backup,
         table,
@@ -36,14 +36,14 @@ pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
         until,
         from_cluster,
         storage,
-    } = a;
+    } = args;
     input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
-    let until = input::moment("--until", until)?;
+    let until = input::parse_time("--until", until)?;
     let name = table.or(keys);
     if let Some(file) = file {
         let name = name.ok_or_else(|| Failure::usage("--file needs --table"))?;
-        return to_file(
-            s,
+        return export_to_file(
+            session,
             OpenBackup {
                 backup,
                 until,
@@ -59,7 +59,7 @@ pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
     }
     let to = to.unwrap_or_default();
     let confirm = replace.then(|| to.clone());
-    let request = ExtractRequest {
+    let body = ExtractRequest {
         backup,
         until,
         from_cluster,
@@ -71,24 +71,30 @@ pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
         replace,
         confirm,
     };
-    let ask = routes::extract_table(&request);
+    let request = routes::extract_table(&body);
     if replace {
-        s.confirm(&ask, &request.to).await?;
+        session.confirm(&request, &body.to).await?;
     }
-    let Some(done) = s.result(ask).await? else { return Ok(()) };
-    tell_backup(s, done.backup.as_str(), request.until.as_ref()).await;
-    let copied =
-        done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
-    s.show(&CopyResult { copied, restored: done.restored })
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    note_backup(session, result.backup.as_str(), body.until.as_ref()).await;
+    let copied = result
+        .copied
+        .ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
+    session.show(&CopyResult { copied, restored: result.restored })
 }
 
-/// The backup is open only as long as the file is written.
-async fn to_file(s: &Session, mut source: OpenBackup, name: &str, file: &Path) -> Outcome<()> {
+/// Opens the backup in a temporary instance, exports the table, and closes the backup again.
+async fn export_to_file(
+    session: &Session,
+    mut source: OpenBackup,
+    name: &str,
+    file: &Path,
+) -> Outcome<()> {
     let format = match file.extension().and_then(|e| e.to_str()) {
         Some(format @ ("csv" | "sql")) => format,
         _ => return Err(Failure::usage("the file name must end with .csv or .sql")),
     };
-    refuse_existing(s, file)?;
+    refuse_existing(session, file)?;
     // An opened backup does not tell its ID, so `latest` is looked up first. Only the server knows
     // its choice for a point in time or for one storage.
     if source.backup.as_deref().is_some_and(is_latest)
@@ -96,42 +102,42 @@ async fn to_file(s: &Session, mut source: OpenBackup, name: &str, file: &Path) -
         && source.storage.is_none()
         && let Some(cluster) = source.from_cluster.take()
     {
-        source.backup = Some(find_latest(s, &cluster).await?);
+        source.backup = Some(find_latest(session, &cluster).await?);
     }
-    if s.is_dry_run() {
+    if session.is_dry_run() {
         note(format!("would write table {name} to {} (not encrypted)", file.display()));
         return Ok(());
     }
-    let opening = s.send(&routes::open_backup(&source)).await?;
-    s.remember(&opening.id);
+    let opening = session.send(&routes::open_backup(&source)).await?;
+    session.track_operation(&opening.id);
     let mut query = vec![("name", name), ("as", format)];
-    query.extend(source.database.as_deref().map(|d| ("database", d)));
-    let written = match opened(s, &opening.id).await {
-        Ok(partial) => save(s, &routes::export_table(&opening.id).with_query(&query), file)
+    query.extend(source.database.as_deref().map(|database| ("database", database)));
+    let written = match wait_until_open(session, &opening.id).await {
+        Ok(partial) => save(session, &routes::export_table(&opening.id).with_query(&query), file)
             .await
             .map(|bytes| (bytes, partial)),
         Err(e) => Err(e),
     };
     let close = routes::cancel_operation(&opening.id);
-    // One that failed is closed already.
-    let closed = s.send(&close).await;
+    // An operation that failed is closed already, so its error comes first.
+    let closed = session.send(&close).await;
     let (bytes, partial) = written?;
     closed?;
-    s.show(&ExportReport { table: name.into(), file: file.into(), bytes, partial })
+    session.show(&ExportReport { table: name.into(), file: file.into(), bytes, partial })
 }
 
 /// Waits until the backup is open, and returns whether only a part of it was restored.
-async fn opened(s: &Session, operation: &str) -> Outcome<bool> {
+async fn wait_until_open(session: &Session, operation: &str) -> Outcome<bool> {
     note("restoring the backup into a temporary instance");
     loop {
-        match s.client.send(&routes::show_backup_contents(operation)).await {
+        match session.client.send(&routes::show_backup_contents(operation)).await {
             Ok(contents) => return Ok(contents.partial),
             Err(e) if e.code == ErrorCode::NotOpen || e.kind == ErrorKind::Unavailable => {}
             Err(e) => return Err(e.into()),
         }
-        let now = s.get(routes::show_operation(operation)).await?;
-        if now.status.is_over() {
-            return Err(Failure::of_operation(&now));
+        let current = session.get(routes::show_operation(operation)).await?;
+        if current.status.is_over() {
+            return Err(Failure::from_operation(&current));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -148,7 +154,7 @@ struct CopyResult {
 }
 
 impl Show for CopyResult {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields =
             vec![("copied", self.copied.name.clone()), ("rows", self.copied.rows.to_string())];
         fields.extend(self.restored.as_ref().map(|restored| match restored {
@@ -158,7 +164,7 @@ impl Show for CopyResult {
             RestoredFiles::Full { reason } => ("restored", format!("{FULL} ({})", clean(reason))),
         }));
         let mut lines = vec![card(&fields)];
-        lines.extend(self.copied.left_out.iter().map(|l| format!("left out: {}", clean(l))));
+        lines.extend(self.copied.left_out.iter().map(|item| format!("left out: {}", clean(item))));
         lines.join("\n")
     }
 }
@@ -172,7 +178,7 @@ struct ExportReport {
 }
 
 impl Show for ExportReport {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let restored = if self.partial { PARTIAL } else { FULL };
         card(&[
             ("table", self.table.clone()),

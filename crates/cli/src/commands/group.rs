@@ -5,7 +5,8 @@ use crate::{
     args::group::{self as args, Verb},
     exit::{Exit, Failure, Outcome},
     output::{
-        Row, Show, bytes, card, clean, grid, local, note, or_dash, status_word, word, yes_no,
+        Row, Show, bytes, card, clean, grid, local_time, note, or_dash, status_name, variant_name,
+        yes_no,
     },
     session::Session,
 };
@@ -15,118 +16,133 @@ use mainstay_api_types::{
 };
 use mainstay_model::{Error, group::GroupBackupStatus};
 
-/// What a group backup's id begins with; no name of a group looks like one.
-const BACKUP: &str = "gb_";
+/// The prefix of a group backup's ID. No name of a group has it.
+const BACKUP_ID_PREFIX: &str = "gb_";
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create { name, members } => {
-            create(s, CreateGroup { name, members: members.concat() }).await?
+            create(session, CreateGroup { name, members: members.concat() }).await?
         }
-        Verb::Set(a) => set(s, a).await?,
-        Verb::Pin { backup } => pin(s, routes::pin_group_backup, &backup, "pin").await?,
-        Verb::Unpin { backup } => pin(s, routes::unpin_group_backup, &backup, "unpin").await?,
-        Verb::List => s.show(&s.list(routes::list_groups()).await?)?,
-        Verb::Show { group } if group.starts_with(BACKUP) => s.show(&whole(s, &group).await?)?,
-        Verb::Show { group } => s.show(&s.get(routes::show_group(&group)).await?)?,
-        Verb::Backups { group } => s.show(&s.list(routes::list_group_backups(&group)).await?)?,
-        Verb::Backup(a) => return back_up(s, a).await,
-        Verb::Restore(a) => restore(s, a).await?,
-        Verb::Delete { group } => delete(s, &group).await?,
+        Verb::Set(args) => set(session, args).await?,
+        Verb::Pin { backup } => pin(session, routes::pin_group_backup, &backup, "pin").await?,
+        Verb::Unpin { backup } => {
+            pin(session, routes::unpin_group_backup, &backup, "unpin").await?
+        }
+        Verb::List => session.show(&session.list(routes::list_groups()).await?)?,
+        Verb::Show { group } if group.starts_with(BACKUP_ID_PREFIX) => {
+            session.show(&get_backup(session, &group).await?)?
+        }
+        Verb::Show { group } => session.show(&session.get(routes::show_group(&group)).await?)?,
+        Verb::Backups { group } => {
+            session.show(&session.list(routes::list_group_backups(&group)).await?)?
+        }
+        Verb::Backup(args) => return back_up(session, args).await,
+        Verb::Restore(args) => restore(session, args).await?,
+        Verb::Delete { group } => delete(session, &group).await?,
     }
     Ok(Exit::Done)
 }
 
-async fn whole(s: &Session, id: &str) -> Outcome<GroupBackup> {
-    s.get(routes::show_group_backup(id)).await
+async fn get_backup(session: &Session, id: &str) -> Outcome<GroupBackup> {
+    session.get(routes::show_group_backup(id)).await
 }
 
-async fn create(s: &Session, body: CreateGroup) -> Outcome<()> {
-    let would = format!("create group {} with the members {}", body.name, body.members.join(", "));
-    if let Some(group) = s.at_once(routes::create_group(&body), &would).await? {
-        s.show(&group)?;
+async fn create(session: &Session, body: CreateGroup) -> Outcome<()> {
+    let action = format!("create group {} with the members {}", body.name, body.members.join(", "));
+    if let Some(group) = session.send_or_plan(routes::create_group(&body), &action).await? {
+        session.show(&group)?;
         note(format!("next: mainstay group backup {}", group.name));
     }
     Ok(())
 }
 
-/// Of the members as they are now; those that were deleted are no members of the next backup.
-async fn set(s: &Session, a: args::Set) -> Outcome<()> {
-    let group = s.get(routes::show_group(&a.name)).await?;
-    let add = a.add.concat();
-    let remove = a.remove.concat();
+/// Changes the current members. Deleted clusters are not among them, so the next backup leaves them
+/// out.
+async fn set(session: &Session, args: args::Set) -> Outcome<()> {
+    let group = session.get(routes::show_group(&args.name)).await?;
+    let add = args.add.concat();
+    let remove = args.remove.concat();
     for name in &remove {
         if !group.members.contains(name) {
             return Err(Error::not_found("member", name).into());
         }
     }
-    let kept = group.members.into_iter().filter(|m| !remove.contains(m));
-    let members: Vec<String> = kept.chain(add).collect();
-    let would = format!("change the members of group {} to {}", group.name, members.join(", "));
-    let ask = routes::set_group(&a.name, &PatchGroup { members: Some(members) });
-    if let Some(group) = s.at_once(ask, &would).await? {
-        s.show(&group)?;
+    let remaining = group.members.into_iter().filter(|member| !remove.contains(member));
+    let members: Vec<String> = remaining.chain(add).collect();
+    let action = format!("change the members of group {} to {}", group.name, members.join(", "));
+    let request = routes::set_group(&args.name, &PatchGroup { members: Some(members) });
+    if let Some(group) = session.send_or_plan(request, &action).await? {
+        session.show(&group)?;
         note(format!("next: mainstay group backup {}", group.name));
     }
     Ok(())
 }
 
 async fn pin(
-    s: &Session,
+    session: &Session,
     route: fn(&str) -> Request<GroupBackup>,
     id: &str,
     verb: &str,
 ) -> Outcome<()> {
-    if let Some(whole) = s.at_once(route(id), &format!("{verb} group backup {id}")).await? {
-        s.show(&whole)?;
+    if let Some(backup) =
+        session.send_or_plan(route(id), &format!("{verb} group backup {id}")).await?
+    {
+        session.show(&backup)?;
     }
     Ok(())
 }
 
-async fn back_up(s: &Session, a: args::Backup) -> Outcome {
+async fn back_up(session: &Session, args: args::Backup) -> Outcome {
     let body = CreateBackup {
-        description: a.description,
-        retention_days: a.retention_days,
-        keep: a.keep,
-        storages: a.storages.concat(),
-        copy_retention: a.copy_retention.into_iter().flatten().collect(),
+        description: args.description,
+        retention_days: args.retention_days,
+        keep: args.keep,
+        storages: args.storages.concat(),
+        copy_retention: args.copy_retention.into_iter().flatten().collect(),
         ..Default::default()
     };
-    let Some(done) = s.result(routes::back_up_group(&a.group, &body)).await? else {
+    let Some(result) =
+        session.perform_for_result(routes::back_up_group(&args.group, &body)).await?
+    else {
         return Ok(Exit::Done);
     };
-    let made = whole(s, done.group_backup.as_str()).await?;
-    s.show(&made)?;
-    if made.status != GroupBackupStatus::Completed {
-        let why = made
+    let group_backup = get_backup(session, result.group_backup.as_str()).await?;
+    session.show(&group_backup)?;
+    if group_backup.status != GroupBackupStatus::Completed {
+        let reason = group_backup
             .error
             .clone()
             .unwrap_or_else(|| "the backup of at least one member is not completed".into());
-        let sentence =
-            format!("group backup {} ended with status {}: {why}", made.id, word(&made.status));
-        let parts: Vec<_> = made.parts.iter().filter_map(|part| part.backup.as_ref()).collect();
+        let message = format!(
+            "group backup {} ended with status {}: {reason}",
+            group_backup.id,
+            variant_name(&group_backup.status)
+        );
+        let parts: Vec<_> =
+            group_backup.parts.iter().filter_map(|part| part.backup.as_ref()).collect();
         if !body.storages.is_empty()
-            || !made.restorable
-            || !super::offsite::lack_only_offsite_copies(s, &parts).await?
+            || !group_backup.restorable
+            || !super::offsite::lack_only_offsite_copies(session, &parts).await?
         {
-            return Err(Failure::new(Exit::Failed, sentence));
+            return Err(Failure::new(Exit::Failed, message));
         }
-        note(format!("warning: {sentence}; the off-site copies will be retried"));
+        note(format!("warning: {message}; the off-site copies will be retried"));
     }
-    note(format!("next: mainstay group restore {} --in-place", made.id));
+    note(format!("next: mainstay group restore {} --in-place", group_backup.id));
     Ok(Exit::Done)
 }
 
-async fn restore(s: &Session, a: args::Restore) -> Outcome<()> {
-    let made = whole(s, &a.backup).await?;
-    let confirm = a.in_place.then(|| made.group.clone());
-    let body = RestoreGroup { in_place: a.in_place, new_suffix: a.new_suffix, confirm };
-    let ask = routes::restore_group(&a.backup, &body);
-    if a.in_place {
-        s.confirm(&ask, &made.group).await?;
+async fn restore(session: &Session, args: args::Restore) -> Outcome<()> {
+    let group_backup = get_backup(session, &args.backup).await?;
+    let confirm = args.in_place.then(|| group_backup.group.clone());
+    let body = RestoreGroup { in_place: args.in_place, new_suffix: args.new_suffix, confirm };
+    let request = routes::restore_group(&args.backup, &body);
+    if args.in_place {
+        session.confirm(&request, &group_backup.group).await?;
     }
-    if s.perform(ask).await?.is_some() {
-        s.show(&made)?;
+    if session.perform(request).await?.is_some() {
+        session.show(&group_backup)?;
         note(
             "all members were restored to this group backup; to list the restores: mainstay restore list",
         );
@@ -134,18 +150,18 @@ async fn restore(s: &Session, a: args::Restore) -> Outcome<()> {
     Ok(())
 }
 
-async fn delete(s: &Session, name: &str) -> Outcome<()> {
-    let group = s.get(routes::show_group(name)).await?;
-    let would = format!("delete group {name}");
-    if s.at_once(routes::delete_group(name), &would).await?.is_some() {
-        s.show(&group)?;
+async fn delete(session: &Session, name: &str) -> Outcome<()> {
+    let group = session.get(routes::show_group(name)).await?;
+    let action = format!("delete group {name}");
+    if session.send_or_plan(routes::delete_group(name), &action).await?.is_some() {
+        session.show(&group)?;
         note(format!("group {} deleted; its clusters and their backups are kept", group.name));
     }
     Ok(())
 }
 
 impl Row for Group {
-    const NONE: &'static str =
+    const EMPTY_MESSAGE: &'static str =
         "no groups; create one with `mainstay group create NAME CLUSTER CLUSTER`";
     const HEADER: &'static [&'static str] =
         &["name", "members", "last backup", "status", "created"];
@@ -153,20 +169,22 @@ impl Row for Group {
         vec![
             self.name.clone(),
             self.members.join(", "),
-            or_dash(self.last_backup.as_ref().map(|b| b.created_at), local),
-            self.last_backup.as_ref().map_or("-".into(), |b| status_word(&b.status, b.cancelled)),
-            local(self.created_at),
+            or_dash(self.last_backup.as_ref().map(|backup| backup.created_at), local_time),
+            self.last_backup
+                .as_ref()
+                .map_or("-".into(), |backup| status_name(&backup.status, backup.cancelled)),
+            local_time(self.created_at),
         ]
     }
 }
 
 impl Show for Group {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields = vec![
             ("name", self.name.clone()),
             ("id", self.id.clone()),
             ("members", self.members.join(", ")),
-            ("created", local(self.created_at)),
+            ("created", local_time(self.created_at)),
         ];
         if (self.members.len() as u64) < self.size {
             fields.push((
@@ -180,7 +198,7 @@ impl Show for Group {
         }
         let mut text = card(&fields);
         match &self.last_backup {
-            Some(backup) => text.push_str(&format!("\n\nNewest backup:\n{}", backup.people())),
+            Some(backup) => text.push_str(&format!("\n\nNewest backup:\n{}", backup.to_text())),
             None => text.push_str(&format!(
                 "\n\nNo group backup yet; to make one: mainstay group backup {}",
                 self.name
@@ -191,51 +209,51 @@ impl Show for Group {
 }
 
 impl Row for GroupBackup {
-    const NONE: &'static str = "no backups of this group";
+    const EMPTY_MESSAGE: &'static str = "no backups of this group";
     const HEADER: &'static [&'static str] =
         &["id", "group", "status", "restorable", "clusters", "created", "description"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
             self.group.clone(),
-            status_word(&self.status, self.cancelled),
+            status_name(&self.status, self.cancelled),
             yes_no(self.restorable),
-            self.parts.iter().map(|p| p.cluster.clone()).collect::<Vec<_>>().join(", "),
-            local(self.created_at),
+            self.parts.iter().map(|part| part.cluster.clone()).collect::<Vec<_>>().join(", "),
+            local_time(self.created_at),
             clean(&self.description),
         ]
     }
 }
 
 impl Show for GroupBackup {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields = vec![
             ("id", self.id.clone()),
             ("group", self.group.clone()),
-            ("status", status_word(&self.status, self.cancelled)),
+            ("status", status_name(&self.status, self.cancelled)),
             ("restorable", yes_no(self.restorable)),
             ("pinned", yes_no(self.pinned)),
             ("description", clean(&self.description)),
-            ("created", local(self.created_at)),
-            ("finished", or_dash(self.finished_at, local)),
+            ("created", local_time(self.created_at)),
+            ("finished", or_dash(self.finished_at, local_time)),
         ];
         fields
             .extend(self.error.as_deref().filter(|_| !self.cancelled).map(|e| ("error", clean(e))));
-        let part = |p: &mainstay_api_types::GroupPart| match &p.backup {
-            Some(b) => {
-                let position = b.position.clone().unwrap_or_else(|| "-".into());
+        let part_row = |part: &mainstay_api_types::GroupPart| match &part.backup {
+            Some(backup) => {
+                let position = backup.position.clone().unwrap_or_else(|| "-".into());
                 vec![
-                    p.cluster.clone(),
-                    p.backup_id.clone(),
-                    status_word(&b.status, b.cancelled),
-                    verification(&b.proof),
-                    or_dash(b.data_bytes, bytes),
+                    part.cluster.clone(),
+                    part.backup_id.clone(),
+                    status_name(&backup.status, backup.cancelled),
+                    verification(&backup.proof),
+                    or_dash(backup.data_bytes, bytes),
                     position,
                 ]
             }
             None => vec![
-                p.cluster.clone(),
-                p.backup_id.clone(),
+                part.cluster.clone(),
+                part.backup_id.clone(),
                 "deleted".into(),
                 "-".into(),
                 "-".into(),
@@ -244,7 +262,7 @@ impl Show for GroupBackup {
         };
         let parts = grid(
             &["cluster", "backup", "status", "verification", "size", "position"],
-            self.parts.iter().map(part),
+            self.parts.iter().map(part_row),
         );
         format!("{}\n\n{parts}", card(&fields))
     }

@@ -5,7 +5,7 @@ use crate::{
     args::host::Verb,
     exit::{Exit, Failure, Outcome},
     follow,
-    output::{Row, Show, bytes, card, clean, local, note, or_dash, word},
+    output::{Row, Show, bytes, card, clean, local_time, note, or_dash, variant_name},
     session::{self, Session},
 };
 use mainstay_api_types::{
@@ -14,26 +14,28 @@ use mainstay_api_types::{
 };
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List => s.show(&s.list(routes::list_hosts()).await?)?,
-        Verb::Show(target) => s.show(&s.get(routes::show_host(&target.host)).await?)?,
-        Verb::Add(a) => host_setup::add(s, *a).await?,
-        Verb::Upgrade { hosts } => host_setup::upgrade(s, &hosts).await?,
-        Verb::ReplaceGateway { hosts } => host_gateways::replace(s, &hosts).await?,
-        Verb::TakeOver => host_take_over::run(s).await?,
-        Verb::SshKey => s.show(&s.get(routes::show_ssh_key()).await?)?,
+        Verb::List => session.show(&session.list(routes::list_hosts()).await?)?,
+        Verb::Show(target) => session.show(&session.get(routes::show_host(&target.host)).await?)?,
+        Verb::Add(args) => host_setup::add(session, *args).await?,
+        Verb::Upgrade { hosts } => host_setup::upgrade(session, &hosts).await?,
+        Verb::ReplaceGateway { hosts } => host_gateways::replace(session, &hosts).await?,
+        Verb::TakeOver => host_take_over::run(session).await?,
+        Verb::SshKey => session.show(&session.get(routes::show_ssh_key()).await?)?,
         Verb::Token { region, labels } => {
-            let ask = routes::create_host_token(&CreateHostToken {
+            let request = routes::create_host_token(&CreateHostToken {
                 region,
                 labels: labels.into_iter().collect(),
             });
-            if let Some(token) = s.at_once(ask, "create a token for a new host").await? {
+            if let Some(token) =
+                session.send_or_plan(request, "create a token for a new host").await?
+            {
                 note(format!(
                     "run this as root on the new machine before {}:",
-                    local(token.expires_at)
+                    local_time(token.expires_at)
                 ));
-                s.show(&token)?;
+                session.show(&token)?;
             }
         }
         Verb::Set { target, name, region, labels, standby, ssh, sign_in } => {
@@ -44,19 +46,21 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
                 )
             };
             let ssh = match ssh {
-                Some(login) => Some(host_setup::access(s, login, sign_in, request).await?),
+                Some(login) => {
+                    Some(host_setup::find_ssh_access(session, login, sign_in, request).await?)
+                }
                 None => None,
             };
-            let mut all = s.get(routes::show_host(&target.host)).await?.labels;
-            all.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
-            all.retain(|_, value| !value.is_empty());
+            let mut merged = session.get(routes::show_host(&target.host)).await?.labels;
+            merged.extend(labels.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
+            merged.retain(|_, value| !value.is_empty());
             change(
-                s,
+                session,
                 &target.host,
                 ChangeHost {
                     name,
                     region,
-                    labels: Some(all),
+                    labels: Some(merged),
                     drained: None,
                     standby: standby.as_ref().map(|on| on == "on"),
                     ssh,
@@ -69,107 +73,113 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
                 );
             }
         }
-        Verb::Drain(target) => drain(s, &target.host).await?,
+        Verb::Drain(target) => drain(session, &target.host).await?,
         Verb::Undrain(target) => {
-            change(s, &target.host, ChangeHost { drained: Some(false), ..ChangeHost::default() })
-                .await?
+            change(
+                session,
+                &target.host,
+                ChangeHost { drained: Some(false), ..ChangeHost::default() },
+            )
+            .await?
         }
-        Verb::Replace { old, new, gone } => replace(s, &old, new, gone).await?,
+        Verb::Replace { old, new, gone } => replace(session, &old, new, gone).await?,
         Verb::Remove { target, gone, destroy, keep_machine } => {
-            let host = s.get(routes::show_host(&target.host)).await?;
+            let host = session.get(routes::show_host(&target.host)).await?;
             let destroy = destroy
                 || !keep_machine
                     && (host.node_count == 0 || gone)
-                    && offer_to_destroy(s, &host).await?;
-            remove(s, &host, gone, destroy).await?;
+                    && offer_to_destroy(session, &host).await?;
+            remove(session, &host, gone, destroy).await?;
         }
     }
     Ok(Exit::Done)
 }
 
-async fn change(s: &Session, host: &str, change: ChangeHost) -> Outcome<()> {
-    s.at_once(routes::change_host(host, &change), &format!("change host {host}"))
+async fn change(session: &Session, host: &str, change: ChangeHost) -> Outcome<()> {
+    session
+        .send_or_plan(routes::change_host(host, &change), &format!("change host {host}"))
         .await?
-        .map_or(Ok(()), |host| s.show(&host))
+        .map_or(Ok(()), |host| session.show(&host))
 }
 
-async fn drain(s: &Session, host: &str) -> Outcome<()> {
-    let host = s.get(routes::show_host(host)).await?;
+async fn drain(session: &Session, host: &str) -> Outcome<()> {
+    let host = session.get(routes::show_host(host)).await?;
     let names: Vec<&str> = host.nodes.iter().map(|node| node.name.as_str()).collect();
     let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-    let would = format!(
+    let action = format!(
         "move {}{names} from host {} to other hosts",
         pluralize(host.node_count, "node"),
         host.name
     );
-    if host.node_count > 0 && !s.is_dry_run() {
-        s.agree(&format!("{would}; connections to primaries among them wait, and are closed if they cannot move"), &host.name).await?;
+    if host.node_count > 0 && !session.is_dry_run() {
+        session.confirm_if_interactive(&format!("{action}; connections to primaries among them wait, and are closed if they cannot move"), &host.name).await?;
     }
-    let Some(mut begun) = s.at_once(routes::drain_host(&host.id), &would).await? else {
+    let Some(mut drain) = session.send_or_plan(routes::drain_host(&host.id), &action).await? else {
         return Ok(());
     };
-    if s.common.no_wait {
-        s.show(&begun)?;
+    if session.common.no_wait {
+        session.show(&drain)?;
     } else {
-        begun.refused.extend(failures(s, begun.moves).await?);
-        s.show(&s.get(routes::show_host(&host.id)).await?)?;
+        drain.refused.extend(wait_for_moves(session, drain.moves).await?);
+        session.show(&session.get(routes::show_host(&host.id)).await?)?;
     }
-    match begun.refused.is_empty() {
+    match drain.refused.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(
             Exit::Failed,
-            format!("nodes are left on host {}: {}", host.name, begun.refused.join(". ")),
+            format!("nodes are left on host {}: {}", host.name, drain.refused.join(". ")),
         )),
     }
 }
 
-/// Follows the operations to their ends. Returns why some did not succeed.
-async fn failures(s: &Session, moves: Vec<HostMove>) -> Outcome<Vec<String>> {
-    let mut all = vec![];
+/// Waits for the operations, and returns the errors of those that did not succeed.
+async fn wait_for_moves(session: &Session, moves: Vec<HostMove>) -> Outcome<Vec<String>> {
+    let mut errors = vec![];
     for HostMove { project, operation } in moves {
-        s.remember(&operation.id);
+        session.track_operation(&operation.id);
         let ended =
-            follow::to_the_end(&s.client.clone().in_project(Some(project)), operation).await?;
-        all.extend(
+            follow::until_ended(&session.client.clone().in_project(Some(project)), operation)
+                .await?;
+        errors.extend(
             (ended.status != OperationStatus::Succeeded)
-                .then(|| Failure::of_operation(&ended).message),
+                .then(|| Failure::from_operation(&ended).message),
         );
     }
-    Ok(all)
+    Ok(errors)
 }
 
-async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()> {
-    let Host { id, name, .. } = s.get(routes::show_host(old)).await?;
-    // A mistake is told before the question.
-    if s.get(routes::show_host(&new)).await?.id == id {
+async fn replace(session: &Session, old: &str, new: String, gone: bool) -> Outcome<()> {
+    let Host { id, name, .. } = session.get(routes::show_host(old)).await?;
+    // A mistake is reported before the confirmation.
+    if session.get(routes::show_host(&new)).await?.id == id {
         return Err(Failure::new(
             Exit::Usage,
             "a host cannot replace itself; name another one as the new host",
         ));
     }
-    let ask = routes::replace_host(
+    let request = routes::replace_host(
         &id,
         &ReplaceHost { with: new.clone(), confirm: Some(name.clone()), gone },
     );
-    if s.is_dry_run() {
-        return s.show(&s.plan(&ask).await?);
+    if session.is_dry_run() {
+        return session.show(&session.plan(&request).await?);
     }
-    s.confirm(&ask, &name).await?;
+    session.confirm(&request, &name).await?;
     let HostReplacement { moves, mut refused, mut removed, mut ssh_key_left } =
-        s.send(&ask).await?;
-    if s.common.no_wait {
-        s.show(&HostDrain { moves, refused: refused.clone() })?;
+        session.send(&request).await?;
+    if session.common.no_wait {
+        session.show(&HostDrain { moves, refused: refused.clone() })?;
     } else {
-        refused.extend(failures(s, moves).await?);
+        refused.extend(wait_for_moves(session, moves).await?);
         if !removed && refused.is_empty() {
             let removal = routes::remove_host(
                 &id,
                 &RemoveHost { confirm: Some(name.clone()), ..RemoveHost::default() },
             );
-            ssh_key_left = s.send(&removal).await?.ssh_key_left;
+            ssh_key_left = session.send(&removal).await?.ssh_key_left;
             removed = true;
         }
-        s.show(&s.get(routes::show_host(&new)).await?)?;
+        session.show(&session.get(routes::show_host(&new)).await?)?;
     }
     note(match removed {
         true => format!(
@@ -179,7 +189,7 @@ async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()>
             "host {name} is drained; when it has no nodes, run `mainstay host remove {name}`"
         ),
     });
-    warn_of_key(ssh_key_left.as_deref());
+    warn_of_leftover_key(ssh_key_left.as_deref());
     match refused.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(
@@ -189,12 +199,14 @@ async fn replace(s: &Session, old: &str, new: String, gone: bool) -> Outcome<()>
     }
 }
 
-/// `--yes` does not agree to that.
-pub(super) async fn offer_to_destroy(s: &Session, host: &Host) -> Outcome<bool> {
-    let Some(machine) = host.machine.as_ref().filter(|_| !s.common.yes && !s.is_dry_run()) else {
+/// Asks whether to destroy the host's rented machine. `--yes` does not agree to that.
+pub(super) async fn offer_to_destroy(session: &Session, host: &Host) -> Outcome<bool> {
+    let Some(machine) =
+        host.machine.as_ref().filter(|_| !session.common.yes && !session.is_dry_run())
+    else {
         return Ok(false);
     };
-    session::is_agreed(&format!(
+    session::ask_yes_no(&format!(
         "The machine of host {} costs {}. Destroy it?",
         host.name,
         Price::format_total(machine.price.as_ref(), 1)
@@ -202,75 +214,88 @@ pub(super) async fn offer_to_destroy(s: &Session, host: &Host) -> Outcome<bool> 
     .await
 }
 
-pub(super) fn removal(host: &Host, gone: bool, destroy: bool) -> Request<HostRemoved> {
+pub(super) fn removal_request(host: &Host, gone: bool, destroy: bool) -> Request<HostRemoved> {
     routes::remove_host(&host.id, &RemoveHost { confirm: Some(host.name.clone()), gone, destroy })
 }
 
-async fn remove(s: &Session, host: &Host, gone: bool, destroy: bool) -> Outcome<()> {
-    let ask = removal(host, gone, destroy);
-    if s.is_dry_run() {
-        return s.show(&s.plan(&ask).await?);
+async fn remove(session: &Session, host: &Host, gone: bool, destroy: bool) -> Outcome<()> {
+    let request = removal_request(host, gone, destroy);
+    if session.is_dry_run() {
+        return session.show(&session.plan(&request).await?);
     }
-    s.confirm(&ask, &host.name).await?;
-    let removed = s.send(&ask).await?;
-    s.show(&removed)?;
-    finish_removal(s, host, removed).await
+    session.confirm(&request, &host.name).await?;
+    let removed = session.send(&request).await?;
+    session.show(&removed)?;
+    finish_removal(session, host, removed).await
 }
 
-pub(super) async fn finish_removal(s: &Session, host: &Host, removed: HostRemoved) -> Outcome<()> {
-    warn_of_key(removed.ssh_key_left.as_deref());
+pub(super) async fn finish_removal(
+    session: &Session,
+    host: &Host,
+    removed: HostRemoved,
+) -> Outcome<()> {
+    warn_of_leftover_key(removed.ssh_key_left.as_deref());
     match removed.operation {
         None => note(format!(
             "host {} removed; if that machine still runs, stop Mainstay there with `mainstay down --engines`",
             host.name
         )),
-        Some(operation) if s.common.no_wait => {
+        Some(operation) if session.common.no_wait => {
             note(format!("to follow the machine's end: mainstay operation watch {}", operation.id))
         }
-        Some(operation) => s
-            .finish(operation)
+        Some(operation) => session
+            .wait_for_operation(operation)
             .await
             .map(|_| note(format!("host {} removed, and its machine destroyed", host.name)))?,
     }
     Ok(())
 }
 
-fn warn_of_key(ssh_key_left: Option<&str>) {
-    if let Some(why) = ssh_key_left {
-        note(format!("warning: {}", clean(why)));
+fn warn_of_leftover_key(ssh_key_left: Option<&str>) {
+    if let Some(reason) = ssh_key_left {
+        note(format!("warning: {}", clean(reason)));
     }
 }
 
 impl Show for HostToken {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         self.command.clone()
     }
 }
 
 impl Show for HostDrain {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         self.moves
             .iter()
-            .map(|m| format!("mainstay operation watch {} --project {}", m.operation.id, m.project))
+            .map(|host_move| {
+                format!(
+                    "mainstay operation watch {} --project {}",
+                    host_move.operation.id, host_move.project
+                )
+            })
             .collect::<Vec<_>>()
             .join("\n")
     }
 }
 
 impl Show for HostRemoved {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         self.lost.join("\n")
     }
 }
 
+/// Formats the CPUs, the memory and the disk space.
 fn usage(host: &Host) -> [String; 3] {
-    let of =
+    let used_of =
         |used: Option<u64>, total: u64| format!("{} of {}", or_dash(used, bytes), bytes(total));
-    let Some(c) = &host.capacity else { return [(); 3].map(|()| "unknown".into()) };
+    let Some(capacity) = &host.capacity else { return [(); 3].map(|()| "unknown".into()) };
     [
-        c.cpus.to_string(),
-        of(c.memory_used_bytes, c.memory_bytes),
-        of(c.disk_total_bytes.checked_sub(c.disk_free_bytes), c.disk_total_bytes),
+        capacity.cpus.to_string(),
+        used_of(capacity.memory_used_bytes, capacity.memory_bytes),
+        used_of(
+            capacity.disk_total_bytes.checked_sub(capacity.disk_free_bytes),
+            capacity.disk_total_bytes,
+        ),
     ]
 }
 
@@ -284,51 +309,54 @@ fn role(host: &Host) -> String {
 }
 
 impl Show for Host {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let [cpus, memory, disk] = usage(self);
-        let listens = self.listen_address.as_ref().map(|local| format!(", forwarded to {local}"));
-        let listed = |all: Vec<String>| {
-            or_dash(Some(all.join(", ")).filter(|all| !all.is_empty()), |all| all)
+        let forwarding =
+            self.listen_address.as_ref().map(|local| format!(", forwarded to {local}"));
+        let list_or_dash = |items: Vec<String>| {
+            or_dash(Some(items.join(", ")).filter(|items| !items.is_empty()), |items| items)
         };
         card(&[
             ("host", format!("{} ({})", self.name, self.id)),
             ("role", role(self)),
             (
                 "status",
-                word(&self.status)
+                variant_name(&self.status)
                     + &self
                         .status_reason
                         .as_ref()
-                        .map(|why| format!(": {why}"))
+                        .map(|reason| format!(": {reason}"))
                         .unwrap_or_default(),
             ),
             (
                 "address",
-                or_dash(self.address.clone(), |address| address) + &listens.unwrap_or_default(),
+                or_dash(self.address.clone(), |address| address) + &forwarding.unwrap_or_default(),
             ),
             ("SSH login", or_dash(self.ssh.clone(), |login| login)),
             (
                 "machine",
-                or_dash(self.machine.as_ref(), |m| {
+                or_dash(self.machine.as_ref(), |machine| {
                     format!(
                         "{} at {}, {}",
-                        m.plan,
-                        m.provider,
-                        Price::format_total(m.price.as_ref(), 1)
+                        machine.plan,
+                        machine.provider,
+                        Price::format_total(machine.price.as_ref(), 1)
                     )
                 }),
             ),
             ("region", or_dash(self.region.clone(), |region| region)),
             (
                 "labels",
-                listed(self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect()),
+                list_or_dash(
+                    self.labels.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+                ),
             ),
             ("CPUs", cpus),
             ("memory used", memory),
             ("disk used", disk),
             (
                 "engines",
-                listed(
+                list_or_dash(
                     self.engines
                         .iter()
                         .map(|(name, versions)| format!("{name} {}", versions.join("/")))
@@ -337,10 +365,10 @@ impl Show for Host {
             ),
             (
                 "nodes",
-                listed(
+                list_or_dash(
                     self.nodes
                         .iter()
-                        .map(|node| format!("{} ({})", node.name, word(&node.role)))
+                        .map(|node| format!("{} ({})", node.name, variant_name(&node.role)))
                         .collect(),
                 ),
             ),
@@ -350,13 +378,13 @@ impl Show for Host {
                     format!("{version}, protocol {protocol}")
                 }),
             ),
-            ("last answer", or_dash(self.answered_at, local)),
+            ("last answer", or_dash(self.answered_at, local_time)),
         ])
     }
 }
 
 impl Row for Host {
-    const NONE: &'static str = "no hosts";
+    const EMPTY_MESSAGE: &'static str = "no hosts";
     const HEADER: &'static [&'static str] = &[
         "host",
         "role",
@@ -374,7 +402,7 @@ impl Row for Host {
         [
             self.name.clone(),
             role(self),
-            word(&self.status),
+            variant_name(&self.status),
             address,
             region,
             self.node_count.to_string(),

@@ -6,14 +6,15 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{Confirm, routes};
+use mainstay_drivers::wait::Wait;
 use mainstay_model::fleet::HostStatus;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
-const RESTARTS_WITHIN: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(s: &Session) -> Outcome<()> {
-    let hosts = s.list(routes::list_hosts()).await?;
+pub(crate) async fn run(session: &Session) -> Outcome<()> {
+    let hosts = session.list(routes::list_hosts()).await?;
     let first = hosts
         .into_iter()
         .find(|host| host.first)
@@ -23,19 +24,18 @@ pub(crate) async fn run(s: &Session) -> Outcome<()> {
          and writes to the databases on its machine, are not carried over",
         first.name
     ));
-    s.confirm_shown(&first.name).await?;
-    let ask = routes::take_over(&Confirm { confirm: Some(first.name.clone()) });
-    if s.unchecked(ask, "make this Mainstay lead again").await?.is_none() {
+    session.confirm_without_plan(&first.name).await?;
+    let request = routes::take_over(&Confirm { confirm: Some(first.name.clone()) });
+    if session.send_or_describe(request, "make this Mainstay lead again").await?.is_none() {
         return Ok(());
     }
-    let deadline = Instant::now() + RESTARTS_WITHIN;
-    while Instant::now() < deadline {
-        sleep(Duration::from_millis(500)).await;
+    let mut wait = Wait::new(RESTART_TIMEOUT, POLL_INTERVAL);
+    while wait.tick().await {
         // The status of the first host is unknown until Mainstay has restarted.
-        let shown = s.client.send(&routes::show_host(&first.id)).await.ok();
-        if let Some(host) = shown.filter(|host| host.status != HostStatus::Unknown) {
+        let current = session.client.send(&routes::show_host(&first.id)).await.ok();
+        if let Some(host) = current.filter(|host| host.status != HostStatus::Unknown) {
             note("this Mainstay leads again; check its backups with `mainstay doctor`");
-            return s.show(&host);
+            return session.show(&host);
         }
     }
     Err(Failure::new(

@@ -5,41 +5,38 @@ use crate::{
     context::{self, Environment},
     exit::{Exit, Failure, Outcome},
     logins::{self, Login},
-    output::{local, note},
+    output::{local_time, note},
     session::Session,
 };
 use mainstay_api_types::{CliLoginStarted, CliSession, PollCliLogin, StartCliLogin, routes};
 use mainstay_client::Client;
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret};
-use std::{
-    io::IsTerminal,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Whatever the server says.
+/// The longest wait for an approval, whatever expiry the server names.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
-pub(crate) async fn login(s: &Session, args: sign_in::Login) -> Outcome {
+pub(crate) async fn login(session: &Session, args: sign_in::Login) -> Outcome {
     let environment = Environment::read();
-    let file = logins_file(s, &environment)?;
-    let ca = context::resolve(&s.common, &environment)?.server_ca;
+    let file = logins_file(session, &environment)?;
+    let ca = context::resolve(&session.common, &environment)?.server_ca;
     let ca = ca.map(std::path::absolute).transpose().map_err(Error::from)?;
-    let client = s.client.with_token(None);
+    let client = session.client.with_token(None);
     let started = start(&client).await?;
     note(format!("Open {} in a browser and enter the code {}", started.url, started.code));
     if !args.no_browser && has_desktop() {
         mainstay_runtimes::browser::open(&started.url);
     }
-    let session = wait_for_approval(&client, &started).await?;
-    let login = Login { server: client.server().into(), token: Secret::new(session.token), ca };
+    let approved = wait_for_approval(&client, &started).await?;
+    let login = Login { server: client.server().into(), token: Secret::new(approved.token), ca };
     let old = logins::replace(&file, client.server(), Some(login.clone()))?;
     note(format!(
         "signed in to {} as {}, until {} at the latest",
         login.server,
-        session.user,
-        local(session.expires_at)
+        approved.user,
+        local_time(approved.expires_at)
     ));
     if let Some(old) = old
         && let Err(e) = end_session(&client, &old).await
@@ -48,13 +45,13 @@ pub(crate) async fn login(s: &Session, args: sign_in::Login) -> Outcome {
             "warning: the previous session was not ended: {e}; end it under Profile in the dashboard"
         ));
     }
-    warn_if_unused(&s.common, &environment, &login)?;
+    warn_if_unused(&session.common, &environment, &login)?;
     Ok(Exit::Done)
 }
 
-pub(crate) async fn logout(s: &Session) -> Outcome {
-    let file = logins_file(s, &Environment::read())?;
-    let server = s.client.server();
+pub(crate) async fn logout(session: &Session) -> Outcome {
+    let file = logins_file(session, &Environment::read())?;
+    let server = session.client.server();
     let stored = logins::read(&file)?;
     let Some(login) = stored.iter().find(|login| login.server == server) else {
         let others: String = stored
@@ -66,15 +63,15 @@ pub(crate) async fn logout(s: &Session) -> Outcome {
             format!("this command line is not signed in to {server}{others}"),
         ));
     };
-    let ended = end_session(&s.client, login).await;
+    let ended = end_session(&session.client, login).await;
     logins::replace(&file, server, None)?;
     ended.map_err(|e| e.context("the login was deleted here, but its session is still valid; end it under Profile in the dashboard"))?;
     note(format!("signed out of {server}"));
     Ok(Exit::Done)
 }
 
-fn logins_file(s: &Session, environment: &Environment) -> Outcome<PathBuf> {
-    if s.is_dry_run() {
+fn logins_file(session: &Session, environment: &Environment) -> Outcome<PathBuf> {
+    if session.is_dry_run() {
         return Err(Failure::usage("`login` and `logout` have no --dry-run"));
     }
     environment.logins_file().ok_or_else(|| {
@@ -84,9 +81,9 @@ fn logins_file(s: &Session, environment: &Environment) -> Outcome<PathBuf> {
 
 async fn start(client: &Client) -> Result<CliLoginStarted> {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let asking =
+    let requester =
         std::env::var("USER").map_or_else(|_| host.clone(), |user| format!("{user}@{host}"));
-    client.send(&routes::start_cli_login(&StartCliLogin { client: asking })).await.map_err(|e| {
+    client.send(&routes::start_cli_login(&StartCliLogin { client: requester })).await.map_err(|e| {
         match e.code {
             ErrorCode::NoSuchRoute => Error::conflict(
                 ErrorCode::VersionTooOld,
@@ -97,27 +94,26 @@ async fn start(client: &Client) -> Result<CliLoginStarted> {
     })
 }
 
-/// A server that does not answer for a while is asked again.
+/// Polls until the login is approved. A server that does not answer is asked again.
 async fn wait_for_approval(client: &Client, started: &CliLoginStarted) -> Result<CliSession> {
-    let deadline = Instant::now() + Duration::from_secs(started.expires_in).min(LONGEST_WAIT);
+    let timeout = Duration::from_secs(started.expires_in).min(LONGEST_WAIT);
+    let mut wait = Wait::new(timeout, POLL_INTERVAL);
     let poll = routes::poll_cli_login(&PollCliLogin { secret: started.secret.clone() });
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let failure = match client.send(&poll).await.map(|state| state.session) {
+    let mut last_error = None;
+    while wait.tick().await {
+        last_error = match client.send(&poll).await.map(|state| state.session) {
             Ok(Some(session)) => return Ok(session),
-            Ok(None) => {
-                Error::timed_out("nobody approved the login in time; run `mainstay login` again")
-            }
-            Err(e) if e.kind == ErrorKind::Unavailable => e,
+            Ok(None) => None,
+            Err(e) if e.kind == ErrorKind::Unavailable => Some(e),
             Err(e) => return Err(e),
         };
-        if Instant::now() >= deadline {
-            return Err(failure);
-        }
     }
+    Err(last_error.unwrap_or_else(|| {
+        Error::timed_out("nobody approved the login in time; run `mainstay login` again")
+    }))
 }
 
-/// A session that has ended already is no failure.
+/// Signs the login out. A session that has already ended is not an error.
 async fn end_session(client: &Client, login: &Login) -> Result<()> {
     match client.with_token(Some(login.token.reveal())).send(&routes::sign_out()).await {
         Err(e) if e.kind != ErrorKind::Unauthenticated => Err(e),
@@ -125,7 +121,7 @@ async fn end_session(client: &Client, login: &Login) -> Result<()> {
     }
 }
 
-/// Over SSH, a browser would open on the wrong machine.
+/// Whether a browser can be opened. Over SSH, it would open on the wrong machine.
 fn has_desktop() -> bool {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     std::io::stderr().is_terminal()
@@ -133,7 +129,7 @@ fn has_desktop() -> bool {
         && (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY"))
 }
 
-/// Says so if the next command would choose another server or another token.
+/// Warns if the next command would choose another server or another token.
 fn warn_if_unused(common: &Common, environment: &Environment, login: &Login) -> Result<()> {
     let default = context::resolve(&Common::default(), environment)?;
     if default.server.trim_end_matches('/') != login.server {

@@ -3,7 +3,7 @@
 use crate::{
     args::maintenance::Maintenance,
     exit::{Exit, Outcome},
-    output::{Show, card, cell, local, note, or_dash},
+    output::{Show, card, cell, local_time, note, or_dash},
     session::Session,
 };
 use mainstay_api_types::{Cluster, LastMaintenance, MaintenanceWindow, routes};
@@ -15,7 +15,7 @@ use mainstay_model::{
 };
 use serde::Serialize;
 
-/// With the names that these fields have in a cluster.
+/// The maintenance fields of a cluster, under the same names.
 #[derive(Serialize)]
 struct Overview {
     name: String,
@@ -25,24 +25,30 @@ struct Overview {
     end_of_life: Option<String>,
 }
 
-pub(crate) async fn run(s: &Session, a: Maintenance) -> Outcome {
-    let cluster = match a.requested_change() {
-        None => s.get(routes::show_cluster(&a.cluster)).await?,
+pub(crate) async fn run(session: &Session, args: Maintenance) -> Outcome {
+    let cluster = match args.requested_change() {
+        None => session.get(routes::show_cluster(&args.cluster)).await?,
         Some(change) => {
-            let ask = routes::set_maintenance_window(&a.cluster, &change);
-            if s.common.dry_run {
-                s.show(&s.plan(&ask).await?)?;
+            let request = routes::set_maintenance_window(&args.cluster, &change);
+            if session.common.dry_run {
+                session.show(&session.plan(&request).await?)?;
                 return Ok(Exit::Done);
             }
-            s.send(&ask).await?
+            session.send(&request).await?
         }
     };
     let Cluster {
         name, maintenance_window, last_maintenance, pending_updates, end_of_life, ..
     } = cluster;
     let begins = maintenance_window.as_ref().and_then(|window| window.next_begins_at);
-    s.show(&Overview { name, maintenance_window, last_maintenance, pending_updates, end_of_life })?;
-    if a.requested_change().is_some()
+    session.show(&Overview {
+        name,
+        maintenance_window,
+        last_maintenance,
+        pending_updates,
+        end_of_life,
+    })?;
+    if args.requested_change().is_some()
         && begins.is_some_and(|begins| begins <= Time::from(jiff::Timestamp::now()))
     {
         note(
@@ -53,22 +59,24 @@ pub(crate) async fn run(s: &Session, a: Maintenance) -> Outcome {
 }
 
 impl Show for Overview {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let window = self.maintenance_window.as_ref();
         let next = window.and_then(|window| window.next_begins_at.zip(window.next_ends_at));
         let mut fields = vec![
             ("cluster", self.name.clone()),
-            ("window", window.map_or("off".into(), when)),
+            ("window", window.map_or("off".into(), describe_window)),
             ("auto-upgrade", on_off(window.is_some_and(|window| window.auto_upgrade)).into()),
             ("weekly restart", on_off(window.is_some_and(|window| window.weekly_restart)).into()),
             (
                 "next window",
-                or_dash(next, |(begins, ends)| format!("{} to {}", local(begins), local(ends))),
+                or_dash(next, |(begins, ends)| {
+                    format!("{} to {}", local_time(begins), local_time(ends))
+                }),
             ),
             (
                 "last window",
                 or_dash(self.last_maintenance.as_ref(), |last| {
-                    format!("{}: {}", local(last.at), last.sentence)
+                    format!("{}: {}", local_time(last.at), last.sentence)
                 }),
             ),
             ("end of life", self.end_of_life.clone().unwrap_or_else(|| "unknown".into())),
@@ -83,7 +91,7 @@ fn on_off(is_on: bool) -> &'static str {
     if is_on { "on" } else { "off" }
 }
 
-fn when(window: &MaintenanceWindow) -> String {
+fn describe_window(window: &MaintenanceWindow) -> String {
     let parsed = RecurringWindow::parse(&window.window, &window.time_zone);
     let length = parsed
         .map(|parsed| format!(", {} long", format_duration(parsed.minutes.unsigned_abs() * 60_000)))
@@ -91,25 +99,29 @@ fn when(window: &MaintenanceWindow) -> String {
     format!("{} ({}){length}", window.window, window.time_zone)
 }
 
-/// For `cluster show`, whose notes name each setting that waits for a restart.
+/// Returns the fields for `cluster show`. Pending restarts are left out, as its notes name each
+/// such setting.
 pub fn fields(cluster: &Cluster) -> Vec<(&'static str, String)> {
-    let window = cluster
-        .maintenance_window
-        .iter()
-        .map(|w| format!("{}, auto-upgrade {}", when(w), on_off(w.auto_upgrade)));
+    let window = cluster.maintenance_window.iter().map(|window| {
+        format!("{}, auto-upgrade {}", describe_window(window), on_off(window.auto_upgrade))
+    });
     let pending =
         cluster.pending_updates.iter().filter(|update| update.kind != PendingUpdateKind::Restart);
     let pending = pending.map(|update| ("pending", update.sentence.clone()));
     window.map(|window| ("maintenance window", window)).chain(pending).collect()
 }
 
-/// For `status`: a line for each planned restart or resize, and for each pending update.
+/// Returns the lines for `status`: one for each planned restart or resize, and for each pending
+/// update.
 pub fn status_lines(cluster: &Cluster) -> Vec<String> {
     let planned = cluster.maintenance.iter().map(|planned| {
-        let what = planned.size.as_ref().map_or("a restart".into(), |size| {
-            format!("a resize to {}", super::resize::in_words(size))
+        let action = planned.size.as_ref().map_or("a restart".into(), |size| {
+            format!("a resize to {}", super::resize::describe_size(size))
         });
-        format!("{what} is planned for {}", planned.begins_at.map_or("its window".into(), local))
+        format!(
+            "{action} is planned for {}",
+            planned.begins_at.map_or("its window".into(), local_time)
+        )
     });
     let pending = cluster.pending_updates.iter().map(|update| update.sentence.clone());
     planned.chain(pending).map(|line| cell(&format!("{}: {line}", cluster.name))).collect()

@@ -1,9 +1,9 @@
-//! `mainstay node metrics --range`: what a node used over time.
+//! `mainstay node metrics --range`: a node's usage over time.
 
 use crate::{
     args::node::NodeArgs,
     exit::Outcome,
-    output::{Show, bytes, grid, local, or_dash, seconds},
+    output::{Show, bytes, grid, local_time, or_dash, seconds},
     session::Session,
 };
 use mainstay_api_types::{Curves, NodeCurves, routes};
@@ -19,22 +19,22 @@ pub struct MetricsHistory {
     node: NodeCurves,
 }
 
-pub(crate) async fn of(
-    s: &Session,
-    a: &NodeArgs,
+pub(crate) async fn history(
+    session: &Session,
+    args: &NodeArgs,
     query: &[(&str, &str)],
 ) -> Outcome<MetricsHistory> {
     let Curves { step_seconds, times, nodes, .. } =
-        s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
+        session.get(routes::show_curves(&args.cluster).with_query(query)).await?;
     let node = nodes
         .into_iter()
-        .find(|n| n.name == a.node || n.id == a.node)
-        .ok_or_else(|| Error::not_found("node", &a.node))?;
+        .find(|node| node.name == args.node || node.id == args.node)
+        .ok_or_else(|| Error::not_found("node", &args.node))?;
     Ok(MetricsHistory { step_seconds, times, node })
 }
 
 impl Show for MetricsHistory {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let rows = self.node.series.iter().map(|(metric, values)| {
             let known: Vec<f64> = values.iter().copied().flatten().collect();
             let average =
@@ -45,22 +45,22 @@ impl Show for MetricsHistory {
                 .map(|at| Time::from_micros(at * 1_000_000));
             vec![
                 metric.clone(),
-                or_dash(average, |v| shown(metric, v)),
-                or_dash(highest, |(_, v)| shown(metric, v)),
-                or_dash(at, local),
+                or_dash(average, |value| format_value(metric, value)),
+                or_dash(highest, |(_, value)| format_value(metric, value)),
+                or_dash(at, local_time),
             ]
         });
         grid(&["metric", "average", "highest", "at"], rows)
     }
 }
 
-/// The highest value that is known, and which one it is.
+/// Returns the index and the value of the highest known value.
 fn highest(values: &[Option<f64>]) -> Option<(usize, f64)> {
     let known = values.iter().enumerate().filter_map(|(i, v)| Some((i, (*v)?)));
     known.max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.cmp(&a.0)))
 }
 
-fn shown(metric: &str, value: f64) -> String {
+fn format_value(metric: &str, value: f64) -> String {
     match metric.rsplit('_').next() {
         Some("percent") => format!("{value:.1} %"),
         Some("second") if metric.contains("bytes") => format!("{}/s", bytes(value as u64)),
@@ -78,7 +78,7 @@ mod tests {
     fn the_first_of_the_highest_is_named_and_units_follow_the_metric() {
         assert_eq!(highest(&[None, Some(2.0), Some(3.0), Some(3.0), None]), Some((2, 3.0)));
         assert_eq!(highest(&[None]), None);
-        let all = [
+        let samples = [
             ("cpu_percent", 12.34),
             ("disk_read_bytes_per_second", 2048.0),
             ("lag_bytes", 10.0),
@@ -86,7 +86,7 @@ mod tests {
             ("connections", 3.5),
         ];
         assert_eq!(
-            all.map(|(metric, v)| shown(metric, v)),
+            samples.map(|(metric, value)| format_value(metric, value)),
             ["12.3 %", "2.0 KiB/s", "10 B", "1.00 s", "3.5"]
         );
     }

@@ -5,7 +5,7 @@ use crate::{
     args::migration::{Check, Method, SourceArgs, Start, Tls, Verb},
     exit::{Exit, Failure, Outcome},
     follow, input,
-    output::{Show, bytes, card, grid, note, or_dash, seconds, word},
+    output::{Show, bytes, card, grid, note, or_dash, seconds, variant_name},
     session::Session,
 };
 use mainstay_api_types::{
@@ -20,26 +20,28 @@ use mainstay_model::{
 use std::{collections::BTreeMap, path::Path};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// As Base64 it has to fit into a request.
-const PART: u64 = 512 << 10;
+/// The size of each uploaded part, which must fit into a request as Base64.
+const UPLOAD_PART_BYTES: u64 = 512 << 10;
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Check(a) => check(s, a).await,
-        Verb::Start(a) => start(s, a).await,
-        Verb::Cutover { cluster } => cut_over(s, &cluster).await,
-        Verb::Show { cluster, follow } => show(s, &cluster, follow).await,
+        Verb::Check(args) => check(session, args).await,
+        Verb::Start(args) => start(session, args).await,
+        Verb::Cutover { cluster } => cut_over(session, &cluster).await,
+        Verb::Show { cluster, follow } => show(session, &cluster, follow).await,
         Verb::Cancel { cluster } => {
-            operation::cancel(s, &latest(s, &cluster).await?.id).await.map(|()| Exit::Done)
+            operation::cancel(session, &latest_migration(session, &cluster).await?.id)
+                .await
+                .map(|()| Exit::Done)
         }
     }
 }
 
-async fn latest(s: &Session, cluster: &str) -> Outcome<Operation> {
-    let all = s
+async fn latest_migration(session: &Session, cluster: &str) -> Outcome<Operation> {
+    let operations = session
         .list(routes::list_operations().with_query(&[("cluster", cluster), ("kind", "migrate")]))
         .await?;
-    let none = || {
+    let not_found = || {
         Failure::new(
             Exit::NotFound,
             format!(
@@ -47,73 +49,78 @@ async fn latest(s: &Session, cluster: &str) -> Outcome<Operation> {
             ),
         )
     };
-    s.get(routes::show_operation(&all.first().ok_or_else(none)?.id)).await
+    session.get(routes::show_operation(&operations.first().ok_or_else(not_found)?.id)).await
 }
 
-async fn show(s: &Session, cluster: &str, follows: bool) -> Outcome {
-    let found = latest(s, cluster).await?;
-    let found = if follows { follow::to_the_end(&s.client, found).await? } else { found };
-    s.show(&found)?;
-    if found.status == OperationStatus::Succeeded {
-        note(found.result::<ClusterMigrated>()?.summary.people());
+async fn show(session: &Session, cluster: &str, follows: bool) -> Outcome {
+    let operation = latest_migration(session, cluster).await?;
+    let operation =
+        if follows { follow::until_ended(&session.client, operation).await? } else { operation };
+    session.show(&operation)?;
+    if operation.status == OperationStatus::Succeeded {
+        note(operation.result::<ClusterMigrated>()?.summary.to_text());
     }
     Ok(Exit::Done)
 }
 
-async fn checked(s: &Session, request: &MigrationRequest) -> Outcome<MigrationPlan> {
-    s.send(&routes::check_migration(request)).await
+async fn run_checks(session: &Session, request: &MigrationRequest) -> Outcome<MigrationPlan> {
+    session.send(&routes::check_migration(request)).await
 }
 
-fn impossible() -> Failure {
+fn cannot_start() -> Failure {
     Failure::new(
         Exit::Failed,
         "the migration cannot start: see the checks with the result \"stop\"",
     )
 }
 
-async fn check(s: &Session, a: Check) -> Outcome {
-    let trust_source = a.access.trust_source;
-    let method = method(&a.access);
-    let source = source(&a.from, a.access)?;
-    let source = Some(fit_to_server(s, source).await?);
+async fn check(session: &Session, args: Check) -> Outcome {
+    let trust_source = args.access.trust_source;
+    let method = method(&args.access);
+    let source = parse_source(&args.from, args.access)?;
+    let source = Some(fit_to_server(session, source).await?);
     let request =
-        MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: false };
-    let plan = checked(s, &request).await?;
-    s.show(&plan)?;
-    if plan.possible { Ok(Exit::Done) } else { Err(impossible()) }
+        MigrationRequest { cluster: args.cluster, source, trust_source, method, cut_over: false };
+    let plan = run_checks(session, &request).await?;
+    session.show(&plan)?;
+    if plan.possible { Ok(Exit::Done) } else { Err(cannot_start()) }
 }
 
-async fn start(s: &Session, a: Start) -> Outcome {
-    let trust_source = a.access.trust_source;
-    let method = method(&a.access);
-    let source = match &a.from {
-        Some(from) => Some(fit_to_server(s, source(from, a.access)?).await?),
+async fn start(session: &Session, args: Start) -> Outcome {
+    let trust_source = args.access.trust_source;
+    let method = method(&args.access);
+    let source = match &args.from {
+        Some(from) => Some(fit_to_server(session, parse_source(from, args.access)?).await?),
         None => None,
     };
-    match &a.file {
-        Some(file) if s.is_dry_run() => drop(open(file).await?),
-        Some(file) => upload(s, &a.cluster, file).await?,
+    match &args.file {
+        Some(file) if session.is_dry_run() => drop(open(file).await?),
+        Some(file) => upload(session, &args.cluster, file).await?,
         None => {}
     }
-    let request =
-        MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: a.cutover };
-    let mut plan = checked(s, &request).await?;
-    if s.is_dry_run() {
-        for check in plan.checks.iter_mut().filter(|check| check.name == "dump" && a.file.is_some())
+    let request = MigrationRequest {
+        cluster: args.cluster,
+        source,
+        trust_source,
+        method,
+        cut_over: args.cutover,
+    };
+    let mut plan = run_checks(session, &request).await?;
+    if session.is_dry_run() {
+        for check in
+            plan.checks.iter_mut().filter(|check| check.name == "dump" && args.file.is_some())
         {
-            (check.result, check.detail, check.fix) = (
-                MigrationCheckResult::Warning,
-                "not checked, as a dry run does not upload it".into(),
-                None,
-            );
+            check.result = MigrationCheckResult::Warning;
+            check.detail = "not checked, as a dry run does not upload it".into();
+            check.fix = None;
         }
         plan.possible = plan.checks.iter().all(|check| check.result != MigrationCheckResult::Stop);
-        s.show(&plan)?;
-        return if plan.possible { Ok(Exit::Done) } else { Err(impossible()) };
+        session.show(&plan)?;
+        return if plan.possible { Ok(Exit::Done) } else { Err(cannot_start()) };
     }
-    note(plan.people());
+    note(plan.to_text());
     if !plan.possible {
-        return Err(impossible());
+        return Err(cannot_start());
     }
     match plan.method {
         Some(MigrationMethod::Live) if request.cut_over => {
@@ -124,19 +131,19 @@ async fn start(s: &Session, a: Start) -> Outcome {
              mainstay migration cutover {}",
             plan.cluster
         )),
-        Some(MigrationMethod::Once) => note(impact(plan.source_effect)),
+        Some(MigrationMethod::Once) => note(describe_effect(plan.source_effect)),
         None => {}
     }
-    s.confirm_shown(&plan.cluster).await?;
-    ended(
-        s,
-        s.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?,
+    session.confirm_without_plan(&plan.cluster).await?;
+    show_summary(
+        session,
+        session.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?,
         &plan.cluster,
     )
 }
 
-/// What happens to the source of a migration that is not live. Older servers name no effect.
-fn impact(effect: Option<SourceEffect>) -> &'static str {
+/// Says what happens to the source of a migration that is not live. Older servers name no effect.
+fn describe_effect(effect: Option<SourceEffect>) -> &'static str {
     match effect {
         None | Some(SourceEffect::ReadOnly) => {
             "The source becomes read-only now. Applications that use it get errors until they connect to the cluster."
@@ -150,21 +157,25 @@ fn impact(effect: Option<SourceEffect>) -> &'static str {
     }
 }
 
-async fn cut_over(s: &Session, cluster: &str) -> Outcome {
-    let ask = routes::cut_over_migration(cluster);
-    if s.is_dry_run() {
-        s.at_once(ask, &format!("cut over to cluster {cluster}")).await?;
+async fn cut_over(session: &Session, cluster: &str) -> Outcome {
+    let request = routes::cut_over_migration(cluster);
+    if session.is_dry_run() {
+        session.send_or_plan(request, &format!("cut over to cluster {cluster}")).await?;
         return Ok(Exit::Done);
     }
-    s.confirm_shown(cluster).await?;
+    session.confirm_without_plan(cluster).await?;
     let failed_at = |operation: &Operation| operation.cutover?.failed_at;
-    let before = failed_at(&latest(s, cluster).await?);
-    let begun = s.send(&ask).await?;
-    let has_failed = |o: &Operation| failed_at(o).is_some_and(|at| Some(at) != before);
-    s.remember(&begun.id);
-    let last =
-        if s.common.no_wait { begun } else { follow::until(&s.client, begun, &has_failed).await? };
-    if !last.status.is_over() && !s.common.no_wait {
+    let earlier_failure = failed_at(&latest_migration(session, cluster).await?);
+    let started = session.send(&request).await?;
+    let has_failed =
+        |operation: &Operation| failed_at(operation).is_some_and(|at| Some(at) != earlier_failure);
+    session.track_operation(&started.id);
+    let last = if session.common.no_wait {
+        started
+    } else {
+        follow::until_reached(&session.client, started, &has_failed).await?
+    };
+    if !last.status.is_over() && !session.common.no_wait {
         return Err(Failure::new(
             Exit::Failed,
             format!(
@@ -173,13 +184,13 @@ async fn cut_over(s: &Session, cluster: &str) -> Outcome {
             ),
         ));
     }
-    ended(s, s.finish(last).await?, cluster)
+    show_summary(session, session.wait_for_operation(last).await?, cluster)
 }
 
-/// Nothing is to be shown where the end was not waited for.
-fn ended(s: &Session, done: Option<Operation>, cluster: &str) -> Outcome {
-    let Some(done) = done else { return Ok(Exit::Done) };
-    s.show(&done.result::<ClusterMigrated>()?.summary)?;
+/// Shows the summary of a finished migration, if the command has waited for it.
+fn show_summary(session: &Session, operation: Option<Operation>, cluster: &str) -> Outcome {
+    let Some(operation) = operation else { return Ok(Exit::Done) };
+    session.show(&operation.result::<ClusterMigrated>()?.summary)?;
     note(format!("next: mainstay cluster credentials {cluster}"));
     Ok(Exit::Done)
 }
@@ -191,65 +202,70 @@ fn method(access: &SourceArgs) -> Option<MigrationMethod> {
     })
 }
 
-fn unread(file: &Path) -> impl Fn(std::io::Error) -> Failure {
+fn unreadable(file: &Path) -> impl Fn(std::io::Error) -> Failure {
     move |e| Failure::usage(format!("cannot read {}: {e}", file.display()))
 }
 
 async fn open(file: &Path) -> Outcome<Box<dyn AsyncRead + Unpin + Send>> {
     Ok(match file.as_os_str() == "-" {
         true => Box::new(tokio::io::stdin()),
-        false => Box::new(tokio::fs::File::open(file).await.map_err(unread(file))?),
+        false => Box::new(tokio::fs::File::open(file).await.map_err(unreadable(file))?),
     })
 }
 
 /// Sends the file in parts, so that it is never held as a whole.
-async fn upload(s: &Session, cluster: &str, file: &Path) -> Outcome<()> {
-    let mut from = open(file).await?;
+async fn upload(session: &Session, cluster: &str, file: &Path) -> Outcome<()> {
+    let mut reader = open(file).await?;
     let mut offset = 0;
     loop {
         let mut data = vec![];
-        (&mut from).take(PART).read_to_end(&mut data).await.map_err(unread(file))?;
+        (&mut reader)
+            .take(UPLOAD_PART_BYTES)
+            .read_to_end(&mut data)
+            .await
+            .map_err(unreadable(file))?;
         let length = data.len() as u64;
         // An empty file is uploaded too, in place of an earlier one.
         if length > 0 || offset == 0 {
-            s.send(&routes::upload_dump(cluster, &DumpPart { offset, data })).await?;
+            session.send(&routes::upload_dump(cluster, &DumpPart { offset, data })).await?;
         }
         offset += length;
-        if length < PART {
+        if length < UPLOAD_PART_BYTES {
             note(format!("{} uploaded", bytes(offset)));
             return Ok(());
         }
     }
 }
 
-/// A password in the address would be seen by every user of this machine.
-fn source(from: &str, access: SourceArgs) -> Outcome<MigrationSource> {
-    let form = || {
+/// Parses the URL in `--from`. It refuses a password there, which every user of this machine could
+/// see.
+fn parse_source(from: &str, access: SourceArgs) -> Outcome<MigrationSource> {
+    let malformed = || {
         Failure::usage(
             "--from: expected scheme://user@host:port/database, with the scheme of the source: \
              postgresql, mysql, redis, kafka, kafkas, amqp, amqps, opensearch, etcd or etcds; to \
              import a dump or a snapshot, use `mainstay migration start CLUSTER --file FILE`",
         )
     };
-    let (scheme, rest) = from.split_once("://").ok_or_else(form)?;
+    let (scheme, rest) = from.split_once("://").ok_or_else(malformed)?;
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let (host, database) = place.split_once('/').unwrap_or((place, ""));
+    let (login, location) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let (host, database) = location.split_once('/').unwrap_or((location, ""));
     if login.contains(':') {
         return Err(Failure::usage(
             "--from: leave the password out, as other users of this machine can see it; use --password-file",
         ));
     }
-    let user = decoded(login).ok_or_else(form)?;
-    let database = decoded(database).ok_or_else(form)?;
+    let user = percent_decode(login).ok_or_else(malformed)?;
+    let database = percent_decode(database).ok_or_else(malformed)?;
     let (host, port) = host_name::parse_with_port("--from", host)?;
     let tls = access.tls.map(|tls| match tls {
         Tls::Verify => SourceTls::Verify,
         Tls::Require => SourceTls::Require,
         Tls::Off => SourceTls::Off,
     });
-    let password = input::secret(access.password_file.as_deref())?
-        .map(|p| p.reveal().to_string())
+    let password = input::read_secret(access.password_file.as_deref())?
+        .map(|password| password.reveal().to_string())
         .unwrap_or_default();
     Ok(MigrationSource {
         scheme: Some(scheme.into()),
@@ -259,29 +275,30 @@ fn source(from: &str, access: SourceArgs) -> Outcome<MigrationSource> {
         user,
         password,
         tls,
-        ca: input::optional(access.ca_file)?,
+        ca: input::read_optional(access.ca_file)?,
         max_retained_bytes: access.max_retained,
-        options: options(query),
+        options: parse_options(query),
     })
 }
 
-/// No query is refused here, because most engines ignore it. The note quotes nothing, as a URL that
-/// was pasted may have a secret.
-fn options(query: &str) -> BTreeMap<String, String> {
-    let plain = |text: &str| decoded(text).unwrap_or_else(|| text.to_string());
+/// Parses the URL's query. Nothing is refused here, because most engines ignore it. The note quotes
+/// nothing, as a pasted URL may contain a secret.
+fn parse_options(query: &str) -> BTreeMap<String, String> {
+    let decode = |text: &str| percent_decode(text).unwrap_or_else(|| text.to_string());
     let mut options = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if options.insert(plain(name), plain(value)).is_some() {
+        if options.insert(decode(name), decode(value)).is_some() {
             note("--from: an option is given twice, so its last value is used");
         }
     }
     options
 }
 
-/// An older server refuses `scheme` and `options`. Its engines have no migration profile.
-async fn fit_to_server(s: &Session, source: MigrationSource) -> Outcome<MigrationSource> {
-    let engines = s.list(routes::list_engines()).await?;
+/// Removes `scheme` and `options` for an older server, which refuses them. Such a server has no
+/// engine with a migration profile.
+async fn fit_to_server(session: &Session, source: MigrationSource) -> Outcome<MigrationSource> {
+    let engines = session.list(routes::list_engines()).await?;
     if engines.iter().any(|engine| engine.migration.is_some()) {
         return Ok(source);
     }
@@ -291,8 +308,8 @@ async fn fit_to_server(s: &Session, source: MigrationSource) -> Outcome<Migratio
     Ok(MigrationSource { scheme: None, options: BTreeMap::new(), ..source })
 }
 
-/// `%40` stands for `@`.
-fn decoded(text: &str) -> Option<String> {
+/// Decodes percent escapes, such as `%40` for `@`.
+fn percent_decode(text: &str) -> Option<String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
@@ -303,7 +320,7 @@ fn decoded(text: &str) -> Option<String> {
 }
 
 impl Show for MigrationSummary {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let has_tables = self.tables.is_some_and(|n| n > 0);
         let (tables, rows) = match &self.nouns {
             Some(nouns) => (nouns.tables.as_str(), nouns.rows.as_str()),
@@ -337,13 +354,13 @@ impl Show for MigrationSummary {
 }
 
 impl Show for MigrationPlan {
-    fn people(&self) -> String {
-        let rows = self.checks.iter().map(|c| {
+    fn to_text(&self) -> String {
+        let rows = self.checks.iter().map(|check| {
             vec![
-                c.name.clone(),
-                word(&c.result),
-                c.detail.clone(),
-                or_dash(c.fix.clone(), |fix| fix),
+                check.name.clone(),
+                variant_name(&check.result),
+                check.detail.clone(),
+                or_dash(check.fix.clone(), |fix| fix),
             ]
         });
         let checks = grid(&["check", "result", "found", "solution"], rows);
@@ -362,7 +379,7 @@ mod tests {
     use super::*;
 
     fn read(from: &str) -> Outcome<MigrationSource> {
-        source(
+        parse_source(
             from,
             SourceArgs {
                 password_file: None,
@@ -377,11 +394,11 @@ mod tests {
 
     #[test]
     fn scheme_and_options_are_sent_to_the_server() {
-        let s = read("amqps://app@mq.example.com/%2F?a=b%26c&d=e@f&flag").unwrap();
-        assert_eq!(s.scheme.as_deref(), Some("amqps"));
-        assert_eq!((s.database.as_str(), s.tls), ("/", None));
+        let source = read("amqps://app@mq.example.com/%2F?a=b%26c&d=e@f&flag").unwrap();
+        assert_eq!(source.scheme.as_deref(), Some("amqps"));
+        assert_eq!((source.database.as_str(), source.tls), ("/", None));
         assert_eq!(
-            serde_json::json!(s.options),
+            serde_json::json!(source.options),
             serde_json::json!({ "a": "b&c", "d": "e@f", "flag": "" })
         );
         let odd = read("x://h?a=1&a=2&b=5%").unwrap();
@@ -391,7 +408,7 @@ mod tests {
     #[test]
     fn a_result_has_the_words_of_its_engine() {
         let shown = |summary: serde_json::Value| {
-            serde_json::from_value::<MigrationSummary>(summary).unwrap().people()
+            serde_json::from_value::<MigrationSummary>(summary).unwrap().to_text()
         };
         let topics = shown(serde_json::json!({
             "tables": 2,
@@ -409,17 +426,18 @@ mod tests {
 
     #[test]
     fn a_source_is_read_from_its_address() {
-        let s = read("postgresql://app%40server@db.example.com:5433/shop?sslmode=require").unwrap();
+        let source =
+            read("postgresql://app%40server@db.example.com:5433/shop?sslmode=require").unwrap();
         assert_eq!(
-            (s.user.as_str(), s.host.as_str(), s.port, s.database.as_str()),
+            (source.user.as_str(), source.host.as_str(), source.port, source.database.as_str()),
             ("app@server", "db.example.com", Some(5433), "shop")
         );
         assert_eq!(
-            read("postgresql://app@[::1]/shop").map(|s| (s.host, s.port)),
+            read("postgresql://app@[::1]/shop").map(|source| (source.host, source.port)),
             Ok(("::1".into(), None))
         );
         assert_eq!(
-            read("x://cache:7000").map(|s| (s.user, s.port, s.database)),
+            read("x://cache:7000").map(|source| (source.user, source.port, source.database)),
             Ok((String::new(), Some(7000), String::new()))
         );
         for bad in

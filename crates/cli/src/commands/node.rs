@@ -4,7 +4,9 @@ use super::{cluster, host, metrics, provider};
 use crate::{
     args::node::{NodeArgs, Verb},
     exit::{Exit, Failure, Outcome},
-    output::{Row, Show, bytes, card, grid, local, note, or_dash, seconds, word, yes_no},
+    output::{
+        Row, Show, bytes, card, grid, local_time, note, or_dash, seconds, variant_name, yes_no,
+    },
     session::Session,
 };
 use mainstay_api_types::{
@@ -14,27 +16,42 @@ use mainstay_api_types::{
 };
 use mainstay_model::{ClusterId, NodeId};
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List(a) => s.show(&s.list(routes::list_nodes(&a.cluster)).await?)?,
+        Verb::List(args) => {
+            session.show(&session.list(routes::list_nodes(&args.cluster)).await?)?
+        }
         Verb::Add { parent, host, shard, mut size, machines } => {
-            let machine = provider::order(s, machines, &mut size.plan).await?;
-            add(s, &parent.cluster, AddNode { host, shard, size: size.requested_size(), machine })
-                .await?;
+            let machine = provider::order(session, machines, &mut size.plan).await?;
+            add(
+                session,
+                &parent.cluster,
+                AddNode { host, shard, size: size.requested_size(), machine },
+            )
+            .await?;
         }
-        Verb::Move { target, host } => move_to(s, &target, PlaceNode { host }).await?,
+        Verb::Move { target, host } => move_to(session, &target, PlaceNode { host }).await?,
         Verb::Remove { target, destroy, keep_machine, allow_data_loss } => {
-            remove(s, &target, RemoveNode { confirm: None, destroy, allow_data_loss }, keep_machine)
-                .await?
+            remove(
+                session,
+                &target,
+                RemoveNode { confirm: None, destroy, allow_data_loss },
+                keep_machine,
+            )
+            .await?
         }
-        Verb::Promote { target, allow_data_loss } => promote(s, &target, allow_data_loss).await?,
-        Verb::Reboot(a) => reboot(s, &a).await?,
-        Verb::Logs(a) => return super::node_logs::run(s, a).await,
+        Verb::Promote { target, allow_data_loss } => {
+            promote(session, &target, allow_data_loss).await?
+        }
+        Verb::Reboot(args) => reboot(session, &args).await?,
+        Verb::Logs(args) => return super::node_logs::run(session, args).await,
         Verb::Metrics { target, range, period } => {
-            let query = [&[("range", range)][..], &crate::input::period(period)?].concat();
-            match &crate::input::pairs(&query)[..] {
-                [] => s.show(&s.get(routes::show_metrics(&target.cluster, &target.node)).await?)?,
-                query => s.show(&metrics::of(s, &target, query).await?)?,
+            let query = [&[("range", range)][..], &crate::input::parse_period(period)?].concat();
+            match &crate::input::query_pairs(&query)[..] {
+                [] => session.show(
+                    &session.get(routes::show_metrics(&target.cluster, &target.node)).await?,
+                )?,
+                query => session.show(&metrics::history(session, &target, query).await?)?,
             }
         }
     }
@@ -45,37 +62,44 @@ fn confirmation(node: &Node) -> Confirm {
     Confirm { confirm: Some(node.name.clone()) }
 }
 
-/// The node that an operation was about, as it is now.
-async fn show_node(s: &Session, cluster: &ClusterId, node: &NodeId) -> Outcome<()> {
-    s.show(&s.get(routes::show_node(cluster.as_str(), node.as_str())).await?)
+/// Shows the current state of the node that an operation has changed.
+async fn show_node(session: &Session, cluster: &ClusterId, node: &NodeId) -> Outcome<()> {
+    session.show(&session.get(routes::show_node(cluster.as_str(), node.as_str())).await?)
 }
 
-async fn add(s: &Session, cluster: &str, place: AddNode) -> Outcome<()> {
-    let ask = routes::add_node(cluster, &place);
-    if place.machine.is_some() {
-        s.announce(&ask, true).await?;
+async fn add(session: &Session, cluster: &str, body: AddNode) -> Outcome<()> {
+    let request = routes::add_node(cluster, &body);
+    if body.machine.is_some() {
+        session.announce(&request, true).await?;
     }
-    if let Some(done) = s.result(ask).await? {
-        show_node(s, &done.cluster, &done.node).await?;
+    if let Some(result) = session.perform_for_result(request).await? {
+        show_node(session, &result.cluster, &result.node).await?;
         note(format!("next: mainstay node list {cluster}"));
     }
     Ok(())
 }
 
-async fn move_to(s: &Session, a: &NodeArgs, place: PlaceNode) -> Outcome<()> {
-    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
-    let ask = routes::move_node(&a.cluster, &a.node, &place);
-    s.confirm(&ask, &node.name).await?;
-    if let Some(NodeMoved { cluster, node: Some(node) }) = s.result(ask).await? {
-        show_node(s, &cluster, &node).await?;
+async fn move_to(session: &Session, args: &NodeArgs, body: PlaceNode) -> Outcome<()> {
+    let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
+    let request = routes::move_node(&args.cluster, &args.node, &body);
+    session.confirm(&request, &node.name).await?;
+    if let Some(NodeMoved { cluster, node: Some(node) }) =
+        session.perform_for_result(request).await?
+    {
+        show_node(session, &cluster, &node).await?;
     }
     Ok(())
 }
 
-async fn remove(s: &Session, a: &NodeArgs, how: RemoveNode, keep_machine: bool) -> Outcome<()> {
-    let destroy = how.destroy;
-    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
-    let hosts = s.list(routes::list_hosts()).await?;
+async fn remove(
+    session: &Session,
+    args: &NodeArgs,
+    options: RemoveNode,
+    keep_machine: bool,
+) -> Outcome<()> {
+    let destroy = options.destroy;
+    let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
+    let hosts = session.list(routes::list_hosts()).await?;
     let rented = hosts.into_iter().find(|host| {
         host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first
     });
@@ -84,89 +108,90 @@ async fn remove(s: &Session, a: &NodeArgs, how: RemoveNode, keep_machine: bool) 
             "--destroy is only for the last node on a rented machine; nothing was changed",
         ));
     }
-    let ask = routes::remove_node(
-        &a.cluster,
-        &a.node,
-        &RemoveNode { confirm: Some(node.name.clone()), ..how },
+    let request = routes::remove_node(
+        &args.cluster,
+        &args.node,
+        &RemoveNode { confirm: Some(node.name.clone()), ..options },
     );
-    s.confirm(&ask, &node.name).await?;
-    if let Some(done) = s.result(ask).await? {
-        s.show(&cluster::get(s, &a.cluster).await?)?;
+    session.confirm(&request, &node.name).await?;
+    if let Some(result) = session.perform_for_result(request).await? {
+        session.show(&cluster::get(session, &args.cluster).await?)?;
         note(format!("node {} removed", node.name));
-        provider::note_machines(&done.destroyed_machines, &done.kept_machines);
+        provider::note_machines(&result.destroyed_machines, &result.kept_machines);
         if let Some(rented) = rented.filter(|_| !keep_machine && !destroy)
-            && host::offer_to_destroy(s, &rented).await?
+            && host::offer_to_destroy(session, &rented).await?
         {
-            let ask = host::removal(&rented, false, true);
-            s.warn(&ask).await?;
-            host::finish_removal(s, &rented, s.send(&ask).await?).await?;
+            let request = host::removal_request(&rented, false, true);
+            session.print_warnings(&request).await?;
+            host::finish_removal(session, &rented, session.send(&request).await?).await?;
         }
     }
     Ok(())
 }
 
-async fn promote(s: &Session, a: &NodeArgs, allow_data_loss: bool) -> Outcome<()> {
-    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
+async fn promote(session: &Session, args: &NodeArgs, allow_data_loss: bool) -> Outcome<()> {
+    let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
     let body = PromoteNode { confirm: Some(node.name.clone()), allow_data_loss };
-    let ask = routes::promote_node(&a.cluster, &a.node, &body);
-    s.confirm(&ask, &node.name).await?;
-    let Some(done) = s.result(ask).await? else { return Ok(()) };
-    show_node(s, &done.cluster, &done.node).await?;
-    if let Some(gap) = done.gap_seconds {
+    let request = routes::promote_node(&args.cluster, &args.node, &body);
+    session.confirm(&request, &node.name).await?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
+    show_node(session, &result.cluster, &result.node).await?;
+    if let Some(gap) = result.gap_seconds {
         note(format!("clients had to wait for {}", seconds(gap)));
     }
-    let of_planned =
-        done.planned.into_iter().flat_map(|planned| [planned.connections, planned.lost_slots]);
-    of_planned.chain([done.backup_refused, done.emptied]).flatten().for_each(note);
-    if let Some(ForcedPromotion { lost, .. }) = done.forced {
-        let known = lost.bytes.map_or("an unknown amount".into(), bytes);
-        let unseen = if lost.log_taken {
+    let planned_notes =
+        result.planned.into_iter().flat_map(|planned| [planned.connections, planned.lost_slots]);
+    planned_notes.chain([result.backup_refused, result.emptied]).flatten().for_each(note);
+    if let Some(ForcedPromotion { lost, .. }) = result.forced {
+        let amount = lost.bytes.map_or("an unknown amount".into(), bytes);
+        let later_writes = if lost.log_taken {
             ""
         } else {
             ", and all writes after the last contact with the old primary"
         };
-        note(format!("lost: {known}{unseen}; the old primary is fenced"));
+        note(format!("lost: {amount}{later_writes}; the old primary is fenced"));
         note(format!(
             "next: mainstay cluster resync {} --rewind (makes the old primary a replica)",
-            a.cluster
+            args.cluster
         ));
     }
-    if let Some(backup) = done.backup {
+    if let Some(backup) = result.backup {
         note(format!("backup of the new primary: {backup}"));
     }
     Ok(())
 }
 
-async fn reboot(s: &Session, a: &NodeArgs) -> Outcome<()> {
-    let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
-    let ask = routes::reboot_node(&a.cluster, &a.node, &confirmation(&node));
-    match s.result(ask).await? {
-        Some(done) => show_node(s, &done.cluster, &done.node).await,
+async fn reboot(session: &Session, args: &NodeArgs) -> Outcome<()> {
+    let node = session.get(routes::show_node(&args.cluster, &args.node)).await?;
+    let request = routes::reboot_node(&args.cluster, &args.node, &confirmation(&node));
+    match session.perform_for_result(request).await? {
+        Some(result) => show_node(session, &result.cluster, &result.node).await,
         None => Ok(()),
     }
 }
 
-/// Also below a cluster.
+/// Formats the table of nodes that `cluster show` prints.
 pub fn table(nodes: &[Node]) -> String {
     grid(Node::HEADER, nodes.iter().map(Row::cells))
 }
 
-fn role(n: &Node) -> String {
+fn role(node: &Node) -> String {
     format!(
         "{}{}",
-        word(&n.role),
-        n.shard.map(|shard| format!(" of shard {shard}")).unwrap_or_default()
+        variant_name(&node.role),
+        node.shard.map(|shard| format!(" of shard {shard}")).unwrap_or_default()
     )
 }
 
-fn status(n: &Node) -> String {
-    let reason = n.status_reason.as_ref().map(|r| format!(": {r}")).unwrap_or_default();
-    let status = if n.verifying { "verifying".into() } else { word(&n.status) };
+fn status(node: &Node) -> String {
+    let reason =
+        node.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let status = if node.verifying { "verifying".into() } else { variant_name(&node.status) };
     format!("{status}{reason}")
 }
 
 impl Row for Node {
-    const NONE: &'static str = "no nodes";
+    const EMPTY_MESSAGE: &'static str = "no nodes";
     const HEADER: &'static [&'static str] =
         &["node", "role", "status", "host", "address", "lag", "connections", "created"];
     fn cells(&self) -> Vec<String> {
@@ -178,7 +203,7 @@ impl Row for Node {
             format!("{}:{}", self.address, self.port),
             lag(self),
             or_dash(self.connections, |n| n.to_string()),
-            local(self.created_at),
+            local_time(self.created_at),
         ]
     }
 }
@@ -190,7 +215,7 @@ fn lag(node: &Node) -> String {
 }
 
 impl Show for Node {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("name", self.name.clone()),
             ("id", self.id.clone()),
@@ -198,20 +223,20 @@ impl Show for Node {
             ("status", status(self)),
             ("receives writes", yes_no(self.receives_clients)),
             ("host", self.host.clone()),
-            ("plan", or_dash(self.size.as_ref(), super::resize::in_words)),
+            ("plan", or_dash(self.size.as_ref(), super::resize::describe_size)),
             ("address", format!("{}:{}", self.address, self.port)),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
             ("lag", lag(self)),
             ("lag time", or_dash(self.lag_seconds, seconds)),
             ("connections", or_dash(self.connections, |n| n.to_string())),
-            ("created", local(self.created_at)),
-            ("last checked", local(self.observed_at)),
+            ("created", local_time(self.created_at)),
+            ("last checked", local_time(self.observed_at)),
         ])
     }
 }
 
 impl Show for NodeMetrics {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("node", self.node.clone()),
             ("cpu time", seconds(self.cpu_seconds)),

@@ -4,7 +4,7 @@ use crate::output::bytes;
 use mainstay_api_types::{LimitEffect, LimitName, Node, NodeLimit};
 use mainstay_model::{node::NodeRole, text::pluralize};
 
-/// One field for each kind of limit, of the primary that is nearest to it.
+/// Returns one field for each kind of limit, from the primary that is nearest to it.
 pub fn fields(nodes: &[Node]) -> Vec<(&'static str, String)> {
     let titles = [
         (LimitName::Connections, "connections"),

@@ -14,15 +14,19 @@ use std::time::Duration;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
-    let target = &a.target;
-    let filter =
-        [("grep", a.grep), ("severity", a.severity), ("slow", a.slow.then(|| "true".into()))];
-    let filter = [&filter[..], &input::period(a.period)?].concat();
-    let filter = input::pairs(&filter);
-    if a.all {
-        let (mut chunks, ..) = s.heard(
-            s.client
+pub(crate) async fn run(session: &Session, args: Args) -> Outcome {
+    let target = &args.target;
+    let filter = [
+        ("grep", args.grep),
+        ("severity", args.severity),
+        ("slow", args.slow.then(|| "true".into())),
+    ];
+    let filter = [&filter[..], &input::parse_period(args.period)?].concat();
+    let filter = input::query_pairs(&filter);
+    if args.all {
+        let (mut chunks, ..) = session.check_reply(
+            session
+                .client
                 .download(&routes::download_logs(&target.cluster, &target.node).with_query(&filter))
                 .await,
         )?;
@@ -31,47 +35,49 @@ pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
         }
         return Ok(Exit::Done);
     }
-    let lines = a.lines.to_string();
-    let found = s
+    let lines = args.lines.to_string();
+    let logs = session
         .get(
             routes::show_logs(&target.cluster, &target.node)
                 .with_query(&filter)
                 .with_query(&[("lines", &lines)]),
         )
         .await?;
-    if a.follow {
-        return follow(s, target, &filter, found).await;
+    if args.follow {
+        return follow(session, target, &filter, logs).await;
     }
-    s.show(&found)?;
-    match (found.entries.len() as u64, found.matches) {
+    session.show(&logs)?;
+    match (logs.entries.len() as u64, logs.matches) {
         (_, 0) if !filter.is_empty() => note("no entry of the log matches"),
-        (shown, all) if shown < all && s.format() == Format::Table => {
-            note(format!("these are the last {shown} of {all} entries; --all prints all"))
+        (shown, total) if shown < total && session.format() == Format::Table => {
+            note(format!("these are the last {shown} of {total} entries; --all prints all"))
         }
         _ => {}
     }
     Ok(Exit::Done)
 }
 
-/// For scripts, one line of JSON for each entry.
+/// Prints new entries until the command is interrupted. Scripts get one line of JSON for each
+/// entry.
 async fn follow(
-    s: &Session,
+    session: &Session,
     target: &NodeArgs,
     filter: &[(&str, &str)],
-    mut found: Logs,
+    mut logs: Logs,
 ) -> Outcome {
     loop {
-        match s.format() {
-            Format::Table => s.show(&found)?,
-            _ => found.entries.iter().try_for_each(|entry| {
+        match session.format() {
+            Format::Table => session.show(&logs)?,
+            _ => logs.entries.iter().try_for_each(|entry| {
                 write(&serde_json::to_string(entry).map_err(Error::internal)?)
             })?,
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;
         let request = routes::show_logs(&target.cluster, &target.node).with_query(filter);
-        found = s.get(request.with_query(&[("lines", "5000"), ("cursor", &found.cursor)])).await?;
+        logs =
+            session.get(request.with_query(&[("lines", "5000"), ("cursor", &logs.cursor)])).await?;
         if let Some(skipped) =
-            found.matches.checked_sub(found.entries.len() as u64).filter(|skipped| *skipped > 0)
+            logs.matches.checked_sub(logs.entries.len() as u64).filter(|skipped| *skipped > 0)
         {
             note(format!(
                 "{skipped} entries were skipped, as the log grows too fast; narrow it with --grep"
@@ -81,7 +87,7 @@ async fn follow(
 }
 
 impl Show for Logs {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         clean(&self.lines.join("\n").replace('\t', "    "))
     }
 }

@@ -4,7 +4,7 @@ use crate::{
     args::notifier::{Add, NotifierVerb, Set},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, card, grid, local, note, or_dash, yes_no},
+    output::{Row, Show, card, grid, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{AddNotifier, Notifier, NotifierTest, PatchNotifier, Undelivered, routes};
@@ -12,23 +12,25 @@ use mainstay_model::Secret;
 use serde::Serialize;
 use std::path::PathBuf;
 
-pub(crate) async fn run(s: &Session, verb: NotifierVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: NotifierVerb) -> Outcome {
     match verb {
-        NotifierVerb::Add(a) => add(s, a).await?,
-        NotifierVerb::List => s.show(&s.list(routes::list_notifiers()).await?)?,
-        NotifierVerb::Show(a) => s.show(&s.get(routes::show_notifier(&a.notifier)).await?)?,
-        NotifierVerb::Test(a) => return test(s, &a.notifier).await,
-        NotifierVerb::Set(a) => set(s, a).await?,
-        NotifierVerb::Remove(a) => remove(s, &a.notifier).await?,
+        NotifierVerb::Add(args) => add(session, args).await?,
+        NotifierVerb::List => session.show(&session.list(routes::list_notifiers()).await?)?,
+        NotifierVerb::Show(args) => {
+            session.show(&session.get(routes::show_notifier(&args.notifier)).await?)?
+        }
+        NotifierVerb::Test(args) => return test(session, &args.notifier).await,
+        NotifierVerb::Set(args) => set(session, args).await?,
+        NotifierVerb::Remove(args) => remove(session, &args.notifier).await?,
     }
     Ok(Exit::Done)
 }
 
-fn secret(file: &Option<PathBuf>) -> Outcome<Option<String>> {
-    Ok(input::secret(file.as_deref())?.map(|secret| secret.reveal().into()))
+fn read_secret(file: &Option<PathBuf>) -> Outcome<Option<String>> {
+    Ok(input::read_secret(file.as_deref())?.map(|secret| secret.reveal().into()))
 }
 
-/// What was added, and the secret that was drawn for it here: the server never shows one.
+/// A new channel, and the secret if it was generated here. The server never returns a secret.
 #[derive(Serialize)]
 struct AddedNotifier {
     #[serde(flatten)]
@@ -37,30 +39,30 @@ struct AddedNotifier {
     secret: Option<String>,
 }
 
-async fn add(s: &Session, a: Add) -> Outcome<()> {
-    let kind = a.kind.to_lowercase();
-    let given = secret(&a.secret_file)?;
-    let draw = || Secret::generate(40, rand::random::<u8>).reveal().to_string();
-    let drawn = (kind == "webhook" && given.is_none()).then(draw);
+async fn add(session: &Session, args: Add) -> Outcome<()> {
+    let kind = args.kind.to_lowercase();
+    let given = read_secret(&args.secret_file)?;
+    let generate = || Secret::generate(40, rand::random::<u8>).reveal().to_string();
+    let generated = (kind == "webhook" && given.is_none()).then(generate);
     let body = AddNotifier {
-        name: a.name,
+        name: args.name,
         kind,
-        url: secret(&a.url_file)?.or(a.url),
-        secret: given.or_else(|| drawn.clone()),
-        smtp: a.smtp,
-        from: a.from,
-        to: a.to.concat(),
-        username: a.username,
-        password: secret(&a.password_file)?,
-        ca: input::optional(a.ca_file)?,
-        events: a.events.map(|events| input::list(&events)),
+        url: read_secret(&args.url_file)?.or(args.url),
+        secret: given.or_else(|| generated.clone()),
+        smtp: args.smtp,
+        from: args.from,
+        to: args.to.concat(),
+        username: args.username,
+        password: read_secret(&args.password_file)?,
+        ca: input::read_optional(args.ca_file)?,
+        events: args.events.map(|events| input::split_lists(&events)),
     };
-    let would = format!("add notification channel {}", body.name);
-    let Some(notifier) = s.at_once(routes::add_notifier(&body), &would).await? else {
+    let action = format!("add notification channel {}", body.name);
+    let Some(notifier) = session.send_or_plan(routes::add_notifier(&body), &action).await? else {
         return Ok(());
     };
-    let added = AddedNotifier { notifier, secret: drawn };
-    s.show(&added)?;
+    let added = AddedNotifier { notifier, secret: generated };
+    session.show(&added)?;
     if added.secret.is_some() {
         note("the secret is shown only once; the receiver needs it to check the signatures");
     }
@@ -68,14 +70,15 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
     Ok(())
 }
 
-async fn test(s: &Session, name: &str) -> Outcome {
-    let ask = routes::test_notifier(name);
-    let Some(report) =
-        s.unchecked(ask, &format!("send a test message to notification channel {name}")).await?
+async fn test(session: &Session, name: &str) -> Outcome {
+    let request = routes::test_notifier(name);
+    let Some(report) = session
+        .send_or_describe(request, &format!("send a test message to notification channel {name}"))
+        .await?
     else {
         return Ok(Exit::Done);
     };
-    s.show(&report)?;
+    session.show(&report)?;
     match report.ok {
         true => Ok(Exit::Done),
         false => Err(Failure::new(
@@ -85,36 +88,37 @@ async fn test(s: &Session, name: &str) -> Outcome {
     }
 }
 
-async fn set(s: &Session, a: Set) -> Outcome<()> {
+async fn set(session: &Session, args: Set) -> Outcome<()> {
     let body = PatchNotifier {
-        events: a.events.map(|events| input::list(&events)),
-        enabled: (a.pause || a.resume).then_some(a.resume),
-        url: secret(&a.url_file)?.or(a.url),
-        secret: secret(&a.secret_file)?,
-        password: secret(&a.password_file)?,
+        events: args.events.map(|events| input::split_lists(&events)),
+        enabled: (args.pause || args.resume).then_some(args.resume),
+        url: read_secret(&args.url_file)?.or(args.url),
+        secret: read_secret(&args.secret_file)?,
+        password: read_secret(&args.password_file)?,
     };
-    let would = format!("change notification channel {}", a.notifier);
-    if let Some(notifier) = s.at_once(routes::set_notifier(&a.notifier, &body), &would).await? {
-        s.show(&notifier)?;
+    let action = format!("change notification channel {}", args.notifier);
+    if let Some(notifier) =
+        session.send_or_plan(routes::set_notifier(&args.notifier, &body), &action).await?
+    {
+        session.show(&notifier)?;
     }
     Ok(())
 }
 
-async fn remove(s: &Session, name: &str) -> Outcome<()> {
-    let notifier = s.get(routes::show_notifier(name)).await?;
-    let removed = s
-        .at_once(routes::remove_notifier(name), &format!("remove notification channel {name}"))
+async fn remove(session: &Session, name: &str) -> Outcome<()> {
+    let notifier = session.get(routes::show_notifier(name)).await?;
+    let removed = session
+        .send_or_plan(routes::remove_notifier(name), &format!("remove notification channel {name}"))
         .await?;
     if removed.is_some() {
-        s.show(&notifier)?;
+        session.show(&notifier)?;
         note(format!("notification channel {} removed", notifier.name));
     }
     Ok(())
 }
 
-/// One word for how it fares.
-fn status(n: &Notifier) -> &'static str {
-    match (n.enabled, &n.failing_since, n.last_delivered_at) {
+fn status(notifier: &Notifier) -> &'static str {
+    match (notifier.enabled, &notifier.failing_since, notifier.last_delivered_at) {
         (false, ..) => "disabled",
         (_, Some(_), _) => "failing",
         (_, None, Some(_)) => "healthy",
@@ -123,7 +127,8 @@ fn status(n: &Notifier) -> &'static str {
 }
 
 impl Row for Notifier {
-    const NONE: &'static str = "no notification channels; add one with `mainstay notifier add`";
+    const EMPTY_MESSAGE: &'static str =
+        "no notification channels; add one with `mainstay notifier add`";
     const HEADER: &'static [&'static str] = &[
         "name",
         "kind",
@@ -143,25 +148,25 @@ impl Row for Notifier {
             status(self).into(),
             self.pending.to_string(),
             self.dead.to_string(),
-            or_dash(self.last_delivered_at, local),
+            or_dash(self.last_delivered_at, local_time),
         ]
     }
 }
 
-fn row(u: &Undelivered) -> Vec<String> {
-    let error = u.error.clone().unwrap_or_else(|| "-".into());
+fn undelivered_cells(message: &Undelivered) -> Vec<String> {
+    let error = message.error.clone().unwrap_or_else(|| "-".into());
     vec![
-        local(u.at),
-        u.event.clone(),
-        u.status.clone(),
-        u.tries.to_string(),
-        u.title.clone(),
+        local_time(message.at),
+        message.event.clone(),
+        message.status.clone(),
+        message.tries.to_string(),
+        message.title.clone(),
         error,
     ]
 }
 
 impl Show for Notifier {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let card = card(&[
             ("name", self.name.clone()),
             ("id", self.id.clone()),
@@ -170,10 +175,10 @@ impl Show for Notifier {
             ("events", self.events.join(", ")),
             ("status", status(self).into()),
             ("error", self.error.clone().unwrap_or_else(|| "-".into())),
-            ("last delivered", or_dash(self.last_delivered_at, local)),
+            ("last delivered", or_dash(self.last_delivered_at, local_time)),
             ("pending", self.pending.to_string()),
             ("undeliverable", self.dead.to_string()),
-            ("added", local(self.created_at)),
+            ("added", local_time(self.created_at)),
         ]);
         if self.undelivered.is_empty() {
             return card;
@@ -181,21 +186,23 @@ impl Show for Notifier {
         let header = ["time", "event", "status", "tries", "title", "error"];
         format!(
             "{card}\n\nundelivered messages:\n{}",
-            grid(&header, self.undelivered.iter().map(row))
+            grid(&header, self.undelivered.iter().map(undelivered_cells))
         )
     }
 }
 
 impl Show for AddedNotifier {
-    fn people(&self) -> String {
-        let secret =
-            self.secret.as_ref().map(|s| format!("\n\n{}", card(&[("secret", s.clone())])));
-        format!("{}{}", self.notifier.people(), secret.unwrap_or_default())
+    fn to_text(&self) -> String {
+        let secret = self
+            .secret
+            .as_ref()
+            .map(|secret| format!("\n\n{}", card(&[("secret", secret.clone())])));
+        format!("{}{}", self.notifier.to_text(), secret.unwrap_or_default())
     }
 }
 
 impl Show for NotifierTest {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("notification channel", self.notifier.clone()),
             ("accepted", yes_no(self.ok)),

@@ -18,56 +18,58 @@ const UNKNOWN: &str = "unknown";
 #[derive(Serialize)]
 #[serde(transparent)]
 struct Listing<'a> {
-    found: &'a ClusterObjects,
+    objects: &'a ClusterObjects,
     #[serde(skip)]
     is_filtered: bool,
 }
 
-pub(crate) async fn run(s: &Session, a: ObjectList, kind: ObjectKind) -> Outcome {
-    let query = Vec::from_iter(a.filter.as_deref().map(|filter| ("filter", filter)));
-    let found = s.get(routes::list_cluster_objects(&a.cluster).with_query(&query)).await?;
-    if found.kind != kind {
+pub(crate) async fn run(session: &Session, args: ObjectList, kind: ObjectKind) -> Outcome {
+    let query = Vec::from_iter(args.filter.as_deref().map(|filter| ("filter", filter)));
+    let objects =
+        session.get(routes::list_cluster_objects(&args.cluster).with_query(&query)).await?;
+    if objects.kind != kind {
         return Err(Failure::usage(format!(
             "cluster {0} has no {1}; use `mainstay cluster {2} {0}`",
-            a.cluster,
+            args.cluster,
             kind.as_str(),
-            found.kind.as_str()
+            objects.kind.as_str()
         )));
     }
-    s.show(&Listing { found: &found, is_filtered: a.filter.is_some() })?;
-    for (count, things) in [(found.omitted, kind.as_str()), (found.omitted_lags, "consumer lags")] {
+    session.show(&Listing { objects: &objects, is_filtered: args.filter.is_some() })?;
+    for (count, noun) in [(objects.omitted, kind.as_str()), (objects.omitted_lags, "consumer lags")]
+    {
         if count > 0 {
-            note(format!("warning: the list of {things} leaves out {count}; use --filter"));
+            note(format!("warning: the list of {noun} leaves out {count}; use --filter"));
         }
     }
-    found.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
-    if !found.warnings.is_empty() {
-        let sentence = format!(
+    objects.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
+    if !objects.warnings.is_empty() {
+        let message = format!(
             "the {0} of {1} were read only in part; see `mainstay cluster show {1}`, and try again",
             kind.as_str(),
-            a.cluster
+            args.cluster
         );
-        return Err(Failure::new(Exit::Failed, sentence));
+        return Err(Failure::new(Exit::Failed, message));
     }
     Ok(Exit::Done)
 }
 
-fn number(figure: Option<u64>) -> String {
+fn number_or_unknown(figure: Option<u64>) -> String {
     figure.map_or_else(|| UNKNOWN.into(), |figure| figure.to_string())
 }
 
-fn word(word: Option<&str>) -> String {
+fn text_or_unknown(word: Option<&str>) -> String {
     escaped(word.unwrap_or(UNKNOWN))
 }
 
-fn list<T>(none: &str, header: &[&str], rows: &[T], cells: fn(&T) -> Vec<String>) -> String {
-    if rows.is_empty() { none.into() } else { verbatim_grid(header, rows.iter().map(cells)) }
+fn list<T>(if_empty: &str, header: &[&str], rows: &[T], cells: fn(&T) -> Vec<String>) -> String {
+    if rows.is_empty() { if_empty.into() } else { verbatim_grid(header, rows.iter().map(cells)) }
 }
 
 fn topic_cells(topic: &TopicStats) -> Vec<String> {
     vec![
         escaped(&topic.name),
-        number(topic.messages),
+        number_or_unknown(topic.messages),
         topic.partitions.to_string(),
         topic.under_replicated_partitions.to_string(),
         topic.offline_partitions.to_string(),
@@ -75,54 +77,60 @@ fn topic_cells(topic: &TopicStats) -> Vec<String> {
 }
 
 fn lag_cells(lag: &ConsumerLag) -> Vec<String> {
-    vec![escaped(&lag.group), escaped(&lag.topic), number(lag.lag), word(lag.state.as_deref())]
+    vec![
+        escaped(&lag.group),
+        escaped(&lag.topic),
+        number_or_unknown(lag.lag),
+        text_or_unknown(lag.state.as_deref()),
+    ]
 }
 
 fn queue_cells(queue: &QueueStats) -> Vec<String> {
     vec![
         escaped(&queue.name),
         escaped(&queue.vhost),
-        word(queue.queue_type.as_deref()),
-        word(queue.state.as_deref()),
-        number(queue.messages),
-        number(queue.ready),
-        number(queue.unacknowledged),
-        number(queue.consumers),
+        text_or_unknown(queue.queue_type.as_deref()),
+        text_or_unknown(queue.state.as_deref()),
+        number_or_unknown(queue.messages),
+        number_or_unknown(queue.ready),
+        number_or_unknown(queue.unacknowledged),
+        number_or_unknown(queue.consumers),
     ]
 }
 
 fn index_cells(index: &IndexStats) -> Vec<String> {
     vec![
         escaped(&index.name),
-        word(index.health.map(|health| health.as_str())),
+        text_or_unknown(index.health.map(|health| health.as_str())),
         if index.closed { "closed".into() } else { "open".into() },
-        number(index.documents),
+        number_or_unknown(index.documents),
         index.size_bytes.map_or_else(|| UNKNOWN.into(), bytes),
-        number(index.shards),
-        number(index.replicas),
+        number_or_unknown(index.shards),
+        number_or_unknown(index.replicas),
     ]
 }
 
-/// After a partial reading, an empty list does not prove that there is nothing.
-fn empty_text(things: &str, is_filtered: bool, is_complete: bool) -> String {
+/// Returns the message for an empty list. After a partial read, that does not prove that there is
+/// nothing.
+fn empty_text(noun: &str, is_filtered: bool, is_complete: bool) -> String {
     match (is_complete, is_filtered) {
-        (false, _) => format!("no {things} could be read"),
-        (true, true) => format!("no {things} match the filter"),
-        (true, false) => format!("no {things}"),
+        (false, _) => format!("no {noun} could be read"),
+        (true, true) => format!("no {noun} match the filter"),
+        (true, false) => format!("no {noun}"),
     }
 }
 
 impl Show for Listing<'_> {
-    fn people(&self) -> String {
-        let found = self.found;
-        let none = |things: &str| empty_text(things, self.is_filtered, found.warnings.is_empty());
-        match found.kind {
+    fn to_text(&self) -> String {
+        let objects = self.objects;
+        let if_empty = |noun: &str| empty_text(noun, self.is_filtered, objects.warnings.is_empty());
+        match objects.kind {
             ObjectKind::Topics => {
                 let header = ["topic", "messages", "partitions", "under-replicated", "offline"];
-                let topics = list(&none("topics"), &header, &found.topics, topic_cells);
+                let topics = list(&if_empty("topics"), &header, &objects.topics, topic_cells);
                 let header = ["consumer group", "topic", "lag", "state"];
-                let no_groups = none("consumer groups with committed offsets");
-                paragraphs(&[topics, list(&no_groups, &header, &found.consumer_lags, lag_cells)])
+                let no_groups = if_empty("consumer groups with committed offsets");
+                paragraphs(&[topics, list(&no_groups, &header, &objects.consumer_lags, lag_cells)])
             }
             ObjectKind::Queues => {
                 let header = [
@@ -135,12 +143,12 @@ impl Show for Listing<'_> {
                     "unacknowledged",
                     "consumers",
                 ];
-                list(&none("queues"), &header, &found.queues, queue_cells)
+                list(&if_empty("queues"), &header, &objects.queues, queue_cells)
             }
             ObjectKind::Indices => {
                 let header =
                     ["index", "health", "state", "documents", "size", "shards", "replicas"];
-                list(&none("indices"), &header, &found.indices, index_cells)
+                list(&if_empty("indices"), &header, &objects.indices, index_cells)
             }
         }
     }

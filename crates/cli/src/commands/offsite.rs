@@ -4,7 +4,7 @@ use super::cluster;
 use crate::{
     args::offsite::{ClusterStorages, UseStorage},
     exit::{Exit, Failure, Outcome},
-    output::{Row, Show, card, cell, local, note, or_dash},
+    output::{Row, Show, card, cell, local_time, note, or_dash},
     session::Session,
 };
 use mainstay_api_types::{
@@ -21,7 +21,7 @@ struct Storages {
 }
 
 impl Show for Storages {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("cluster", self.cluster.clone()),
             ("storages", self.storages.join(", ")),
@@ -30,23 +30,27 @@ impl Show for Storages {
     }
 }
 
-pub(super) async fn cluster_storages(s: &Session, a: ClusterStorages) -> Outcome {
-    let name = &a.cluster.name;
-    let body = PatchCluster { storages: Some(a.storages.concat()), ..PatchCluster::default() };
-    let found = match a.storages.is_empty() {
-        true => Some(cluster::get(s, name).await?),
+pub(super) async fn cluster_storages(session: &Session, args: ClusterStorages) -> Outcome {
+    let name = &args.cluster.name;
+    let body = PatchCluster { storages: Some(args.storages.concat()), ..PatchCluster::default() };
+    let cluster = match args.storages.is_empty() {
+        true => Some(cluster::get(session, name).await?),
         false => {
-            s.at_once(routes::patch_cluster(name, &body), &format!("change the storages of {name}"))
+            session
+                .send_or_plan(
+                    routes::patch_cluster(name, &body),
+                    &format!("change the storages of {name}"),
+                )
                 .await?
         }
     };
-    if let Some(Cluster { name, storages, offsite, .. }) = found {
-        s.show(&Storages { cluster: name, storages, offsite })?;
+    if let Some(Cluster { name, storages, offsite, .. }) = cluster {
+        session.show(&Storages { cluster: name, storages, offsite })?;
     }
     Ok(Exit::Done)
 }
 
-/// What `storage use` did for one cluster.
+/// The result of `storage use` for one cluster.
 #[derive(Serialize)]
 struct FirstBackup {
     cluster: String,
@@ -56,7 +60,7 @@ struct FirstBackup {
 }
 
 impl Row for FirstBackup {
-    const NONE: &'static str =
+    const EMPTY_MESSAGE: &'static str =
         "no clusters; new ones use the project's off-site storage by themselves";
     const HEADER: &'static [&'static str] = &["cluster", "first backup", "off-site to", "error"];
     fn cells(&self) -> Vec<String> {
@@ -64,54 +68,54 @@ impl Row for FirstBackup {
         vec![
             self.cluster.clone(),
             backup,
-            or_dash(self.offsite.to, local),
+            or_dash(self.offsite.to, local_time),
             or_dash(self.error.as_deref(), cell),
         ]
     }
 }
 
-pub(super) async fn use_storage(s: &Session, a: UseStorage) -> Outcome {
-    let storage = s.get(routes::show_storage(&a.storage)).await?;
+pub(super) async fn use_storage(session: &Session, args: UseStorage) -> Outcome {
+    let storage = session.get(routes::show_storage(&args.storage)).await?;
     let mut clusters = vec![];
-    for name in a.clusters.concat() {
-        clusters.push(cluster::get(s, &name).await?);
+    for name in args.clusters.concat() {
+        clusters.push(cluster::get(session, &name).await?);
     }
     if clusters.is_empty() {
-        clusters = s.list(routes::list_clusters()).await?;
+        clusters = session.list(routes::list_clusters()).await?;
         clusters.retain(|cluster| cluster.deleted_at.is_none() && cluster.copy.is_none());
     }
     let mut results = vec![];
     for cluster in clusters {
-        let Some(made) = first_backup(s, &cluster, &storage.name).await.transpose() else {
+        let Some(backup) = first_backup(session, &cluster, &storage.name).await.transpose() else {
             continue;
         };
-        if let Err(failure @ Failure { exit: Exit::Unreachable | Exit::NotAllowed, .. }) = made {
+        if let Err(failure @ Failure { exit: Exit::Unreachable | Exit::NotAllowed, .. }) = backup {
             return Err(failure);
         }
-        let offsite = cluster::get(s, &cluster.id).await?.offsite;
+        let offsite = cluster::get(session, &cluster.id).await?.offsite;
         results.push(FirstBackup {
             cluster: cluster.name,
-            backup: made.clone().ok(),
-            error: made.err().map(|e| e.message),
+            backup: backup.clone().ok(),
+            error: backup.err().map(|e| e.message),
             offsite,
         });
     }
-    if s.is_dry_run() || s.common.no_wait {
+    if session.is_dry_run() || session.common.no_wait {
         return results
             .into_iter()
             .find_map(|result| result.error)
-            .map_or(Ok(Exit::Done), |why| Err(Failure::new(Exit::Failed, why)));
+            .map_or(Ok(Exit::Done), |reason| Err(Failure::new(Exit::Failed, reason)));
     }
-    s.show(&results)?;
-    let lacks = |obstacle| {
+    session.show(&results)?;
+    let has_obstacle = |obstacle| {
         results.iter().any(|result| result.offsite.obstacle.as_deref() == Some(obstacle))
     };
-    if lacks("kit_not_saved") {
+    if has_obstacle("kit_not_saved") {
         note(
             "the backups are stored, and count as off-site when a kit names this storage. Keep the kit on another machine",
         );
         note("next: mainstay backup control-plane --save-kit FILE");
-    } else if lacks("own_backup_missing") {
+    } else if has_obstacle("own_backup_missing") {
         note(
             "the backups are stored, and count as off-site when Mainstay has backed itself up there, within a minute",
         );
@@ -125,15 +129,23 @@ pub(super) async fn use_storage(s: &Session, a: UseStorage) -> Outcome {
     }
 }
 
-/// The ID of the backup. `None` if the plan or the operation was shown instead.
-async fn first_backup(s: &Session, cluster: &Cluster, storage: &str) -> Outcome<Option<String>> {
-    let Some(done) = s
-        .result(routes::use_storage(&cluster.id, &dto::UseStorage { storage: storage.into() }))
+/// Adds the storage to the cluster and returns the ID of the first backup there, or `None` if the
+/// plan or the operation was shown instead.
+async fn first_backup(
+    session: &Session,
+    cluster: &Cluster,
+    storage: &str,
+) -> Outcome<Option<String>> {
+    let Some(result) = session
+        .perform_for_result(routes::use_storage(
+            &cluster.id,
+            &dto::UseStorage { storage: storage.into() },
+        ))
         .await?
     else {
         return Ok(None);
     };
-    let backup = s.get(routes::show_backup(done.backup.as_str())).await?;
+    let backup = session.get(routes::show_backup(result.backup.as_str())).await?;
     match backup
         .copies
         .iter()
@@ -147,15 +159,16 @@ async fn first_backup(s: &Session, cluster: &Cluster, storage: &str) -> Outcome<
     }
 }
 
-pub(super) async fn retire(s: &Session, name: &str) -> Outcome {
-    let storage = s.get(routes::show_storage(name)).await?;
-    let ask = routes::retire_storage(&storage.id, &Confirm { confirm: Some(storage.name.clone()) });
-    if s.is_dry_run() {
-        return s.show(&s.plan(&ask).await?).map(|()| Exit::Done);
+pub(super) async fn retire(session: &Session, name: &str) -> Outcome {
+    let storage = session.get(routes::show_storage(name)).await?;
+    let request =
+        routes::retire_storage(&storage.id, &Confirm { confirm: Some(storage.name.clone()) });
+    if session.is_dry_run() {
+        return session.show(&session.plan(&request).await?).map(|()| Exit::Done);
     }
-    s.confirm_warned(&ask, &storage.name).await?;
-    s.send(&ask).await?;
-    s.show(&storage)?;
+    session.confirm_with_warnings(&request, &storage.name).await?;
+    session.send(&request).await?;
+    session.show(&storage)?;
     note(format!(
         "storage {} retired; to check the backups of its clusters: mainstay doctor",
         storage.name
@@ -165,11 +178,14 @@ pub(super) async fn retire(s: &Session, name: &str) -> Outcome {
 
 /// Whether the backups lack only copies in off-site storages. Mainstay retries those, so they fail
 /// no command that did not name them.
-pub(super) async fn lack_only_offsite_copies(s: &Session, backups: &[&Backup]) -> Outcome<bool> {
-    let storages = s.list(routes::list_storages()).await?;
+pub(super) async fn lack_only_offsite_copies(
+    session: &Session,
+    backups: &[&Backup],
+) -> Outcome<bool> {
+    let storages = session.list(routes::list_storages()).await?;
     let is_offsite =
         |name: &str| storages.iter().any(|storage| storage.name == name && storage.offsite);
-    let is_fine = |backup: &&Backup| {
+    let lacks_only_offsite = |backup: &&Backup| {
         let is_restorable =
             matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial);
         is_restorable
@@ -178,5 +194,5 @@ pub(super) async fn lack_only_offsite_copies(s: &Session, backups: &[&Backup]) -
                 .iter()
                 .all(|copy| copy.status == BackupStatus::Completed || is_offsite(&copy.storage))
     };
-    Ok(backups.iter().all(is_fine))
+    Ok(backups.iter().all(lacks_only_offsite))
 }

@@ -4,21 +4,25 @@ use crate::{
     args::operation::OperationVerb,
     exit::{Exit, Failure, Outcome},
     follow,
-    output::{Row, Show, card, grid, local, note, or_dash, seconds, word},
+    output::{Row, Show, card, grid, local_time, note, or_dash, seconds, variant_name},
     session::Session,
 };
 use mainstay_api_types::{Operation, OperationStatus, request::Request, routes};
 use mainstay_model::text::operation_title;
 
-pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: OperationVerb) -> Outcome {
     match verb {
-        OperationVerb::List => s.show(&s.list(routes::list_operations()).await?)?,
-        OperationVerb::Show(a) => s.show(&s.get(routes::show_operation(&a.operation)).await?)?,
-        OperationVerb::Watch(a) => watch(s, &a.operation).await?,
-        OperationVerb::Cancel { target, force: false } => cancel(s, &target.operation).await?,
+        OperationVerb::List => session.show(&session.list(routes::list_operations()).await?)?,
+        OperationVerb::Show(args) => {
+            session.show(&session.get(routes::show_operation(&args.operation)).await?)?
+        }
+        OperationVerb::Watch(args) => watch(session, &args.operation).await?,
+        OperationVerb::Cancel { target, force: false } => {
+            cancel(session, &target.operation).await?
+        }
         OperationVerb::Cancel { target, force: true } => {
-            choose(
-                s,
+            decide(
+                session,
                 routes::force_cancel_operation,
                 &target.operation,
                 "interrupt",
@@ -26,19 +30,31 @@ pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
             )
             .await?
         }
-        OperationVerb::Retry(a) => {
-            choose(s, routes::retry_operation, &a.operation, "retry", &[OperationStatus::Succeeded])
-                .await?
+        OperationVerb::Retry(args) => {
+            decide(
+                session,
+                routes::retry_operation,
+                &args.operation,
+                "retry",
+                &[OperationStatus::Succeeded],
+            )
+            .await?
         }
-        OperationVerb::Skip(a) => {
-            choose(s, routes::skip_operation, &a.operation, "skip", &[OperationStatus::Succeeded])
-                .await?
+        OperationVerb::Skip(args) => {
+            decide(
+                session,
+                routes::skip_operation,
+                &args.operation,
+                "skip",
+                &[OperationStatus::Succeeded],
+            )
+            .await?
         }
-        OperationVerb::Abandon(a) => {
-            choose(
-                s,
+        OperationVerb::Abandon(args) => {
+            decide(
+                session,
                 routes::abandon_operation,
-                &a.operation,
+                &args.operation,
                 "abandon",
                 &[OperationStatus::Failed, OperationStatus::Cancelled],
             )
@@ -48,49 +64,60 @@ pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
-pub(super) async fn cancel(s: &Session, id: &str) -> Outcome<()> {
-    choose(s, routes::cancel_operation, id, "cancel", &[OperationStatus::Cancelled]).await
+pub(super) async fn cancel(session: &Session, id: &str) -> Outcome<()> {
+    decide(session, routes::cancel_operation, id, "cancel", &[OperationStatus::Cancelled]).await
 }
 
-async fn watch(s: &Session, id: &str) -> Outcome<()> {
-    let operation = s.get(routes::show_operation(id)).await?;
-    if s.common.no_wait {
-        return s.show(&operation);
+async fn watch(session: &Session, id: &str) -> Outcome<()> {
+    let operation = session.get(routes::show_operation(id)).await?;
+    if session.common.no_wait {
+        return session.show(&operation);
     }
-    s.remember(&operation.id);
-    ended(s, follow::to_the_end(&s.client, operation).await?, &[OperationStatus::Succeeded])
+    session.track_operation(&operation.id);
+    show_if_expected(
+        session,
+        follow::until_ended(&session.client, operation).await?,
+        &[OperationStatus::Succeeded],
+    )
 }
 
-/// A person's word on an operation; `wanted` is how it then should end.
-async fn choose(
-    s: &Session,
+/// Sends the user's decision about an operation, and waits for the operation. `expected` lists the
+/// statuses that count as success.
+async fn decide(
+    session: &Session,
     route: fn(&str) -> Request<Operation>,
     id: &str,
     verb: &str,
-    wanted: &[OperationStatus],
+    expected: &[OperationStatus],
 ) -> Outcome<()> {
-    let Some(operation) = s.unchecked(route(id), &format!("{verb} operation {id}")).await? else {
+    let Some(operation) =
+        session.send_or_describe(route(id), &format!("{verb} operation {id}")).await?
+    else {
         return Ok(());
     };
-    s.remember(&operation.id);
-    if s.common.no_wait {
-        s.show(&operation)?;
+    session.track_operation(&operation.id);
+    if session.common.no_wait {
+        session.show(&operation)?;
         note(format!("to follow the operation: mainstay operation watch {id}"));
         return Ok(());
     }
-    ended(s, follow::to_the_end(&s.client, operation).await?, wanted)
+    show_if_expected(session, follow::until_ended(&session.client, operation).await?, expected)
 }
 
-fn ended(s: &Session, operation: Operation, wanted: &[OperationStatus]) -> Outcome<()> {
-    if wanted.contains(&operation.status) {
-        s.show(&operation)
+fn show_if_expected(
+    session: &Session,
+    operation: Operation,
+    expected: &[OperationStatus],
+) -> Outcome<()> {
+    if expected.contains(&operation.status) {
+        session.show(&operation)
     } else {
-        Err(Failure::of_operation(&operation))
+        Err(Failure::from_operation(&operation))
     }
 }
 
 impl Row for Operation {
-    const NONE: &'static str = "no operations";
+    const EMPTY_MESSAGE: &'static str = "no operations";
     const HEADER: &'static [&'static str] =
         &["id", "kind", "cluster", "status", "step", "requested by", "created", "duration"];
     fn cells(&self) -> Vec<String> {
@@ -98,47 +125,50 @@ impl Row for Operation {
             self.id.clone(),
             self.kind.clone(),
             self.cluster.clone().unwrap_or_else(|| "-".into()),
-            word(&self.status),
+            variant_name(&self.status),
             self.step.clone().unwrap_or_else(|| "-".into()),
             self.requested_by.clone(),
-            local(self.created_at),
-            or_dash(self.finished_at.map(|t| t.seconds_since(self.created_at)), seconds),
+            local_time(self.created_at),
+            or_dash(self.finished_at.map(|time| time.seconds_since(self.created_at)), seconds),
         ]
     }
 }
 
 impl Show for Operation {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields = vec![
             ("id", self.id.clone()),
             ("kind", operation_title(&self.kind)),
             ("cluster", self.cluster.clone().unwrap_or_else(|| "-".into())),
-            ("status", format!("{} ({} %)", word(&self.status), self.percent)),
+            ("status", format!("{} ({} %)", variant_name(&self.status), self.percent)),
             ("requested by", self.requested_by.clone()),
-            ("created", local(self.created_at)),
+            ("created", local_time(self.created_at)),
             (
                 "duration",
-                or_dash(self.finished_at.map(|t| t.seconds_since(self.created_at)), seconds),
+                or_dash(self.finished_at.map(|time| time.seconds_since(self.created_at)), seconds),
             ),
         ];
         fields.extend((!self.sentence.is_empty()).then(|| ("summary", self.sentence.clone())));
         fields.extend(self.error.as_ref().map(|e| ("error", e.message.clone())));
-        let step = |s: &mainstay_api_types::Step| {
-            let took = s.finished_at.zip(s.started_at).map(|(f, b)| f.seconds_since(b));
-            vec![s.title.clone(), s.status.clone(), or_dash(took, seconds)]
+        let step_row = |step: &mainstay_api_types::Step| {
+            let duration = step
+                .finished_at
+                .zip(step.started_at)
+                .map(|(finished, started)| finished.seconds_since(started));
+            vec![step.title.clone(), step.status.clone(), or_dash(duration, seconds)]
         };
         // Below the table: a sentence in a cell makes every line as long.
         let errors: String = self
             .steps
             .iter()
-            .filter_map(|s| Some(format!("\n{}: {}", s.title, s.error.as_ref()?)))
+            .filter_map(|step| Some(format!("\n{}: {}", step.title, step.error.as_ref()?)))
             .collect();
         let gap = if errors.is_empty() { "" } else { "\n" };
-        let remedies = super::repair::steps(&self.remedies);
+        let remedies = super::repair::format_remedies(&self.remedies);
         format!(
             "{}\n\n{}{gap}{errors}{remedies}",
             card(&fields),
-            grid(&["step", "status", "duration"], self.steps.iter().map(step))
+            grid(&["step", "status", "duration"], self.steps.iter().map(step_row))
         )
     }
 }

@@ -3,26 +3,26 @@
 use crate::{
     args::cluster::{Pitr, PitrState},
     exit::{Exit, Failure, Outcome},
-    output::{Show, card, clean, local, note, or_dash, yes_no},
+    output::{Show, card, clean, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{PointInTime, SetPointInTime, routes};
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn set(s: &Session, a: Pitr) -> Outcome {
-    let (state, name) = a.state_and_cluster().map_err(Failure::usage)?;
+pub(crate) async fn run(session: &Session, args: Pitr) -> Outcome {
+    let (state, name) = args.state_and_cluster().map_err(Failure::usage)?;
     if state == PitrState::Show {
-        return show(s, name).await;
+        return show(session, name).await;
     }
     let body = SetPointInTime {
         on: state == PitrState::On,
-        storages: a.storages.concat(),
-        keep_days: a.keep_days,
+        storages: args.storages.concat(),
+        keep_days: args.keep_days,
     };
-    if s.perform(routes::set_point_in_time(name, &body)).await?.is_none() {
+    if session.perform(routes::set_point_in_time(name, &body)).await?.is_none() {
         return Ok(Exit::Done);
     }
-    show(s, name).await?;
+    show(session, name).await?;
     if state == PitrState::On {
         note(format!(
             "next: mainstay restore plan --until TIME --to {name}, or --from-cluster {name} --new NAME"
@@ -31,62 +31,74 @@ pub(crate) async fn set(s: &Session, a: Pitr) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn show(s: &Session, name: &str) -> Outcome {
-    s.show(&s.get(routes::show_point_in_time(name)).await?)?;
+async fn show(session: &Session, name: &str) -> Outcome {
+    session.show(&session.get(routes::show_point_in_time(name)).await?)?;
     Ok(Exit::Done)
 }
 
-/// One line of a cluster's card.
-pub fn line(p: &PointInTime) -> String {
-    match (p.on, p.from, p.to) {
+/// Describes the recovery window in one line.
+pub fn describe_window(pitr: &PointInTime) -> String {
+    match (pitr.on, pitr.from, pitr.to) {
         (_, Some(from), Some(to)) => {
-            let gaps = if p.gaps.is_empty() {
+            let gaps = if pitr.gaps.is_empty() {
                 String::new()
             } else {
-                format!(", {}", pluralize(p.gaps.len(), "gap"))
+                format!(", {}", pluralize(pitr.gaps.len(), "gap"))
             };
             format!(
                 "{} to {}{gaps}{}",
-                local(from),
-                local(to),
-                if p.on { "" } else { " (WAL archiving is disabled)" }
+                local_time(from),
+                local_time(to),
+                if pitr.on { "" } else { " (WAL archiving is disabled)" }
             )
         }
         (true, ..) => format!(
             "not available yet: {}",
-            p.waiting.as_deref().map_or("waiting for a good backup".into(), clean)
+            pitr.waiting.as_deref().map_or("waiting for a good backup".into(), clean)
         ),
         (false, ..) => "disabled".into(),
     }
 }
 
 impl Show for PointInTime {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let fields = [
             ("enabled", yes_no(self.on)),
-            ("recovery window", line(self)),
-            ("retention", or_dash(self.keep_days, |d| format!("at least {}", pluralize(d, "day")))),
+            ("recovery window", describe_window(self)),
+            (
+                "retention",
+                or_dash(self.keep_days, |days| format!("at least {}", pluralize(days, "day"))),
+            ),
         ];
         let mut lines = vec![card(&fields)];
         if let (Some(to), Some(waiting)) = (self.to, &self.waiting) {
-            lines.push(format!("gap since {}: {}", local(to), clean(waiting)));
+            lines.push(format!("gap since {}: {}", local_time(to), clean(waiting)));
         }
-        lines
-            .extend(self.gaps.iter().map(|g| format!("gap: {} to {}", local(g.from), local(g.to))));
-        lines.extend(self.storages.iter().map(|p| {
-            let trouble = p.trouble.as_ref().map(|t| format!("; {}", clean(t))).unwrap_or_default();
+        lines.extend(
+            self.gaps
+                .iter()
+                .map(|gap| format!("gap: {} to {}", local_time(gap.from), local_time(gap.to))),
+        );
+        lines.extend(self.storages.iter().map(|archive| {
+            let problem = archive
+                .trouble
+                .as_ref()
+                .map(|problem| format!("; {}", clean(problem)))
+                .unwrap_or_default();
             format!(
-                "storage {}: WAL archived up to {}{trouble}",
-                clean(&p.storage),
-                or_dash(p.to, local)
+                "storage {}: WAL archived up to {}{problem}",
+                clean(&archive.storage),
+                or_dash(archive.to, local_time)
             )
         }));
-        lines.extend(self.trouble.iter().map(|t| format!("problem: {}", clean(t))));
-        lines.extend(
-            self.breaks
-                .iter()
-                .map(|b| format!("interrupted at {}: {}", local(b.at), clean(&b.sentence))),
-        );
+        lines.extend(self.trouble.iter().map(|problem| format!("problem: {}", clean(problem))));
+        lines.extend(self.breaks.iter().map(|interruption| {
+            format!(
+                "interrupted at {}: {}",
+                local_time(interruption.at),
+                clean(&interruption.sentence)
+            )
+        }));
         lines.join("\n")
     }
 }

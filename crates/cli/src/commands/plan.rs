@@ -1,4 +1,4 @@
-//! What `--dry-run` prints.
+//! Formats the plan that `--dry-run` prints.
 
 use crate::output::Show;
 use mainstay_api_types::Plan;
@@ -9,15 +9,13 @@ const IN_WARNINGS: [&str; 2] = ["primaries_without_room", "stop_seconds"];
 const ESTIMATES: [&str; 4] = ["rows", "seconds", "bytes_to_copy", "keys_to_move"];
 
 impl Show for Plan {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut lines = self.summary.clone();
         let numbers = self.numbers.iter().filter(|(name, _)| !IN_WARNINGS.contains(&name.as_str()));
-        lines.extend(
-            numbers.map(|(name, value)| {
-                format!("{}: {}", name.replace('_', " "), number(name, *value))
-            }),
-        );
-        lines.extend(self.warnings.iter().map(|w| format!("warning: {w}")));
+        lines.extend(numbers.map(|(name, value)| {
+            format!("{}: {}", name.replace('_', " "), format_number(name, *value))
+        }));
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
         if !self.steps.is_empty() {
             lines.push("Steps:".into());
         }
@@ -29,8 +27,8 @@ impl Show for Plan {
     }
 }
 
-/// With its unit; what is not known is said as that.
-fn number(name: &str, value: Option<u64>) -> String {
+/// Formats a number of the plan with its unit, and marks an estimate.
+fn format_number(name: &str, value: Option<u64>) -> String {
     let about = if ESTIMATES.contains(&name) { "about " } else { "" };
     match value {
         None => "unknown".into(),
@@ -41,13 +39,13 @@ fn number(name: &str, value: Option<u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::number;
+    use super::format_number;
 
     #[test]
     fn an_estimate_is_not_shown_as_a_count() {
-        assert_eq!(number("rows", Some(200_000)), "about 200000");
-        assert_eq!(number("bytes_to_copy", Some(1536)), "about 1.5 KiB");
-        assert_eq!(number("rows", None), "unknown");
-        assert_eq!(number("backups_left", Some(2)), "2");
+        assert_eq!(format_number("rows", Some(200_000)), "about 200000");
+        assert_eq!(format_number("bytes_to_copy", Some(1536)), "about 1.5 KiB");
+        assert_eq!(format_number("rows", None), "unknown");
+        assert_eq!(format_number("backups_left", Some(2)), "2");
     }
 }

@@ -9,15 +9,15 @@ use crate::{
 use mainstay_api_types::{SizePlan, routes};
 use mainstay_model::amount::approximate_size;
 
-pub(crate) async fn run(s: &Session, verb: PlanVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: PlanVerb) -> Outcome {
     match verb {
-        PlanVerb::List => s.show(&s.list(routes::list_plans()).await?)?,
+        PlanVerb::List => session.show(&session.list(routes::list_plans()).await?)?,
     }
     Ok(Exit::Done)
 }
 
 impl Row for SizePlan {
-    const NONE: &'static str = "no plans";
+    const EMPTY_MESSAGE: &'static str = "no plans";
     const HEADER: &'static [&'static str] =
         &["name", "cpus", "memory", "disk", "price per month", "note"];
     fn cells(&self) -> Vec<String> {

@@ -4,7 +4,7 @@ use crate::{
     args::provider::{NewMachines, OptionalProviderArgs, Settings, Verb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, bytes, card, grid, note, or_dash, word, yes_no},
+    output::{Row, Show, bytes, card, grid, note, or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -12,50 +12,55 @@ use mainstay_api_types::{
     ProviderCheck, ProviderRegion, RemoveProvider, routes,
 };
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Add { name, kind, endpoint, settings } => {
-            add(s, name, kind, endpoint, settings).await?
+            add(session, name, kind, endpoint, settings).await?
         }
-        Verb::List => s.show(&s.list(routes::list_providers()).await?)?,
+        Verb::List => session.show(&session.list(routes::list_providers()).await?)?,
         Verb::Set { target, settings } => {
-            let ask = routes::change_provider(&target.provider, &read(settings)?);
-            s.at_once(ask, &format!("change provider {}", target.provider))
+            let request = routes::change_provider(&target.provider, &read_settings(settings)?);
+            session
+                .send_or_plan(request, &format!("change provider {}", target.provider))
                 .await?
-                .map_or(Ok(()), |changed| s.show(&changed))?;
+                .map_or(Ok(()), |changed| session.show(&changed))?;
         }
         Verb::Check(target) => {
-            let check = s.send(&routes::check_provider(&target.provider)).await?;
-            s.show(&check)?;
+            let check = session.send(&routes::check_provider(&target.provider)).await?;
+            session.show(&check)?;
             return if check.ok {
                 Ok(Exit::Done)
             } else {
                 Err(Failure::new(Exit::Failed, "not all calls succeeded"))
             };
         }
-        Verb::Regions(target) => {
-            s.show(&s.list(routes::list_provider_regions(&meant(s, target).await?)).await?)?
-        }
+        Verb::Regions(target) => session.show(
+            &session
+                .list(routes::list_provider_regions(&resolve_name(session, target).await?))
+                .await?,
+        )?,
         Verb::Plans { target, region } => {
-            s.show(&plans(s, &meant(s, target).await?, &region).await?)?
+            session.show(&plans(session, &resolve_name(session, target).await?, &region).await?)?
         }
         Verb::Machines { provider } => {
-            s.show(
-                &s.list(
-                    routes::list_machines().with_query(&input::pairs(&[("provider", provider)])),
-                )
-                .await?,
+            session.show(
+                &session
+                    .list(
+                        routes::list_machines()
+                            .with_query(&input::query_pairs(&[("provider", provider)])),
+                    )
+                    .await?,
             )?;
         }
-        Verb::DestroyMachine { machine } => destroy(s, &machine).await?,
+        Verb::DestroyMachine { machine } => destroy(session, &machine).await?,
         Verb::Remove { target, keep_machines } => {
-            let Provider { name, .. } = find(s, &target.provider).await?;
-            let ask = routes::remove_provider(
+            let Provider { name, .. } = find(session, &target.provider).await?;
+            let request = routes::remove_provider(
                 &name,
                 &RemoveProvider { confirm: Some(name.clone()), keep_machines },
             );
-            s.confirm(&ask, &name).await?;
-            if s.at_once(ask, &format!("remove provider {name}")).await?.is_some() {
+            session.confirm(&request, &name).await?;
+            if session.send_or_plan(request, &format!("remove provider {name}")).await?.is_some() {
                 note(format!(
                     "provider {name} removed; Mainstay's firewall costs nothing, and stays until you delete it there"
                 ));
@@ -65,37 +70,36 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn find(s: &Session, id_or_name: &str) -> Outcome<Provider> {
-    let found = s
-        .list(routes::list_providers())
-        .await?
-        .into_iter()
-        .find(|p| p.id == id_or_name || p.name.eq_ignore_ascii_case(id_or_name));
-    Ok(found.ok_or_else(|| {
+async fn find(session: &Session, id_or_name: &str) -> Outcome<Provider> {
+    let provider = session.list(routes::list_providers()).await?.into_iter().find(|provider| {
+        provider.id == id_or_name || provider.name.eq_ignore_ascii_case(id_or_name)
+    });
+    Ok(provider.ok_or_else(|| {
         mainstay_model::Error::not_found("provider", id_or_name)
             .with_hint("see `mainstay provider list`")
     })?)
 }
 
-async fn meant(s: &Session, target: OptionalProviderArgs) -> Outcome<String> {
+/// Returns the named provider, or else the only one.
+async fn resolve_name(session: &Session, target: OptionalProviderArgs) -> Outcome<String> {
     if let Some(named) = target.provider {
         return Ok(named);
     }
-    match &s
+    match &session
         .list(routes::list_providers())
         .await?
         .into_iter()
         .map(|provider| provider.name)
         .collect::<Vec<_>>()[..]
     {
-        [] => Err(Failure::usage(Provider::NONE)),
+        [] => Err(Failure::usage(Provider::EMPTY_MESSAGE)),
         [only] => Ok(only.clone()),
         several => Err(Failure::usage(format!("name one of the providers {}", several.join(", ")))),
     }
 }
 
-fn read(a: Settings) -> Outcome<ChangeProvider> {
-    let keys = input::optional(a.ssh_public_key_file)?;
+fn read_settings(args: Settings) -> Outcome<ChangeProvider> {
+    let keys = input::read_optional(args.ssh_public_key_file)?;
     if keys.as_ref().is_some_and(|text| text.contains("PRIVATE KEY")) {
         return Err(Failure::usage(
             "--ssh-public-key-file is a private key, and was not sent; use the file that ends in .pub",
@@ -107,30 +111,30 @@ fn read(a: Settings) -> Outcome<ChangeProvider> {
             .map(String::from)
     };
     Ok(ChangeProvider {
-        token: input::secret(a.token_file.as_deref())?,
-        access_key: a.access_key,
-        secret_key: input::secret(a.secret_key_file.as_deref())?,
-        image: a.image,
+        token: input::read_secret(args.token_file.as_deref())?,
+        access_key: args.access_key,
+        secret_key: input::read_secret(args.secret_key_file.as_deref())?,
+        image: args.image,
         ssh_public_keys: keys.map(|text| text.lines().filter_map(line).collect()),
-        max_machines: a.max_machines,
+        max_machines: args.max_machines,
     })
 }
 
 async fn add(
-    s: &Session,
+    session: &Session,
     name: String,
     kind: String,
     endpoint: Option<String>,
     settings: Settings,
 ) -> Outcome<()> {
     let ChangeProvider { token, access_key, secret_key, image, ssh_public_keys, max_machines } =
-        read(settings)?;
+        read_settings(settings)?;
     if token.is_none() && secret_key.is_none() {
         return Err(Failure::usage(
             "give --token-file, or for ec2 --access-key and --secret-key-file",
         ));
     }
-    let would = format!("add provider {name}");
+    let action = format!("add provider {name}");
     let ssh_public_keys = ssh_public_keys.unwrap_or_default();
     let body = AddProvider {
         name,
@@ -143,10 +147,10 @@ async fn add(
         ssh_public_keys,
         max_machines,
     };
-    let Some(provider) = s.at_once(routes::add_provider(&body), &would).await? else {
+    let Some(provider) = session.send_or_plan(routes::add_provider(&body), &action).await? else {
         return Ok(());
     };
-    s.show(&provider)?;
+    session.show(&provider)?;
     note(format!(
         "next: mainstay provider check {0}, and mainstay provider regions {0}",
         provider.name
@@ -154,42 +158,43 @@ async fn add(
     Ok(())
 }
 
-async fn plans(s: &Session, provider: &str, region: &str) -> Outcome<Vec<MachinePlan>> {
-    s.list(routes::list_machine_plans(provider).with_query(&[("region", region)])).await
+async fn plans(session: &Session, provider: &str, region: &str) -> Outcome<Vec<MachinePlan>> {
+    session.list(routes::list_machine_plans(provider).with_query(&[("region", region)])).await
 }
 
-async fn destroy(s: &Session, machine: &str) -> Outcome<()> {
-    let all = s.list(routes::list_machines()).await?;
-    let name = all
+async fn destroy(session: &Session, machine: &str) -> Outcome<()> {
+    let machines = session.list(routes::list_machines()).await?;
+    let name = machines
         .into_iter()
-        .find(|found| found.id == machine)
-        .map_or(machine.to_lowercase(), |found| found.name);
-    let ask = routes::destroy_machine(machine, &Confirm { confirm: Some(name.clone()) });
-    s.confirm(&ask, &name).await?;
-    if s.perform(ask).await?.is_some() {
+        .find(|candidate| candidate.id == machine)
+        .map_or(machine.to_lowercase(), |candidate| candidate.name);
+    let request = routes::destroy_machine(machine, &Confirm { confirm: Some(name.clone()) });
+    session.confirm(&request, &name).await?;
+    if session.perform(request).await?.is_some() {
         note(format!("machine {name} destroyed"));
     }
     Ok(())
 }
 
-/// With the price that it has now, so that the request fails if that changes. `plan` is taken if
-/// there is a provider.
+/// Builds the order for machines if `--provider` is given, and takes `plan` for it. The order has
+/// the current price, so that the request fails if the price changes.
 pub(super) async fn order(
-    s: &Session,
-    a: NewMachines,
+    session: &Session,
+    args: NewMachines,
     plan: &mut Option<String>,
 ) -> Outcome<Option<MachineOrder>> {
-    let Some(provider) = a.provider else { return Ok(None) };
-    let region = a.region.unwrap_or_default();
+    let Some(provider) = args.provider else { return Ok(None) };
+    let region = args.region.unwrap_or_default();
     let plan = plan.take().unwrap_or_default();
-    let found = plans(s, &provider, &region)
+    let offer = plans(session, &provider, &region)
         .await?
         .into_iter()
-        .find(|found| found.name.eq_ignore_ascii_case(&plan));
-    let price_per_month = found.and_then(|found| found.price).map(|price| price.per_month);
-    Ok(Some(MachineOrder { provider, region, plan, price_per_month, no_etcd: a.no_etcd }))
+        .find(|offer| offer.name.eq_ignore_ascii_case(&plan));
+    let price_per_month = offer.and_then(|offer| offer.price).map(|price| price.per_month);
+    Ok(Some(MachineOrder { provider, region, plan, price_per_month, no_etcd: args.no_etcd }))
 }
 
+/// Formats the prices per hour and per month.
 fn prices(price: Option<&Price>) -> [String; 2] {
     let Some(Price { per_hour, per_month, currency, includes_vat }) = price else {
         return ["unknown".into(), "unknown".into()];
@@ -201,7 +206,7 @@ fn prices(price: Option<&Price>) -> [String; 2] {
 }
 
 impl Row for Provider {
-    const NONE: &'static str = "no providers; add one with `mainstay provider add`";
+    const EMPTY_MESSAGE: &'static str = "no providers; add one with `mainstay provider add`";
     const HEADER: &'static [&'static str] = &["provider", "kind", "machines", "experimental"];
     fn cells(&self) -> Vec<String> {
         vec![
@@ -214,7 +219,7 @@ impl Row for Provider {
 }
 
 impl Show for Provider {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("provider", format!("{} ({})", self.name, self.id)),
             (
@@ -230,7 +235,7 @@ impl Show for Provider {
 }
 
 impl Show for ProviderCheck {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         grid(
             &["call", "ok", "result"],
             self.calls
@@ -241,7 +246,7 @@ impl Show for ProviderCheck {
 }
 
 impl Row for ProviderRegion {
-    const NONE: &'static str = "the provider lists no regions";
+    const EMPTY_MESSAGE: &'static str = "the provider lists no regions";
     const HEADER: &'static [&'static str] = &["region", "location"];
     fn cells(&self) -> Vec<String> {
         vec![self.name.clone(), self.title.clone()]
@@ -249,12 +254,13 @@ impl Row for ProviderRegion {
 }
 
 impl Row for MachinePlan {
-    const NONE: &'static str = "the provider lists no plans in this region";
+    const EMPTY_MESSAGE: &'static str = "the provider lists no plans in this region";
     const HEADER: &'static [&'static str] =
         &["plan", "CPUs", "memory", "disk", "per hour", "per month", "available"];
     fn cells(&self) -> Vec<String> {
         let [hour, month] = prices(self.price.as_ref());
-        let available = self.unavailable.as_ref().map_or("yes".into(), |why| format!("no: {why}"));
+        let available =
+            self.unavailable.as_ref().map_or("yes".into(), |reason| format!("no: {reason}"));
         vec![
             self.name.clone(),
             self.cpus.to_string(),
@@ -267,25 +273,25 @@ impl Row for MachinePlan {
     }
 }
 
-/// What has become of the rented machines of a cluster or a node.
+/// Says which rented machines of a cluster or a node were destroyed, and which are still paid for.
 pub(super) fn note_machines(destroyed: &[String], kept: &[String]) {
     for name in destroyed {
         note(format!("machine {} destroyed, and its host removed", crate::output::clean(name)));
     }
-    for sentence in kept {
-        note(format!("still paid for: {}", crate::output::clean(sentence)));
+    for message in kept {
+        note(format!("still paid for: {}", crate::output::clean(message)));
     }
 }
 
 impl Row for Machine {
-    const NONE: &'static str = "no machines";
+    const EMPTY_MESSAGE: &'static str = "no machines";
     const HEADER: &'static [&'static str] =
         &["machine", "provider", "region", "plan", "address", "per month", "status"];
     fn cells(&self) -> Vec<String> {
         let [_, month] = prices(self.price.as_ref());
         let address = or_dash(self.address.clone(), |address| address);
-        let status = word(&self.status).replace('_', " ")
-            + &self.status_reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        let status = variant_name(&self.status).replace('_', " ")
+            + &self.status_reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         vec![
             self.name.clone(),
             self.provider.clone(),

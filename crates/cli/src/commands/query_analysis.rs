@@ -4,8 +4,8 @@ use crate::{
     args::inspect::{Explain, Indexes, Trend},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Show, bytes, clean, grid, local, note, or_dash, paragraphs, seconds},
-    session::{Session, ask_for},
+    output::{Show, bytes, clean, grid, local_time, note, or_dash, paragraphs, seconds},
+    session::{Session, ask_for_text},
 };
 use mainstay_api_types::{
     ExplainQuery, IndexAdvice, IndexFinding, IndexProblem, QueryPlan, QueryPlanStep, QueryTrend,
@@ -13,26 +13,27 @@ use mainstay_api_types::{
 };
 use mainstay_model::text::pluralize;
 
-pub(crate) async fn trend(s: &Session, a: Trend) -> Outcome {
-    let period = input::period(a.period)?;
-    let ask = routes::show_query_trend(&a.cluster, &a.query).with_query(&input::pairs(&period));
-    let found = s.get(ask).await?;
-    s.show(&found)?;
-    warn(&found.warnings);
+pub(crate) async fn trend(session: &Session, args: Trend) -> Outcome {
+    let period = input::parse_period(args.period)?;
+    let request = routes::show_query_trend(&args.cluster, &args.query)
+        .with_query(&input::query_pairs(&period));
+    let trend = session.get(request).await?;
+    session.show(&trend)?;
+    warn(&trend.warnings);
     Ok(Exit::Done)
 }
 
-pub(crate) async fn explain(s: &Session, a: Explain) -> Outcome {
-    let mut body = ExplainQuery { values: a.value, statement: a.statement };
+pub(crate) async fn explain(session: &Session, args: Explain) -> Outcome {
+    let mut body = ExplainQuery { values: args.value, statement: args.statement };
     // Without an idempotency key, the server does not store the plan and its values.
-    let mut plan = s.get(routes::explain_query(&a.cluster, &a.query, &body)).await?;
+    let mut plan = session.get(routes::explain_query(&args.cluster, &args.query, &body)).await?;
     if plan.needs_values {
         let labels = Vec::from_iter(plan.parameters.iter().map(|parameter| {
             let list = if parameter.is_list { " (a list, separated by commas)" } else { "" };
             format!("{}{list}", clean(&parameter.label))
         }));
         for label in &labels {
-            let Some(value) = ask_for(format!("Value for … {label}")).await? else {
+            let Some(value) = ask_for_text(format!("Value for … {label}")).await? else {
                 // An error is printed as one line, so the list comes before it.
                 note(list_parameters(&labels));
                 return Err(Failure::usage(
@@ -41,9 +42,9 @@ pub(crate) async fn explain(s: &Session, a: Explain) -> Outcome {
             };
             body.values.push(value);
         }
-        plan = s.get(routes::explain_query(&a.cluster, &a.query, &body)).await?;
+        plan = session.get(routes::explain_query(&args.cluster, &args.query, &body)).await?;
     }
-    s.show(&plan)?;
+    session.show(&plan)?;
     plan.notes.iter().for_each(|text| note(format!("note: {text}")));
     Ok(Exit::Done)
 }
@@ -54,9 +55,9 @@ fn list_parameters(labels: &[String]) -> String {
     lines.join("\n")
 }
 
-pub(crate) async fn index_advice(s: &Session, a: Indexes) -> Outcome {
-    let advice = s.get(routes::show_index_advice(&a.cluster)).await?;
-    s.show(&advice)?;
+pub(crate) async fn index_advice(session: &Session, args: Indexes) -> Outcome {
+    let advice = session.get(routes::show_index_advice(&args.cluster)).await?;
+    session.show(&advice)?;
     warn(&advice.warnings);
     Ok(Exit::Done)
 }
@@ -65,20 +66,20 @@ fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
 }
 
-pub(super) fn mean(total_seconds: f64, calls: u64) -> String {
+pub(super) fn mean_time(total_seconds: f64, calls: u64) -> String {
     format!("{:.2} ms", total_seconds * 1000.0 / calls.max(1) as f64)
 }
 
 impl Show for QueryTrend {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let row = |node: &str, point: &TrendPoint| {
-            let ran = point.total_seconds.zip(point.calls.filter(|calls| *calls > 0));
+            let totals = point.total_seconds.zip(point.calls.filter(|calls| *calls > 0));
             vec![
                 node.to_string(),
-                local(point.since),
-                local(point.until),
+                local_time(point.since),
+                local_time(point.until),
                 point.calls.map_or_else(|| "unknown".into(), |calls| calls.to_string()),
-                or_dash(ran, |(total, calls)| mean(total, calls)),
+                or_dash(totals, |(total, calls)| mean_time(total, calls)),
                 or_dash(point.total_seconds, seconds),
             ]
         };
@@ -106,7 +107,7 @@ fn step_lines(step: &QueryPlanStep) -> String {
 }
 
 impl Show for QueryPlan {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut lines = vec![format!("{:>5} {:>10}  STEP ON {}", "COST", "ROWS", self.node)];
         lines.extend(self.steps.iter().map(step_lines));
         if !self.suggested_indexes.is_empty() {
@@ -117,8 +118,8 @@ impl Show for QueryPlan {
     }
 }
 
-/// In the largest unit of which it has at least two.
-fn age(seconds: u64) -> String {
+/// Formats a duration in the largest unit of which it has at least two.
+fn format_age(seconds: u64) -> String {
     let units: [(u64, &str); 3] = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
     let (size, unit) =
         units.into_iter().find(|(size, _)| seconds / 2 >= *size).unwrap_or((1, "second"));
@@ -128,7 +129,7 @@ fn age(seconds: u64) -> String {
 fn finding_lines(finding: &IndexFinding) -> String {
     let IndexFinding { database, table, .. } = finding;
     let index = finding.index.as_deref().unwrap_or_default();
-    let counted = or_dash(finding.counted_seconds, age);
+    let counted = or_dash(finding.counted_seconds, format_age);
     let problem = match finding.problem {
         IndexProblem::Scanned => {
             let rows = pluralize(finding.rows_read.unwrap_or_default(), "row");
@@ -152,17 +153,17 @@ fn finding_lines(finding: &IndexFinding) -> String {
 }
 
 impl Show for IndexAdvice {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let ages = Vec::from_iter(self.statistics.iter().map(|node| {
-            let counted = node.counted_seconds.map_or_else(|| "not counted".into(), age);
+            let counted = node.counted_seconds.map_or_else(|| "not counted".into(), format_age);
             format!("{} {counted}", node.node)
         }));
         let mut parts = vec![format!("age of the statistics: {}", ages.join(", "))];
         parts.extend(self.findings.iter().map(finding_lines));
         if self.findings.is_empty() {
             let is_complete = self.warnings.is_empty();
-            let sentence = if is_complete { "no findings" } else { "no findings in what was read" };
-            parts.push(sentence.into());
+            let message = if is_complete { "no findings" } else { "no findings in what was read" };
+            parts.push(message.into());
         }
         clean(&paragraphs(&parts))
     }

@@ -3,8 +3,8 @@
 use super::cluster;
 use crate::{
     exit::{Exit, Outcome},
-    output::{Row, bytes, clean, local, note, or_dash, yes_no},
-    session::{Session, choose},
+    output::{Row, bytes, clean, local_time, note, or_dash, yes_no},
+    session::{Session, ask_for_choice},
 };
 use futures::future::LocalBoxFuture;
 use mainstay_api_types::{
@@ -15,43 +15,44 @@ use mainstay_api_types::{
 use mainstay_model::{Error, ErrorCode, amount::approximate_size};
 
 /// The note that follows a recovery with `--as-of`.
-pub const READ_ONLY: &str = "the storage is read-only and takes no backups; before its old versions expire, replace its access key and \
+pub const READ_ONLY_NOTE: &str = "the storage is read-only and takes no backups; before its old versions expire, replace its access key and \
                          run: mainstay storage undelete STORAGE";
 
 /// Has the server recover one cluster, and shows the cluster.
-pub fn recover_cluster(s: &Session, body: Recover) -> LocalBoxFuture<'_, Outcome> {
-    Box::pin(recover_and_show(s, body))
+pub fn recover_cluster(session: &Session, body: Recover) -> LocalBoxFuture<'_, Outcome> {
+    Box::pin(recover_and_show(session, body))
 }
 
-async fn recover_and_show(s: &Session, body: Recover) -> Outcome {
+async fn recover_and_show(session: &Session, body: Recover) -> Outcome {
     let is_read_only = body.as_of.is_some();
-    let Some(operation) = begin(s, body).await? else { return Ok(Exit::Done) };
-    let done: RestoredToNew = operation.result()?;
-    for SkippedBackup { backup, doubt } in &done.passed_over {
+    let Some(operation) = start_and_wait(session, body).await? else { return Ok(Exit::Done) };
+    let result: RestoredToNew = operation.result()?;
+    for SkippedBackup { backup, doubt } in &result.passed_over {
         note(format!("the newer backup {backup} is damaged and was skipped: {doubt}"));
     }
-    super::backup_selector::tell_backup_of_restore(s, done.restore.as_str()).await;
-    done.emptied.iter().for_each(note);
-    let back = cluster::get(s, done.cluster.as_str()).await?;
-    s.show(&back)?;
+    super::backup_selector::note_backup_of_restore(session, result.restore.as_str()).await;
+    result.emptied.iter().for_each(note);
+    let cluster = cluster::get(session, result.cluster.as_str()).await?;
+    session.show(&cluster)?;
     if is_read_only {
-        note(READ_ONLY);
+        note(READ_ONLY_NOTE);
     }
-    note(format!("next: mainstay cluster credentials {}", back.name));
+    note(format!("next: mainstay cluster credentials {}", cluster.name));
     Ok(Exit::Done)
 }
 
-/// If the latest backup is suspicious, the user has to choose one.
-async fn begin(s: &Session, mut body: Recover) -> Outcome<Option<Operation>> {
+/// Starts the recovery and waits for it. If the latest backup is suspicious, the user has to choose
+/// one.
+async fn start_and_wait(session: &Session, mut body: Recover) -> Outcome<Option<Operation>> {
     let mut installed = None;
     loop {
-        let ask = routes::recover_cluster(&body);
-        if s.is_dry_run() {
-            return s.perform(ask).await;
+        let request = routes::recover_cluster(&body);
+        if session.is_dry_run() {
+            return session.perform(request).await;
         }
-        match s.try_send(&ask).await {
+        match session.try_send(&request).await {
             Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => {
-                body.backup = Some(choose(e).await?);
+                body.backup = Some(ask_for_choice(e).await?);
                 body.replay_wal = true;
             }
             Err(e) if e.install.is_some() && installed != e.install => {
@@ -64,53 +65,58 @@ async fn begin(s: &Session, mut body: Recover) -> Outcome<Option<Operation>> {
                         approximate_size(offer.download_bytes())
                     )
                 });
-                s.install(Error {
-                    message: format!(
-                        "the backup needs {}, which is not installed",
-                        String::from_iter(needs)
-                    ),
-                    ..e
-                })
-                .await?;
+                session
+                    .install(Error {
+                        message: format!(
+                            "the backup needs {}, which is not installed",
+                            String::from_iter(needs)
+                        ),
+                        ..e
+                    })
+                    .await?;
             }
-            answer => return s.finish(s.heard(answer)?).await,
+            reply => return session.wait_for_operation(session.check_reply(reply)?).await,
         }
     }
 }
 
-fn key_fits(found: &FoundRepositoryView) -> String {
-    match found.error.as_deref() {
-        Some(why) if found.unchecked => format!("unknown: {}", clean(why)),
-        Some(why) if found.opens => clean(why),
-        _ => yes_no(found.opens),
+/// Says whether the key opens the repository, or why that is unknown.
+fn key_fits(repository: &FoundRepositoryView) -> String {
+    match repository.error.as_deref() {
+        Some(reason) if repository.unchecked => format!("unknown: {}", clean(reason)),
+        Some(reason) if repository.opens => clean(reason),
+        _ => yes_no(repository.opens),
     }
 }
 
 impl Row for FoundRepositoryView {
-    const NONE: &'static str = "no backups found";
+    const EMPTY_MESSAGE: &'static str = "no backups found";
     const HEADER: &'static [&'static str] =
         &["content", "cluster", "engine", "backups", "newest", "size", "key fits", "id", "storage"];
     fn cells(&self) -> Vec<String> {
-        let good: Vec<_> = self.backups.iter().filter(|b| b.error.is_none()).collect();
-        let engine = self
-            .engine
-            .as_deref()
-            .map(|e| format!("{e} {}", self.engine_version.as_deref().unwrap_or_default()));
-        let unchecked = self.backups.iter().filter(|b| b.unchecked).count();
-        let bad = self.backups.iter().filter(|b| b.error.is_some() && !b.unchecked).count();
-        let doubtful = good.iter().filter(|b| b.doubt.is_some()).count();
-        let less = [(bad, "unusable"), (unchecked, "not checked"), (doubtful, "suspicious")]
+        let good: Vec<_> = self.backups.iter().filter(|backup| backup.error.is_none()).collect();
+        let engine = self.engine.as_deref().map(|engine| {
+            format!("{engine} {}", self.engine_version.as_deref().unwrap_or_default())
+        });
+        let unchecked = self.backups.iter().filter(|backup| backup.unchecked).count();
+        let unusable = self
+            .backups
+            .iter()
+            .filter(|backup| backup.error.is_some() && !backup.unchecked)
+            .count();
+        let doubtful = good.iter().filter(|backup| backup.doubt.is_some()).count();
+        let others = [(unusable, "unusable"), (unchecked, "not checked"), (doubtful, "suspicious")]
             .into_iter()
             .filter(|(n, _)| *n > 0);
         let count =
-            less.fold(good.len().to_string(), |text, (n, word)| format!("{text}, {n} {word}"));
+            others.fold(good.len().to_string(), |text, (n, word)| format!("{text}, {n} {word}"));
         vec![
             self.holds.replace('_', " "),
             clean(self.cluster.as_deref().unwrap_or("-")),
             clean(engine.as_deref().unwrap_or("-")),
             if self.opens && !self.unchecked { count } else { "unknown".into() },
-            or_dash(good.first().map(|b| b.created_at), local),
-            or_dash(good.first().map(|b| b.data_bytes), bytes),
+            or_dash(good.first().map(|backup| backup.created_at), local_time),
+            or_dash(good.first().map(|backup| backup.data_bytes), bytes),
             key_fits(self),
             self.cluster_id.clone(),
             clean(self.storage.as_deref().unwrap_or("-")),

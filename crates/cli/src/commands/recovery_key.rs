@@ -1,9 +1,9 @@
 //! `mainstay project recovery-key …`
 
 use crate::{
-    args::project::RecoveryKey as Wanted,
+    args::project::RecoveryKey as RecoveryKeyArgs,
     exit::{Exit, Failure, Outcome},
-    output::{Show, card, clean, grid, local, note, or_dash, yes_no},
+    output::{Show, card, clean, grid, local_time, note, or_dash, yes_no},
     service_marker::local_data_dir,
     session::Session,
 };
@@ -21,43 +21,57 @@ struct KeyWritten {
     file: PathBuf,
 }
 
-pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
-    if a.list {
-        s.show(&s.get(routes::list_recovery_keys(&a.name)).await?)?;
+pub(crate) async fn run(session: &Session, args: RecoveryKeyArgs) -> Outcome {
+    if args.list {
+        session.show(&session.get(routes::list_recovery_keys(&args.name)).await?)?;
         return Ok(Exit::Done);
     }
-    if let Some(name) = &a.remove {
-        let ask = routes::remove_recovery_key(&a.name, name);
-        let Some(done) =
-            s.at_once(ask, &format!("remove recovery key {name} of project {}", a.name)).await?
+    if let Some(name) = &args.remove {
+        let request = routes::remove_recovery_key(&args.name, name);
+        let Some(operation) = session
+            .send_or_plan(request, &format!("remove recovery key {name} of project {}", args.name))
+            .await?
         else {
             return Ok(Exit::Done);
         };
-        if s.finish(done).await?.is_some() {
-            s.show(&s.get(routes::list_recovery_keys(&a.name)).await?)?;
+        if session.wait_for_operation(operation).await?.is_some() {
+            session.show(&session.get(routes::list_recovery_keys(&args.name)).await?)?;
         }
         return Ok(Exit::Done);
     }
-    let file = a.file.clone().ok_or_else(|| {
+    let file = args.file.clone().ok_or_else(|| {
         Failure::usage("--file is missing: it names the file to write the key to")
     })?;
     refuse_existing(&file)?;
-    match (&a.add, a.rotate) {
-        (None, false) if a.with_storages => kit(s, &a.name, file).await,
-        (None, false) => export(s, &a.name, file).await,
+    match (&args.add, args.rotate) {
+        (None, false) if args.with_storages => export_kit(session, &args.name, file).await,
+        (None, false) => export(session, &args.name, file).await,
         (Some(name), _) => {
-            let ask = routes::add_recovery_key(&a.name, &AddRecoveryKey { name: name.clone() });
-            make(s, ask, &format!("add recovery key {name} to project {}", a.name), file).await
+            let request =
+                routes::add_recovery_key(&args.name, &AddRecoveryKey { name: name.clone() });
+            create_key(
+                session,
+                request,
+                &format!("add recovery key {name} to project {}", args.name),
+                file,
+            )
+            .await
         }
         (None, true) => {
-            let ask = routes::rotate_recovery_key(&a.name);
-            make(s, ask, &format!("replace the first recovery key of project {}", a.name), file)
-                .await
+            let request = routes::rotate_recovery_key(&args.name);
+            create_key(
+                session,
+                request,
+                &format!("replace the first recovery key of project {}", args.name),
+                file,
+            )
+            .await
         }
     }
 }
 
-/// The file is refused before the server is asked, so that no look at the key is recorded in vain.
+/// Refuses an existing file. This comes before the request, so that the audit log records no access
+/// to a key that was not saved.
 pub(super) fn refuse_existing(file: &Path) -> Outcome<()> {
     if file.symlink_metadata().is_ok() {
         return Err(Failure::new(
@@ -68,61 +82,71 @@ pub(super) fn refuse_existing(file: &Path) -> Outcome<()> {
     Ok(())
 }
 
-async fn export(s: &Session, name: &str, file: PathBuf) -> Outcome {
-    let ask = routes::export_recovery_key(name);
-    let would = format!("write the recovery key of project {name} to {}", file.display());
-    let Some(key) = s.unchecked(ask, &would).await? else { return Ok(Exit::Done) };
+async fn export(session: &Session, name: &str, file: PathBuf) -> Outcome {
+    let request = routes::export_recovery_key(name);
+    let action = format!("write the recovery key of project {name} to {}", file.display());
+    let Some(key) = session.send_or_describe(request, &action).await? else {
+        return Ok(Exit::Done);
+    };
     write_key(&file, &key.key)?;
-    written(s, KeyWritten { project: key.project, file })
+    report_written(session, KeyWritten { project: key.project, file })
 }
 
-async fn kit(s: &Session, name: &str, file: PathBuf) -> Outcome {
-    let ask = routes::export_recovery_kit(name);
-    let would = format!(
+async fn export_kit(session: &Session, name: &str, file: PathBuf) -> Outcome {
+    let request = routes::export_recovery_kit(name);
+    let action = format!(
         "write a recovery kit of project {name}, with the credentials of its storages, to {}",
         file.display()
     );
-    let Some(kit) = s.unchecked(ask, &would).await? else { return Ok(Exit::Done) };
+    let Some(kit) = session.send_or_describe(request, &action).await? else {
+        return Ok(Exit::Done);
+    };
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?)?;
-    for key in kit.borg.iter().filter(|k| k.key_export.is_none()) {
-        let why = key.error.as_deref().unwrap_or("unknown reason");
+    for key in kit.borg.iter().filter(|key| key.key_export.is_none()) {
+        let reason = key.error.as_deref().unwrap_or("unknown reason");
         note(format!(
             "the recovery kit does not contain the Borg key of {}: {}",
             clean(&key.repository),
-            clean(why)
+            clean(reason)
         ));
     }
-    let names: Vec<&str> = kit.storages.iter().map(|s| s.name.as_str()).collect();
+    let names: Vec<&str> = kit.storages.iter().map(|storage| storage.name.as_str()).collect();
     note(format!(
         "the recovery kit contains the credentials of {}; to restore with it: mainstay recover --key {}",
         names.join(", "),
         file.display()
     ));
-    written(s, KeyWritten { project: kit.project, file })
+    report_written(session, KeyWritten { project: kit.project, file })
 }
 
-/// Written before it is waited for: it is shown this once.
-async fn make(s: &Session, ask: Request<RecoveryKeyMade>, would: &str, file: PathBuf) -> Outcome {
-    let Some(made) = s.at_once(ask, would).await? else { return Ok(Exit::Done) };
-    write_key(&file, &made.key)?;
-    let operation = s.get(routes::show_operation(&made.operation)).await?;
-    match s.finish(operation).await? {
-        Some(_) => written(s, KeyWritten { project: made.project, file }),
+/// Creates a key. It is saved before the wait for the operation, because the server returns it only
+/// once.
+async fn create_key(
+    session: &Session,
+    request: Request<RecoveryKeyMade>,
+    action: &str,
+    file: PathBuf,
+) -> Outcome {
+    let Some(created) = session.send_or_plan(request, action).await? else { return Ok(Exit::Done) };
+    write_key(&file, &created.key)?;
+    let operation = session.get(routes::show_operation(&created.operation)).await?;
+    match session.wait_for_operation(operation).await? {
+        Some(_) => report_written(session, KeyWritten { project: created.project, file }),
         None => Ok(Exit::Done),
     }
 }
 
-fn written(s: &Session, key: KeyWritten) -> Outcome {
-    s.show(&key)?;
-    warn_if_in_data_dir(s, &key.file);
+fn report_written(session: &Session, key: KeyWritten) -> Outcome {
+    session.show(&key)?;
+    warn_if_in_data_dir(session, &key.file);
     note(
         "keep the file on another machine: it opens every backup of the project. If this machine is lost, no backup can be opened without it",
     );
     Ok(Exit::Done)
 }
 
-pub(super) fn warn_if_in_data_dir(s: &Session, file: &Path) {
-    let dir = local_data_dir(s.common.data_dir.as_deref());
+pub(super) fn warn_if_in_data_dir(session: &Session, file: &Path) {
+    let dir = local_data_dir(session.common.data_dir.as_deref());
     if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
         && file.starts_with(&dir)
     {
@@ -133,37 +157,39 @@ pub(super) fn warn_if_in_data_dir(s: &Session, file: &Path) {
     }
 }
 
-/// Mode 0600, whole or not at all, and never over another file.
+/// Writes the file atomically with the mode 0600, and never replaces another file.
 pub(super) fn write_key(file: &Path, key: &str) -> Outcome<()> {
-    let dir = file.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let written =
-        tempfile::Builder::new().prefix(".mainstay-").tempfile_in(dir).and_then(|mut f| {
-            writeln!(f, "{key}")?;
-            f.as_file().sync_all()?;
-            f.persist_noclobber(file).map_err(|e| e.error)
+        tempfile::Builder::new().prefix(".mainstay-").tempfile_in(dir).and_then(|mut temp| {
+            writeln!(temp, "{key}")?;
+            temp.as_file().sync_all()?;
+            temp.persist_noclobber(file).map_err(|e| e.error)
         });
     written.map(drop).map_err(|e| Error::from(e).context(file.display()).into())
 }
 
 impl Show for KeyWritten {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[("project", self.project.clone()), ("file", self.file.display().to_string())])
     }
 }
 
 impl Show for RecoveryKeys {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let rows = grid(
             &["name", "created"],
-            self.items.iter().map(|k| vec![k.name.clone(), or_dash(k.created_at, local)]),
+            self.items
+                .iter()
+                .map(|key| vec![key.name.clone(), or_dash(key.created_at, local_time)]),
         );
-        let tried = match &self.check {
+        let last_test = match &self.check {
             None => "not tested yet".into(),
-            Some(c) => format!("{}: {}", local(c.at), c.detail),
+            Some(check) => format!("{}: {}", local_time(check.at), check.detail),
         };
         format!(
             "{}\n\n{rows}",
-            card(&[("in every repository", yes_no(self.in_place)), ("last test", tried)])
+            card(&[("in every repository", yes_no(self.in_place)), ("last test", last_test)])
         )
     }
 }

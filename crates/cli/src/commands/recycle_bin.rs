@@ -1,10 +1,10 @@
-//! The recycle bin, and how long backups are kept.
+//! `mainstay cluster undelete`, `cluster delete --now` and `cluster backup-policy`
 
 use super::cluster::get;
 use crate::{
     args::cluster::{BackupPolicy, Switch, Undelete},
     exit::{Exit, Outcome},
-    output::{Row, Show, card, local, note, or_dash, yes_no},
+    output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -14,116 +14,122 @@ use mainstay_api_types::{
 use mainstay_model::text::pluralize;
 use serde::Serialize;
 
-/// A cluster in the list of the deleted ones.
+/// A row of `mainstay cluster list --deleted`.
 #[derive(Serialize)]
 #[serde(transparent)]
 pub struct DeletedClusterRow(pub Cluster);
 
 impl Row for DeletedClusterRow {
-    const NONE: &'static str = "the recycle bin is empty";
+    const EMPTY_MESSAGE: &'static str = "the recycle bin is empty";
     const HEADER: &'static [&'static str] =
         &["name", "id", "engine", "version", "deleted", "undelete until", "last good backup"];
     fn cells(&self) -> Vec<String> {
-        let c = &self.0;
-        let until = c.deleted_until.map_or_else(|| "no time limit".into(), local);
+        let cluster = &self.0;
+        let until = cluster.deleted_until.map_or_else(|| "no time limit".into(), local_time);
         vec![
-            c.name.clone(),
-            c.id.clone(),
-            c.engine.clone(),
-            c.version.clone(),
-            or_dash(c.deleted_at, local),
+            cluster.name.clone(),
+            cluster.id.clone(),
+            cluster.engine.clone(),
+            cluster.version.clone(),
+            or_dash(cluster.deleted_at, local_time),
             until,
-            or_dash(c.recoverability.to, local),
+            or_dash(cluster.recoverability.to, local_time),
         ]
     }
 }
 
-pub(crate) async fn undelete(s: &Session, a: Undelete) -> Outcome {
-    let ask = routes::undelete_cluster(&a.name, &UndeleteCluster { r#as: a.as_name.clone() });
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    let cluster = get(s, done.cluster.as_str()).await?;
-    s.show(&cluster)?;
-    super::backup_selector::tell_backup_of_restore(s, done.restore.as_str()).await;
-    let address = done.address.unwrap_or_default();
-    if address != done.address_before {
+pub(crate) async fn undelete(session: &Session, args: Undelete) -> Outcome {
+    let request =
+        routes::undelete_cluster(&args.name, &UndeleteCluster { r#as: args.as_name.clone() });
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    let cluster = get(session, result.cluster.as_str()).await?;
+    session.show(&cluster)?;
+    super::backup_selector::note_backup_of_restore(session, result.restore.as_str()).await;
+    let address = result.address.unwrap_or_default();
+    if address != result.address_before {
         note(format!(
             "the old address {} is in use, so the cluster has the new address {address}; clients need the new connection string",
-            done.address_before
+            result.address_before
         ));
     }
     note(format!("next: mainstay cluster credentials {}", cluster.name));
     Ok(Exit::Done)
 }
 
-/// Names are the living's: a deleted one is shown by its id.
-pub(crate) async fn purge(s: &Session, name: &str) -> Outcome {
-    let all = s.list(routes::list_clusters().with_query(&[("deleted", "true")])).await?;
-    let mut named =
-        all.into_iter().filter(|c| c.deleted_at.is_some() && (c.id == name || c.name == name));
-    let typed = named.next().map_or_else(|| name.to_string(), |c| c.name);
-    let body =
-        DeleteCluster { now: true, confirm: Some(typed.clone()), ..DeleteCluster::default() };
-    let ask = routes::delete_cluster(name, &body);
-    s.confirm(&ask, &typed).await?;
-    let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-    s.show(&get(s, done.cluster.as_str()).await?)?;
-    note(format!("cluster {typed} and its backups were permanently deleted"));
+/// Permanently deletes a cluster in the recycle bin. Looking up a name finds only live clusters, so
+/// the cluster is taken from the list of deleted ones.
+pub(crate) async fn purge(session: &Session, name: &str) -> Outcome {
+    let clusters = session.list(routes::list_clusters().with_query(&[("deleted", "true")])).await?;
+    let mut matching = clusters.into_iter().filter(|cluster| {
+        cluster.deleted_at.is_some() && (cluster.id == name || cluster.name == name)
+    });
+    let confirmation = matching.next().map_or_else(|| name.to_string(), |cluster| cluster.name);
+    let body = DeleteCluster {
+        now: true,
+        confirm: Some(confirmation.clone()),
+        ..DeleteCluster::default()
+    };
+    let request = routes::delete_cluster(name, &body);
+    session.confirm(&request, &confirmation).await?;
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(Exit::Done) };
+    session.show(&get(session, result.cluster.as_str()).await?)?;
+    note(format!("cluster {confirmation} and its backups were permanently deleted"));
     Ok(Exit::Done)
 }
 
-pub(crate) async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
-    let today = s.get(routes::show_backup_policy(&a.name)).await?;
-    if a.apply {
-        return apply(s, &a.name, &today.cluster).await;
+pub(crate) async fn policy(session: &Session, args: BackupPolicy) -> Outcome {
+    let current = session.get(routes::show_backup_policy(&args.name)).await?;
+    if args.apply {
+        return apply(session, &args.name, &current.cluster).await;
     }
-    if a.changes_nothing() {
-        s.show(&today)?;
+    if args.changes_nothing() {
+        session.show(&current)?;
         return Ok(Exit::Done);
     }
-    let wanted = SetBackupPolicy {
-        manual_keep_last: a
+    let body = SetBackupPolicy {
+        manual_keep_last: args
             .manual_keep_last
-            .map_or(today.manual_keep_last, |n| Some(n).filter(|n| *n > 0)),
-        manual_limit: a.manual_limit.map_or(today.manual_limit, |on| on == Switch::On),
-        min_keep: Some(a.min_keep.unwrap_or(today.min_keep)),
-        from: a.from.unwrap_or(today.from),
-        confirm: Some(today.cluster.clone()),
+            .map_or(current.manual_keep_last, |n| Some(n).filter(|n| *n > 0)),
+        manual_limit: args.manual_limit.map_or(current.manual_limit, |on| on == Switch::On),
+        min_keep: Some(args.min_keep.unwrap_or(current.min_keep)),
+        from: args.from.unwrap_or(current.from),
+        confirm: Some(current.cluster.clone()),
     };
-    let ask = routes::set_backup_policy(&a.name, &wanted);
-    let plan = s.plan(&ask).await?;
-    if s.is_dry_run() {
-        s.show(&plan)?;
+    let request = routes::set_backup_policy(&args.name, &body);
+    let plan = session.plan(&request).await?;
+    if session.is_dry_run() {
+        session.show(&plan)?;
         return Ok(Exit::Done);
     }
     if plan.summary.len() > 1 {
-        note(plan.people());
-        s.confirm_shown(&today.cluster).await?;
+        note(plan.to_text());
+        session.confirm_without_plan(&current.cluster).await?;
     }
-    s.show(&s.send(&ask).await?)?;
+    session.show(&session.send(&request).await?)?;
     Ok(Exit::Done)
 }
 
-async fn apply(s: &Session, id: &str, cluster: &str) -> Outcome {
-    let ask = routes::apply_backup_policy(id, &Confirm { confirm: Some(cluster.into()) });
-    let plan = s.plan(&ask).await?;
-    if s.is_dry_run() {
-        s.show(&plan)?;
+async fn apply(session: &Session, id: &str, cluster: &str) -> Outcome {
+    let request = routes::apply_backup_policy(id, &Confirm { confirm: Some(cluster.into()) });
+    let plan = session.plan(&request).await?;
+    if session.is_dry_run() {
+        session.show(&plan)?;
         return Ok(Exit::Done);
     }
-    note(plan.people());
-    s.confirm_shown(cluster).await?;
-    s.show(&s.send(&ask).await?)?;
+    note(plan.to_text());
+    session.confirm_without_plan(cluster).await?;
+    session.show(&session.send(&request).await?)?;
     Ok(Exit::Done)
 }
 
 impl Show for Policy {
-    fn people(&self) -> String {
-        let by_hand = self
+    fn to_text(&self) -> String {
+        let manual = self
             .manual_keep_last
             .map_or_else(|| "keep for 7 days".into(), |n| format!("keep the newest {n} completed"));
         let fields = [
             ("cluster", self.cluster.clone()),
-            ("manual backups", by_hand),
+            ("manual backups", manual),
             ("one manual backup per hour", yes_no(self.manual_limit)),
             ("always kept", format!("the newest {} good backups", self.min_keep)),
             ("backup source", self.from.as_str().into()),
@@ -133,7 +139,7 @@ impl Show for Policy {
 }
 
 impl Show for AnnouncedDeletions {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let copies = if self.copies > 0 {
             format!(" and {} of other backups", pluralize(self.copies, "copy"))
         } else {

@@ -4,7 +4,7 @@ use crate::{
     args::rehearsal::Verb,
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, cell, lines, local, note, or_dash, paragraphs, seconds, table},
+    output::{Row, Show, cell, lines, local_time, note, or_dash, paragraphs, seconds, table},
     session::Session,
 };
 use mainstay_api_types::{
@@ -13,64 +13,76 @@ use mainstay_api_types::{
 use mainstay_model::text::pluralize;
 use std::{io::Write, path::Path, time::Duration};
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(super) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::List => s.show(&s.get(routes::list_rehearsals()).await?)?,
+        Verb::List => session.show(&session.get(routes::list_rehearsals()).await?)?,
         Verb::Show { id, report } => {
-            let document = s.get(routes::show_rehearsal_report(&id)).await?;
-            let all = s.get(routes::list_rehearsals()).await?.items;
-            if let Some(found) = all.iter().find(|found| found.id.as_str() == id).or(all.first()) {
-                s.show(found)?;
+            let document = session.get(routes::show_rehearsal_report(&id)).await?;
+            let rehearsals = session.get(routes::list_rehearsals()).await?.items;
+            if let Some(rehearsal) = rehearsals
+                .iter()
+                .find(|rehearsal| rehearsal.id.as_str() == id)
+                .or(rehearsals.first())
+            {
+                session.show(rehearsal)?;
             }
-            report.map_or(Ok(()), |file| save(&document.markdown, &file))?;
+            report.map_or(Ok(()), |file| save_report(&document.markdown, &file))?;
         }
-        Verb::Run => return start(s).await,
+        Verb::Run => return start(session).await,
         Verb::Schedule { every, at } => {
-            let body =
-                SetRehearsalSchedule { every_days: every, first_at: input::moment("--at", at)? };
-            if let Some(all) = s
-                .at_once(routes::schedule_rehearsals(&body), "change the schedule of rehearsals")
+            let body = SetRehearsalSchedule {
+                every_days: every,
+                first_at: input::parse_time("--at", at)?,
+            };
+            if let Some(rehearsals) = session
+                .send_or_plan(
+                    routes::schedule_rehearsals(&body),
+                    "change the schedule of rehearsals",
+                )
                 .await?
             {
-                s.show(&all)?;
+                session.show(&rehearsals)?;
             }
         }
     }
     Ok(Exit::Done)
 }
 
-async fn start(s: &Session) -> Outcome {
-    let Some(mut all) = s.at_once(routes::start_rehearsal(), "start a rehearsal").await? else {
+async fn start(session: &Session) -> Outcome {
+    let Some(mut rehearsals) =
+        session.send_or_plan(routes::start_rehearsal(), "start a rehearsal").await?
+    else {
         return Ok(Exit::Done);
     };
-    if s.common.no_wait {
-        return s.show(&all).map(|()| Exit::Done);
+    if session.common.no_wait {
+        return session.show(&rehearsals).map(|()| Exit::Done);
     }
     note(
         "the rehearsal is running on the server; if you stop waiting, `mainstay rehearsal show` has its result later",
     );
-    let previous = all.items.first().map(|report| report.id.clone());
+    let previous = rehearsals.items.first().map(|report| report.id.clone());
     loop {
         if let Some(report) =
-            all.items.first().filter(|report| Some(&report.id) != previous.as_ref())
+            rehearsals.items.first().filter(|report| Some(&report.id) != previous.as_ref())
         {
-            return s.show(report).and_then(|()| exit(report));
+            return session.show(report).and_then(|()| to_outcome(report));
         }
-        tokio::time::sleep(POLL).await;
-        all = s.get(routes::list_rehearsals()).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        rehearsals = session.get(routes::list_rehearsals()).await?;
     }
 }
 
-pub fn exit(report: &Rehearsal) -> Outcome {
-    report.failure().map_or(Ok(Exit::Done), |why| {
-        Err(Failure::new(Exit::Failed, format!("the rehearsal failed: {why}")))
+/// Converts the result of a rehearsal to the command's outcome.
+pub fn to_outcome(report: &Rehearsal) -> Outcome {
+    report.failure().map_or(Ok(Exit::Done), |reason| {
+        Err(Failure::new(Exit::Failed, format!("the rehearsal failed: {reason}")))
     })
 }
 
-/// A rehearsal may take hours, so the file is checked before.
-pub fn refuse_file(file: &Path) -> Outcome<()> {
+/// Checks that the report's file can be created. A rehearsal may take hours, so this comes first.
+pub fn check_report_file(file: &Path) -> Outcome<()> {
     let has_directory = file.parent().is_none_or(|dir| dir.as_os_str().is_empty() || dir.is_dir());
     match (file.exists(), has_directory) {
         (true, _) => Err(Failure::usage(format!(
@@ -84,8 +96,8 @@ pub fn refuse_file(file: &Path) -> Outcome<()> {
     }
 }
 
-pub fn save(markdown: &str, file: &Path) -> Outcome<()> {
-    refuse_file(file)?;
+pub fn save_report(markdown: &str, file: &Path) -> Outcome<()> {
+    check_report_file(file)?;
     let written = std::fs::File::create_new(file)
         .and_then(|mut opened| opened.write_all(markdown.as_bytes()));
     written.map_err(|e| {
@@ -99,7 +111,7 @@ pub fn save(markdown: &str, file: &Path) -> Outcome<()> {
 }
 
 impl Row for RehearsedCluster {
-    const NONE: &'static str = "no cluster was restored";
+    const EMPTY_MESSAGE: &'static str = "no cluster was restored";
     const HEADER: &'static [&'static str] = &[
         "project",
         "cluster",
@@ -119,7 +131,7 @@ impl Row for RehearsedCluster {
             format!("{passed} of {} passed", self.checks.len())
         };
         let measured = [
-            or_dash(self.data_as_of, local),
+            or_dash(self.data_as_of, local_time),
             or_dash(self.loss_seconds, seconds),
             or_dash(self.seconds, seconds),
             checks,
@@ -133,13 +145,13 @@ fn verdict(report: &Rehearsal) -> &'static str {
 }
 
 impl Show for Rehearsal {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let sentences = |cluster: &RehearsedCluster| {
             cluster
                 .reason
                 .iter()
                 .chain(&cluster.notes)
-                .map(|sentence| format!("{}: {sentence}", cluster.cluster))
+                .map(|message| format!("{}: {message}", cluster.cluster))
                 .collect::<Vec<_>>()
         };
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
@@ -148,7 +160,7 @@ impl Show for Rehearsal {
         );
         let end = format!(
             "The rehearsal of {} {} after {}.",
-            local(self.started_at),
+            local_time(self.started_at),
             verdict(self),
             seconds(self.seconds)
         );
@@ -157,7 +169,7 @@ impl Show for Rehearsal {
 }
 
 impl Row for Rehearsal {
-    const NONE: &'static str = "no rehearsals yet; run one with `mainstay rehearsal run`";
+    const EMPTY_MESSAGE: &'static str = "no rehearsals yet; run one with `mainstay rehearsal run`";
     const HEADER: &'static [&'static str] =
         &["id", "started", "result", "clusters", "largest loss", "duration"];
     fn cells(&self) -> Vec<String> {
@@ -175,7 +187,7 @@ impl Row for Rehearsal {
         let clusters = format!("{passed} of {tried} passed");
         vec![
             self.id.to_string(),
-            local(self.started_at),
+            local_time(self.started_at),
             verdict(self).into(),
             clusters,
             or_dash(loss, seconds),
@@ -185,12 +197,12 @@ impl Row for Rehearsal {
 }
 
 impl Show for Rehearsals {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let schedule = match self.every_days.zip(self.next_at) {
             Some((days, at)) => format!(
                 "A rehearsal runs every {}; the next one begins at {}.",
                 pluralize(days, "day"),
-                local(at)
+                local_time(at)
             ),
             None => {
                 "No rehearsal is scheduled; to schedule one: mainstay rehearsal schedule monthly"
@@ -199,7 +211,7 @@ impl Show for Rehearsals {
         };
         let running = self
             .requested_at
-            .map(|at| format!("A rehearsal has been running since {}.", local(at)));
+            .map(|at| format!("A rehearsal has been running since {}.", local_time(at)));
         paragraphs(&[table(&self.items), lines(running.into_iter().chain([schedule]))])
     }
 }

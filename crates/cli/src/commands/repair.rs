@@ -3,7 +3,7 @@
 use crate::{
     exit::{Exit, Failure, Outcome},
     follow,
-    output::{Show, clean, in_local_time, note, word},
+    output::{Show, clean, in_local_time, note, variant_name},
     session::Session,
 };
 use mainstay_api_types::{OperationStatus, Remedy, RemedyAction, Repair, routes};
@@ -11,14 +11,14 @@ use mainstay_model::{ErrorCode, OperationId, Time, remedy};
 use std::time::Duration;
 
 /// How often a wait checks whether the cluster has changed.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A cluster whose state keeps changing gets no more steps than this in one run.
 const MAX_STEPS: usize = 30;
 
-pub(super) async fn run(s: &Session, name: &str) -> Outcome {
-    let mut repair = s.get(routes::show_repair(name)).await?;
-    if !s.common.yes || s.is_dry_run() {
-        s.show(&repair)?;
+pub(super) async fn run(session: &Session, name: &str) -> Outcome {
+    let mut repair = session.get(routes::show_repair(name)).await?;
+    if !session.common.yes || session.is_dry_run() {
+        session.show(&repair)?;
         if remedy::next_unattended(&repair.remedies, &[]).is_some() {
             note(format!(
                 "to perform the steps that lose nothing: mainstay cluster repair {} --yes",
@@ -31,15 +31,15 @@ pub(super) async fn run(s: &Session, name: &str) -> Outcome {
     for _ in 0..MAX_STEPS {
         let Some(next) = remedy::next_unattended(&repair.remedies, &tried).cloned() else { break };
         note(clean(&format!("{}, as {}", next.title, next.reason)));
-        let is_spent = if next.action == RemedyAction::Wait {
-            wait(s, name, &next).await?
+        let was_tried = if next.action == RemedyAction::Wait {
+            wait(session, name, &next).await?
         } else {
-            perform(s, name, &next).await?
+            perform(session, name, &next).await?
         };
-        tried.extend(is_spent.then_some(next));
-        repair = s.get(routes::show_repair(name)).await?;
+        tried.extend(was_tried.then_some(next));
+        repair = session.get(routes::show_repair(name)).await?;
     }
-    s.show(&repair)?;
+    session.show(&repair)?;
     match repair.remedies.is_empty() {
         true => Ok(Exit::Done),
         false => Err(Failure::new(
@@ -51,10 +51,10 @@ pub(super) async fn run(s: &Session, name: &str) -> Outcome {
     }
 }
 
-/// Returns whether the remedy was tried. One that fails is reported, and the repair goes on with
-/// the next.
-async fn perform(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
-    let operation = match s.try_send(&routes::repair_cluster(name, &remedy.into())).await {
+/// Performs a remedy, and returns whether it was tried. A failure is reported, and the repair
+/// continues with the next remedy.
+async fn perform(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
+    let operation = match session.try_send(&routes::repair_cluster(name, &remedy.into())).await {
         Err(e)
             if matches!(
                 e.code,
@@ -65,10 +65,10 @@ async fn perform(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
         {
             return Ok(false);
         }
-        answer => s.heard(answer)?,
+        reply => session.check_reply(reply)?,
     };
-    s.remember(&operation.id);
-    let ended = follow::to_the_end(&s.client, operation).await?;
+    session.track_operation(&operation.id);
+    let ended = follow::until_ended(&session.client, operation).await?;
     if let Some(failure) = ended.failure.filter(|_| {
         ended.status != OperationStatus::Succeeded && remedy.action != RemedyAction::Abandon
     }) {
@@ -77,15 +77,19 @@ async fn perform(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
     Ok(true)
 }
 
-/// Returns whether the deadline has passed without a change.
-async fn wait(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
+/// Waits until the remedy is no longer offered. Returns whether its deadline has passed first.
+async fn wait(session: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
     if let Some(id) = remedy.target.as_deref().and_then(OperationId::parse) {
-        follow::to_the_end(&s.client, s.get(routes::show_operation(id.as_str())).await?).await?;
+        follow::until_ended(
+            &session.client,
+            session.get(routes::show_operation(id.as_str())).await?,
+        )
+        .await?;
         return Ok(false);
     }
     loop {
-        tokio::time::sleep(POLL).await;
-        let repair = s.get(routes::show_repair(name)).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let repair = session.get(routes::show_repair(name)).await?;
         if !repair.remedies.iter().any(|offered| offered.is_same_as(remedy)) {
             return Ok(false);
         }
@@ -96,7 +100,7 @@ async fn wait(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
 }
 
 impl Show for Repair {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let hint = format!("; {}", remedy::repair_hint(&self.cluster));
         let reason = self
             .status_reason
@@ -106,27 +110,28 @@ impl Show for Repair {
         let steps = if self.remedies.is_empty() {
             "\nnothing needs repair".into()
         } else {
-            steps(&self.remedies)
+            format_remedies(&self.remedies)
         };
         format!(
             "{} is {}{}{steps}",
             self.cluster,
-            word(&self.status),
+            variant_name(&self.status),
             in_local_time(&clean(&reason))
         )
     }
 }
 
-/// A numbered list after an empty line, or nothing.
-pub(super) fn steps(remedies: &[Remedy]) -> String {
-    let step = |(n, remedy): (usize, &Remedy)| {
+/// Formats the remedies as a numbered list after an empty line. Without remedies, the text is
+/// empty.
+pub(super) fn format_remedies(remedies: &[Remedy]) -> String {
+    let step = |(i, remedy): (usize, &Remedy)| {
         let command = remedy
             .command
             .as_ref()
             .map(|command| format!("\n     {}", clean(command)))
             .unwrap_or_default();
-        let sentence = format!("{} ({}): {}", remedy.title, remedy.describe_loss(), remedy.reason);
-        format!("\n  {}. {}{command}", n + 1, in_local_time(&clean(&sentence)))
+        let message = format!("{} ({}): {}", remedy.title, remedy.describe_loss(), remedy.reason);
+        format!("\n  {}. {}{command}", i + 1, in_local_time(&clean(&message)))
     };
     let list: String = remedies.iter().enumerate().map(step).collect();
     if list.is_empty() { list } else { format!("\n\nwhat to do, with the least loss first:{list}") }

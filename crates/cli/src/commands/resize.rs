@@ -9,57 +9,61 @@ use crate::{
 };
 use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
-pub(crate) async fn resize(s: &Session, a: Resize) -> Outcome {
-    match (a.size.requested_size(), a.timing.cancel) {
+pub(crate) async fn resize(session: &Session, args: Resize) -> Outcome {
+    match (args.size.requested_size(), args.timing.cancel) {
         (None, false) => {
             Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk"))
         }
         (Some(_), true) => Err(Failure::usage("--cancel takes no size")),
-        (size, _) => run(s, &a.cluster, size, a.timing).await,
+        (size, _) => resize_or_restart(session, &args.cluster, size, args.timing).await,
     }
 }
 
-/// Without a size it is a restart.
-pub(crate) async fn run(
-    s: &Session,
+/// Resizes the cluster, or restarts it if there is no size: now, or in a maintenance window.
+pub(crate) async fn resize_or_restart(
+    session: &Session,
     name: &str,
     size: Option<NodeSize>,
-    when: WindowArgs,
+    timing: WindowArgs,
 ) -> Outcome {
-    let is_done = match (when.window, size) {
-        _ if when.cancel => {
-            let ask = routes::cancel_maintenance(name);
-            s.at_once(ask, &format!("cancel the planned restart or resize of {name}"))
+    let is_done = match (timing.window, size) {
+        _ if timing.cancel => {
+            let request = routes::cancel_maintenance(name);
+            session
+                .send_or_plan(request, &format!("cancel the planned restart or resize of {name}"))
                 .await?
                 .is_some()
         }
         (Some(window), size) => {
-            let ask = routes::plan_maintenance(
+            let request = routes::plan_maintenance(
                 name,
-                &PlanMaintenance { window, time_zone: when.time_zone, size },
+                &PlanMaintenance { window, time_zone: timing.time_zone, size },
             );
-            s.warn(&ask).await?;
-            match s.is_dry_run() {
-                true => s.show(&s.plan(&ask).await?).map(|()| false)?,
-                false => s.send(&ask).await.map(|_| true)?,
+            session.print_warnings(&request).await?;
+            match session.is_dry_run() {
+                true => session.show(&session.plan(&request).await?).map(|()| false)?,
+                false => session.send(&request).await.map(|_| true)?,
             }
         }
         (None, Some(size)) => {
-            let ask = routes::resize_cluster(name, &size);
-            s.warn(&ask).await?;
-            let done = s.result(ask).await?;
-            done.iter().filter(|done| !done.restarted).for_each(|_| note("no node had to restart"));
-            done.is_some()
+            let request = routes::resize_cluster(name, &size);
+            session.print_warnings(&request).await?;
+            let result = session.perform_for_result(request).await?;
+            result
+                .iter()
+                .filter(|result| !result.restarted)
+                .for_each(|_| note("no node had to restart"));
+            result.is_some()
         }
-        (None, None) => s.perform(routes::restart_cluster(name)).await?.is_some(),
+        (None, None) => session.perform(routes::restart_cluster(name)).await?.is_some(),
     };
     if is_done {
-        s.show(&cluster::get(s, name).await?)?;
+        session.show(&cluster::get(session, name).await?)?;
     }
     Ok(Exit::Done)
 }
 
-pub fn in_words(size: &SizePlan) -> String {
+pub fn describe_size(size: &SizePlan) -> String {
     let [memory, disk] = [size.memory_bytes, size.storage_bytes].map(crate::output::bytes);
     format!(
         "{} ({}, {memory} of memory, {disk} of disk space)",

@@ -6,7 +6,8 @@ use crate::{
     exit::{Exit, Outcome},
     input,
     output::{
-        Row, Show, bytes, card, clean, in_local_time, local, note, or_dash, seconds, status_word,
+        Row, Show, bytes, card, clean, in_local_time, local_time, note, or_dash, seconds,
+        status_name,
     },
     session::Session,
 };
@@ -14,31 +15,35 @@ use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Plan(a) => s.show(&plan(s, &request(s, a)?).await?)?,
-        Verb::Run(a) => restore(s, request(s, a)?).await?,
-        Verb::Extract(a) => extract::run(s, a).await?,
-        Verb::Steps(a) => {
-            super::attached::steps(s, &super::backup_selector::resolve(s, a).await?).await?
+        Verb::Plan(args) => session.show(&plan(session, &build_request(session, args)?).await?)?,
+        Verb::Run(args) => restore(session, build_request(session, args)?).await?,
+        Verb::Extract(args) => extract::run(session, args).await?,
+        Verb::Steps(args) => {
+            super::attached::show_steps(
+                session,
+                &super::backup_selector::resolve(session, args).await?,
+            )
+            .await?
         }
         Verb::List { filter } => {
             let cluster = filter.name();
             let query: Vec<(&str, &str)> =
-                cluster.iter().map(|c| ("cluster", c.as_str())).collect();
-            s.show(&s.list(routes::list_restores().with_query(&query)).await?)?;
+                cluster.iter().map(|name| ("cluster", name.as_str())).collect();
+            session.show(&session.list(routes::list_restores().with_query(&query)).await?)?;
         }
-        Verb::Show(a) => s.show(&get(s, &a.restore).await?)?,
-        Verb::Undo(a) => undo(s, &a.restore).await?,
+        Verb::Show(args) => session.show(&get(session, &args.restore).await?)?,
+        Verb::Undo(args) => undo(session, &args.restore).await?,
     }
     Ok(Exit::Done)
 }
 
-async fn get(s: &Session, id: &str) -> Outcome<Restore> {
-    s.get(routes::show_restore(id)).await
+async fn get(session: &Session, id: &str) -> Outcome<Restore> {
+    session.get(routes::show_restore(id)).await
 }
 
-fn request(s: &Session, a: RestoreOptions) -> Outcome<RestoreRequest> {
+fn build_request(session: &Session, args: RestoreOptions) -> Outcome<RestoreRequest> {
     let RestoreOptions {
         backup,
         until,
@@ -50,9 +55,9 @@ fn request(s: &Session, a: RestoreOptions) -> Outcome<RestoreRequest> {
         accept_differences,
         delta,
         skip_safety_backup,
-    } = a;
+    } = args;
     input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
-    let until = input::moment("--until", until)?;
+    let until = input::parse_time("--until", until)?;
     Ok(RestoreRequest {
         backup,
         until,
@@ -65,48 +70,50 @@ fn request(s: &Session, a: RestoreOptions) -> Outcome<RestoreRequest> {
         accept_differences,
         delta,
         skip_safety_backup,
-        use_installed: s.common.no_install,
+        use_installed: session.common.no_install,
     })
 }
 
-async fn plan(s: &Session, request: &RestoreRequest) -> Outcome<RestorePlan> {
-    s.send(&routes::plan_restore(request)).await
+async fn plan(session: &Session, request: &RestoreRequest) -> Outcome<RestorePlan> {
+    session.send(&routes::plan_restore(request)).await
 }
 
-/// The plan that was looked at is the one that runs: its hash goes back with the request.
-async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
-    let plan = plan(s, &request).await?;
-    if s.common.dry_run {
-        return s.show(&plan);
+/// Runs a restore. The request carries the hash of the plan, so only the plan that was shown can
+/// run.
+async fn restore(session: &Session, mut request: RestoreRequest) -> Outcome<()> {
+    let plan = plan(session, &request).await?;
+    if session.common.dry_run {
+        return session.show(&plan);
     }
     if request.to.is_some() {
-        note(plan.people());
-        s.confirm_shown(&plan.target).await?;
+        note(plan.to_text());
+        session.confirm_without_plan(&plan.target).await?;
         request.confirm = Some(plan.target.clone());
     } else {
-        super::backup_selector::tell_backup(s, &plan.backup, plan.until).await;
+        super::backup_selector::note_backup(session, &plan.backup, plan.until).await;
     }
-    let Some(done) = s.result(routes::run_restore(&request).with_if_match(&plan.hash)).await?
+    let Some(result) =
+        session.perform_for_result(routes::run_restore(&request).with_if_match(&plan.hash)).await?
     else {
         return Ok(());
     };
-    s.show(&get(s, done.restore.as_str()).await?)?;
-    if let Some(away) = done.away_seconds {
-        note(format!("the cluster was unavailable for {}", seconds(away)));
+    session.show(&get(session, result.restore.as_str()).await?)?;
+    if let Some(outage) = result.away_seconds {
+        note(format!("the cluster was unavailable for {}", seconds(outage)));
     }
-    if let Some(delta) = done.delta {
+    if let Some(delta) = result.delta {
         note(format!(
             "{} were fetched; {} were already on the disk",
             bytes(delta.fetched_bytes),
             bytes(delta.kept_bytes)
         ));
     }
-    done.emptied.iter().for_each(note);
-    tell_notes(&done.notes);
+    result.emptied.iter().for_each(note);
+    print_notes(&result.notes);
     match request.to {
         Some(_) if request.skip_safety_backup => {}
         Some(_) => {
-            let undo = format!("mainstay restore undo {}", done.restore);
+            let undo = format!("mainstay restore undo {}", result.restore);
             note(format!("the replaced data is kept for 3 days; to return to it: {undo}"));
         }
         None => note(format!("next: mainstay cluster credentials {}", plan.target)),
@@ -114,21 +121,22 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
     Ok(())
 }
 
-/// What a restore has left out, or found.
-pub(super) fn tell_notes(notes: &[String]) {
+/// Prints what a restore has left out or found.
+pub(super) fn print_notes(notes: &[String]) {
     for text in notes {
         note(format!("note: {}", clean(&in_local_time(text))));
     }
 }
 
-async fn undo(s: &Session, id: &str) -> Outcome<()> {
-    let restore = get(s, id).await?;
-    let ask = routes::undo_restore(id, &Confirm { confirm: Some(restore.target_cluster.clone()) });
-    s.confirm(&ask, &restore.target_cluster).await?;
+async fn undo(session: &Session, id: &str) -> Outcome<()> {
+    let restore = get(session, id).await?;
+    let request =
+        routes::undo_restore(id, &Confirm { confirm: Some(restore.target_cluster.clone()) });
+    session.confirm(&request, &restore.target_cluster).await?;
     let started = Instant::now();
-    let Some(done) = s.result(ask).await? else { return Ok(()) };
+    let Some(result) = session.perform_for_result(request).await? else { return Ok(()) };
     let duration = started.elapsed();
-    s.show(&UndoReport { restore: get(s, done.restore.as_str()).await?, duration })
+    session.show(&UndoReport { restore: get(session, result.restore.as_str()).await?, duration })
 }
 
 /// Scripts get the restore that was undone. People see the duration of the undo in place of its
@@ -142,19 +150,19 @@ struct UndoReport {
 }
 
 impl Show for UndoReport {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("restore", self.restore.id.clone()),
             ("cluster", self.restore.target_cluster.clone()),
-            ("status", status_word(&self.restore.status, self.restore.cancelled)),
+            ("status", status_name(&self.restore.status, self.restore.cancelled)),
             ("duration of the undo", seconds(self.duration.as_secs_f64())),
-            ("replaced data kept until", or_dash(self.restore.previous_data_until, local)),
+            ("replaced data kept until", or_dash(self.restore.previous_data_until, local_time)),
         ])
     }
 }
 
 impl Row for Restore {
-    const NONE: &'static str = "no restores";
+    const EMPTY_MESSAGE: &'static str = "no restores";
     const HEADER: &'static [&'static str] =
         &["id", "backup", "cluster", "status", "started", "finished", "old data kept until"];
     fn cells(&self) -> Vec<String> {
@@ -162,32 +170,32 @@ impl Row for Restore {
             self.id.clone(),
             self.backup.clone(),
             self.target_cluster.clone(),
-            status_word(&self.status, self.cancelled)
+            status_name(&self.status, self.cancelled)
                 + if self.undoes.is_some() { " (undo)" } else { "" },
-            local(self.started_at),
-            or_dash(self.finished_at, local),
-            or_dash(self.previous_data_until, local),
+            local_time(self.started_at),
+            or_dash(self.finished_at, local_time),
+            or_dash(self.previous_data_until, local_time),
         ]
     }
 }
 
 impl Show for Restore {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields = vec![
             ("id", self.id.clone()),
             ("backup", self.backup.clone()),
             ("cluster", self.target_cluster.clone()),
-            ("status", status_word(&self.status, self.cancelled)),
-            ("started", local(self.started_at)),
+            ("status", status_name(&self.status, self.cancelled)),
+            ("started", local_time(self.started_at)),
             (
                 "duration",
-                or_dash(self.finished_at.map(|t| t.seconds_since(self.started_at)), seconds),
+                or_dash(self.finished_at.map(|time| time.seconds_since(self.started_at)), seconds),
             ),
-            ("old data kept until", or_dash(self.previous_data_until, local)),
+            ("old data kept until", or_dash(self.previous_data_until, local_time)),
             ("safety backup", self.safety_backup.clone().unwrap_or_else(|| "-".into())),
         ];
         fields.extend(self.undoes.clone().map(|id| ("undo of", id)));
-        fields.extend(self.until.map(|t| ("point in time", local(t))));
+        fields.extend(self.until.map(|time| ("point in time", local_time(time))));
         fields.extend(
             self.differences.iter().map(|difference| ("accepted difference", difference.clone())),
         );
@@ -197,12 +205,12 @@ impl Show for Restore {
 }
 
 impl Show for RestorePlan {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields = vec![
             ("backup", format!("{} from storage {}", self.backup, self.storage)),
             ("target", format!("{} ({})", self.target, self.action.replace('_', " "))),
             ("engine", format!("{} {}", self.engine, self.engine_version)),
-            ("data as of", local(self.recovery_point)),
+            ("data as of", local_time(self.recovery_point)),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
             (
                 "space needed",
@@ -219,19 +227,23 @@ impl Show for RestorePlan {
         if let Some((earliest, latest)) = self.earliest.zip(self.latest) {
             lines.push(format!(
                 "point-in-time recovery: from {} to {}",
-                local(earliest),
-                local(latest)
+                local_time(earliest),
+                local_time(latest)
             ));
         }
+        lines.extend(self.gaps.iter().map(|gap| {
+            format!("gap, not available: from {} to {}", local_time(gap.from), local_time(gap.to))
+        }));
         lines.extend(
-            self.gaps
-                .iter()
-                .map(|g| format!("gap, not available: from {} to {}", local(g.from), local(g.to))),
+            self.loses.iter().map(|loss| format!("data loss: {}", clean(&in_local_time(loss)))),
         );
-        lines.extend(self.loses.iter().map(|l| format!("data loss: {}", clean(&in_local_time(l)))));
+        lines.extend(
+            self.warnings
+                .iter()
+                .map(|warning| format!("warning: {}", clean(&in_local_time(warning)))),
+        );
         lines
-            .extend(self.warnings.iter().map(|w| format!("warning: {}", clean(&in_local_time(w)))));
-        lines.extend(self.notes.iter().map(|n| format!("note: {}", clean(&in_local_time(n)))));
+            .extend(self.notes.iter().map(|text| format!("note: {}", clean(&in_local_time(text)))));
         lines.push("Steps:".into());
         lines.extend(
             self.steps.iter().enumerate().map(|(i, step)| format!("{:>3}. {}", i + 1, clean(step))),

@@ -3,7 +3,7 @@
 use crate::{
     args::schedule::{Rule, ScheduleArgs, Set, Verb},
     exit::{Exit, Outcome},
-    output::{Row, Show, card, grid, in_zone, local, note, or_dash, word, yes_no},
+    output::{Row, Show, card, grid, in_zone, local_time, note, or_dash, variant_name, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -16,15 +16,15 @@ use mainstay_model::{
     text::pluralize,
 };
 
-const DEFAULT: &str = "default";
+const DEFAULT_NAME: &str = "default";
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Set(a) => set(s, a).await?,
-        Verb::Show(a) => {
-            let found = find(s, &a).await?;
-            s.show(&found)?;
-            name_others(s, &a, &found).await?;
+        Verb::Set(args) => set(session, args).await?,
+        Verb::Show(args) => {
+            let schedule = find(session, &args).await?;
+            session.show(&schedule)?;
+            note_other_schedules(session, &args, &schedule).await?;
         }
         Verb::List { filter, group } => {
             let cluster = filter.name();
@@ -33,17 +33,20 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
             } else {
                 list_request(&cluster, &group)
             };
-            s.show(&s.list(request).await?)?;
+            session.show(&session.list(request).await?)?;
         }
-        Verb::Pause(a) => switch(s, routes::pause_schedule, &a, "pause").await?,
-        Verb::Resume(a) => switch(s, routes::resume_schedule, &a, "resume").await?,
-        Verb::Preview { set, count } => preview(s, set, count).await?,
-        Verb::Remove(a) => remove(s, &a).await?,
+        Verb::Pause(args) => set_enabled(session, routes::pause_schedule, &args, "pause").await?,
+        Verb::Resume(args) => {
+            set_enabled(session, routes::resume_schedule, &args, "resume").await?
+        }
+        Verb::Preview { set, count } => preview(session, set, count).await?,
+        Verb::Remove(args) => remove(session, &args).await?,
     }
     Ok(Exit::Done)
 }
 
-/// The arguments name either a cluster or a group.
+/// Returns the request for the schedules of a cluster or a group. The arguments name only one of
+/// them.
 fn list_request(cluster: &Option<String>, group: &Option<String>) -> Request<List<Schedule>> {
     match group {
         Some(group) => routes::list_group_schedules(group),
@@ -51,31 +54,40 @@ fn list_request(cluster: &Option<String>, group: &Option<String>) -> Request<Lis
     }
 }
 
-/// What a schedule backs up, in words.
-fn owner(s: &Schedule) -> String {
-    match (&s.group, &s.cluster) {
+/// Names the cluster or group that a schedule backs up.
+fn owner(schedule: &Schedule) -> String {
+    match (&schedule.group, &schedule.cluster) {
         (Some(group), _) => format!("group {group}"),
         (None, cluster) => cluster.clone().unwrap_or_default(),
     }
 }
 
-/// By its own id, or by what it backs up and its name.
-async fn find(s: &Session, a: &ScheduleArgs) -> Outcome<Schedule> {
-    if let Some(id) = a.cluster.as_deref().filter(|id| ScheduleId::parse(id).is_some()) {
-        return s.get(routes::show_schedule(id)).await;
+/// Finds a schedule by its ID, or by its name and its cluster or group.
+async fn find(session: &Session, args: &ScheduleArgs) -> Outcome<Schedule> {
+    if let Some(id) = args.cluster.as_deref().filter(|id| ScheduleId::parse(id).is_some()) {
+        return session.get(routes::show_schedule(id)).await;
     }
-    let all = s.list(list_request(&a.cluster, &a.group)).await?;
-    Ok(choose(all, a.name.as_deref())?)
+    let schedules = session.list(list_request(&args.cluster, &args.group)).await?;
+    Ok(choose(schedules, args.name.as_deref())?)
 }
 
-/// Where none was named there may be more than the one that was chosen, which runs all the same.
-async fn name_others(s: &Session, a: &ScheduleArgs, chosen: &Schedule) -> Outcome<()> {
-    if a.name.is_some() || a.cluster.as_deref().is_some_and(|id| ScheduleId::parse(id).is_some()) {
+/// Names the owner's other schedules if the user named none, because those run too.
+async fn note_other_schedules(
+    session: &Session,
+    args: &ScheduleArgs,
+    chosen: &Schedule,
+) -> Outcome<()> {
+    if args.name.is_some()
+        || args.cluster.as_deref().is_some_and(|id| ScheduleId::parse(id).is_some())
+    {
         return Ok(());
     }
-    let all = s.list(list_request(&a.cluster, &a.group)).await?;
-    let others: Vec<String> =
-        all.into_iter().filter(|other| other.id != chosen.id).map(|other| other.name).collect();
+    let schedules = session.list(list_request(&args.cluster, &args.group)).await?;
+    let others: Vec<String> = schedules
+        .into_iter()
+        .filter(|other| other.id != chosen.id)
+        .map(|other| other.name)
+        .collect();
     if !others.is_empty() {
         note(format!(
             "{} has other schedules too, which --name selects: {}",
@@ -86,88 +98,90 @@ async fn name_others(s: &Session, a: &ScheduleArgs, chosen: &Schedule) -> Outcom
     Ok(())
 }
 
-/// Where none is named: the default one, or the only one there is.
-fn choose(mut all: Vec<Schedule>, named: Option<&str>) -> Result<Schedule, Error> {
-    let name = named.unwrap_or(DEFAULT);
-    if let Some(at) = all.iter().position(|x| x.name == name) {
-        return Ok(all.swap_remove(at));
+/// Picks the named schedule. Without a name, it picks the default one, or else the only one.
+fn choose(mut schedules: Vec<Schedule>, named: Option<&str>) -> Result<Schedule, Error> {
+    let name = named.unwrap_or(DEFAULT_NAME);
+    if let Some(index) = schedules.iter().position(|schedule| schedule.name == name) {
+        return Ok(schedules.swap_remove(index));
     }
-    if named.is_none() && all.len() == 1 {
-        return Ok(all.swap_remove(0));
+    if named.is_none() && schedules.len() == 1 {
+        return Ok(schedules.swap_remove(0));
     }
-    let none = Error::not_found("schedule", name);
-    let others: Vec<&str> = all.iter().map(|x| x.name.as_str()).collect();
+    let not_found = Error::not_found("schedule", name);
+    let others: Vec<&str> = schedules.iter().map(|schedule| schedule.name.as_str()).collect();
     Err(if others.is_empty() {
-        none
+        not_found
     } else {
-        none.with_hint(format!("use --name with one of: {}", others.join(", ")))
+        not_found.with_hint(format!("use --name with one of: {}", others.join(", ")))
     })
 }
 
-/// With the rules that were named, in what the schedule has, or a new one would.
-async fn body(s: &Session, a: &Set) -> Outcome<SetSchedule> {
-    let mut body = without_retention(a);
-    let k = &a.retention;
-    if k.gfs.is_none()
-        && k.max_size.is_none()
-        && k.retention_days != Some(Rule(None))
-        && k.keep_last != Some(Rule(None))
+/// Builds the request. The given retention rules are merged into those of the existing schedule, or
+/// into the defaults.
+async fn build_body(session: &Session, args: &Set) -> Outcome<SetSchedule> {
+    let mut body = without_retention(args);
+    let rules = &args.retention;
+    if rules.gfs.is_none()
+        && rules.max_size.is_none()
+        && rules.retention_days != Some(Rule(None))
+        && rules.keep_last != Some(Rule(None))
     {
-        (body.retention_days, body.keep_last) =
-            (k.retention_days.and_then(|r| r.0), k.keep_last.and_then(|r| r.0));
+        body.retention_days = rules.retention_days.and_then(|rule| rule.0);
+        body.keep_last = rules.keep_last.and_then(|rule| rule.0);
         return Ok(body);
     }
-    let there = s.list(list_request(&a.cluster, &a.group)).await?;
-    let name = a.name.as_deref().unwrap_or(DEFAULT);
-    let mut r = there
+    let existing = session.list(list_request(&args.cluster, &args.group)).await?;
+    let name = args.name.as_deref().unwrap_or(DEFAULT_NAME);
+    let mut retention = existing
         .into_iter()
-        .find(|x| x.name == name)
-        .map_or_else(|| Retention::from_days(7), |x| x.retention);
-    r.days = k.retention_days.map_or(r.days, |rule| rule.0);
-    r.keep_last = k.keep_last.map_or(r.keep_last, |rule| rule.0);
-    r.gfs = k.gfs.map_or(r.gfs, |rule| rule.0);
-    r.max_bytes = k.max_size.map_or(r.max_bytes, |rule| rule.0);
-    body.retention = Some(r);
+        .find(|schedule| schedule.name == name)
+        .map_or_else(|| Retention::from_days(7), |schedule| schedule.retention);
+    retention.days = rules.retention_days.map_or(retention.days, |rule| rule.0);
+    retention.keep_last = rules.keep_last.map_or(retention.keep_last, |rule| rule.0);
+    retention.gfs = rules.gfs.map_or(retention.gfs, |rule| rule.0);
+    retention.max_bytes = rules.max_size.map_or(retention.max_bytes, |rule| rule.0);
+    body.retention = Some(retention);
     Ok(body)
 }
 
-fn without_retention(a: &Set) -> SetSchedule {
-    let mut body = SetSchedule { name: a.name.clone(), ..SetSchedule::default() };
-    body.days = a.days.as_ref().map(|days| days.iter().copied().collect());
-    body.times = a.times.as_ref().map(|times| times.iter().copied().collect());
-    body.time_zone = a.time_zone.clone();
-    body.overlap = a.overlap;
-    body.stop_nodes = (a.stop_nodes || a.no_stop_nodes).then_some(a.stop_nodes);
-    body.storages = (!a.storages.is_empty()).then(|| a.storages.concat());
-    let named = !a.copy_retention.is_empty() || a.no_copy_retention;
-    body.copy_retention = named.then(|| a.copy_retention.iter().flatten().cloned().collect());
+fn without_retention(args: &Set) -> SetSchedule {
+    let mut body = SetSchedule { name: args.name.clone(), ..SetSchedule::default() };
+    body.days = args.days.as_ref().map(|days| days.iter().copied().collect());
+    body.times = args.times.as_ref().map(|times| times.iter().copied().collect());
+    body.time_zone = args.time_zone.clone();
+    body.overlap = args.overlap;
+    body.stop_nodes = (args.stop_nodes || args.no_stop_nodes).then_some(args.stop_nodes);
+    body.storages = (!args.storages.is_empty()).then(|| args.storages.concat());
+    let changes_copies = !args.copy_retention.is_empty() || args.no_copy_retention;
+    body.copy_retention =
+        changes_copies.then(|| args.copy_retention.iter().flatten().cloned().collect());
     body
 }
 
-async fn set(s: &Session, a: Set) -> Outcome<()> {
-    if s.common.dry_run {
-        return preview(s, a, 5).await;
+async fn set(session: &Session, args: Set) -> Outcome<()> {
+    if session.common.dry_run {
+        return preview(session, args, 5).await;
     }
-    let body = body(s, &a).await?;
-    let ask = match &a.group {
+    let body = build_body(session, &args).await?;
+    let request = match &args.group {
         Some(group) => routes::set_group_schedule(group, &body),
-        None => routes::set_schedule(a.cluster.as_deref().unwrap_or_default(), &body),
+        None => routes::set_schedule(args.cluster.as_deref().unwrap_or_default(), &body),
     };
-    let made = s.send(&ask).await?;
-    s.show(&made)?;
-    if !made.stop_nodes {
-        note_missing_messages(s, made.cluster.as_deref()).await;
+    let schedule = session.send(&request).await?;
+    session.show(&schedule)?;
+    if !schedule.stop_nodes {
+        note_missing_messages(session, schedule.cluster.as_deref()).await;
     }
-    note(format!("next: mainstay schedule show {}", made.id));
+    note(format!("next: mainstay schedule show {}", schedule.id));
     Ok(())
 }
 
 /// Warns if the engine backs up its messages only with a stop. The command has done its work, so a
 /// failed lookup does not fail it.
-async fn note_missing_messages(s: &Session, cluster: Option<&str>) {
+async fn note_missing_messages(session: &Session, cluster: Option<&str>) {
     let Some(name) = cluster else { return };
-    let Ok(cluster) = s.get(routes::show_cluster(name)).await else { return };
-    let engines = s.list(routes::list_engines()).await.unwrap_or_default();
+    let Ok(cluster) = session.get(routes::show_cluster(name)).await else { return };
+    let engines = session.list(routes::list_engines()).await.unwrap_or_default();
     let Some(engine) = engines.iter().find(|engine| engine.name == cluster.engine) else { return };
     if engine.capabilities.iter().any(|capability| capability == "stopped_backups") {
         note(format!(
@@ -177,40 +191,41 @@ async fn note_missing_messages(s: &Session, cluster: Option<&str>) {
     }
 }
 
-async fn preview(s: &Session, a: Set, count: u32) -> Outcome<()> {
-    let body = body(s, &a).await?;
-    let ask = match &a.group {
+async fn preview(session: &Session, args: Set, count: u32) -> Outcome<()> {
+    let body = build_body(session, &args).await?;
+    let request = match &args.group {
         Some(group) => routes::preview_group_schedule(group, &body),
-        None => routes::preview_schedule(a.cluster.as_deref().unwrap_or_default(), &body),
+        None => routes::preview_schedule(args.cluster.as_deref().unwrap_or_default(), &body),
     };
-    let found = s.get(ask.with_query(&[("count", &count.to_string())])).await?;
-    s.show(&found)?;
-    if found.stop.is_none() && !a.stop_nodes {
-        note_missing_messages(s, found.cluster.as_deref()).await;
+    let preview = session.get(request.with_query(&[("count", &count.to_string())])).await?;
+    session.show(&preview)?;
+    if preview.stop.is_none() && !args.stop_nodes {
+        note_missing_messages(session, preview.cluster.as_deref()).await;
     }
     Ok(())
 }
 
-async fn switch(
-    s: &Session,
+/// Pauses or resumes a schedule.
+async fn set_enabled(
+    session: &Session,
     route: fn(&str) -> Request<Schedule>,
-    a: &ScheduleArgs,
+    args: &ScheduleArgs,
     verb: &str,
 ) -> Outcome<()> {
-    let schedule = find(s, a).await?;
-    let would = format!("{verb} schedule {} of {}", schedule.name, owner(&schedule));
-    if let Some(now) = s.at_once(route(&schedule.id), &would).await? {
-        s.show(&now)?;
-        name_others(s, a, &now).await?;
+    let schedule = find(session, args).await?;
+    let action = format!("{verb} schedule {} of {}", schedule.name, owner(&schedule));
+    if let Some(changed) = session.send_or_plan(route(&schedule.id), &action).await? {
+        session.show(&changed)?;
+        note_other_schedules(session, args, &changed).await?;
     }
     Ok(())
 }
 
-async fn remove(s: &Session, a: &ScheduleArgs) -> Outcome<()> {
-    let schedule = find(s, a).await?;
-    let would = format!("remove schedule {} of {}", schedule.name, owner(&schedule));
-    if s.at_once(routes::remove_schedule(&schedule.id), &would).await?.is_some() {
-        s.show(&schedule)?;
+async fn remove(session: &Session, args: &ScheduleArgs) -> Outcome<()> {
+    let schedule = find(session, args).await?;
+    let action = format!("remove schedule {} of {}", schedule.name, owner(&schedule));
+    if session.send_or_plan(routes::remove_schedule(&schedule.id), &action).await?.is_some() {
+        session.show(&schedule)?;
         note(format!(
             "schedule {} of {} removed; its backups are kept",
             schedule.name,
@@ -220,43 +235,47 @@ async fn remove(s: &Session, a: &ScheduleArgs) -> Outcome<()> {
     Ok(())
 }
 
-fn timing(s: &Schedule) -> String {
-    // A server that knows no minutes names hours alone.
-    let hours = s.hours.iter().filter_map(|hour| TimeOfDay::from_hour(*hour));
+fn describe_timing(schedule: &Schedule) -> String {
+    // An older server sends only hours.
+    let hours = schedule.hours.iter().filter_map(|hour| TimeOfDay::from_hour(*hour));
     let timing = Timing::from_times(
-        s.days.iter().copied().collect(),
-        s.times.iter().copied().chain(hours).collect(),
-        &s.time_zone,
+        schedule.days.iter().copied().collect(),
+        schedule.times.iter().copied().chain(hours).collect(),
+        &schedule.time_zone,
     );
     timing.map_or_else(|_| "never".into(), |timing| timing.to_string())
 }
 
-/// What is set of it, in words.
-fn kept(r: &Retention) -> String {
+/// Describes the rules that are set.
+fn describe_retention(retention: &Retention) -> String {
     let mut rules = Vec::new();
-    rules.extend(r.days.map(|d| pluralize(d, "day")));
-    rules.extend(r.keep_last.map(|n| format!("the newest {n}")));
-    rules.extend(r.gfs.map(|g| {
+    rules.extend(retention.days.map(|days| pluralize(days, "day")));
+    rules.extend(retention.keep_last.map(|n| format!("the newest {n}")));
+    rules.extend(retention.gfs.map(|gfs| {
         format!(
             "{} hourly, {} daily, {} weekly, {} monthly, {} yearly",
-            g.hourly, g.daily, g.weekly, g.monthly, g.yearly
+            gfs.hourly, gfs.daily, gfs.weekly, gfs.monthly, gfs.yearly
         )
     }));
-    rules.extend(r.max_bytes.map(|b| format!("the newest {}", crate::output::bytes(b))));
+    rules.extend(
+        retention.max_bytes.map(|size| format!("the newest {}", crate::output::bytes(size))),
+    );
     if rules.is_empty() { "until deleted manually".into() } else { rules.join(", ") }
 }
 
-/// `local (7 days), far`: where copies are kept for less than their backup, how long.
-fn places(s: &Schedule) -> String {
-    let place = |name: &String| match s.copy_retention.get(name) {
+/// Lists the storages, each with the retention of its copies if that is shorter:
+/// `local (7 days), far`.
+fn describe_storages(schedule: &Schedule) -> String {
+    let describe = |name: &String| match schedule.copy_retention.get(name) {
         Some(days) => format!("{name} ({})", pluralize(*days, "day")),
         None => name.clone(),
     };
-    s.storages.iter().map(place).collect::<Vec<_>>().join(", ")
+    schedule.storages.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 impl Row for Schedule {
-    const NONE: &'static str = "no schedules; create one with `mainstay schedule set CLUSTER`";
+    const EMPTY_MESSAGE: &'static str =
+        "no schedules; create one with `mainstay schedule set CLUSTER`";
     const HEADER: &'static [&'static str] = &[
         "cluster or group",
         "name",
@@ -273,36 +292,36 @@ impl Row for Schedule {
             owner(self),
             self.name.clone(),
             yes_no(self.enabled),
-            format!("{}{stop}", timing(self)),
-            kept(&self.retention),
-            places(self),
-            or_dash(self.next_runs.first().copied(), |t| in_zone(t, &self.time_zone)),
-            or_dash(self.last_runs.first(), became),
+            format!("{}{stop}", describe_timing(self)),
+            describe_retention(&self.retention),
+            describe_storages(self),
+            or_dash(self.next_runs.first().copied(), |time| in_zone(time, &self.time_zone)),
+            or_dash(self.last_runs.first(), describe_run),
         ]
     }
 }
 
-fn became(run: &ScheduleRun) -> String {
-    format!("{} {}", local(run.at), result(run))
+fn describe_run(run: &ScheduleRun) -> String {
+    format!("{} {}", local_time(run.at), run_status(run))
 }
 
-/// What became of a run: what its backup says, where there is one.
-fn result(run: &ScheduleRun) -> String {
-    run.backup_status.map_or_else(|| word(&run.status), |status| word(&status))
+/// Returns the status of a run's backup, or that of the run if it has no backup.
+fn run_status(run: &ScheduleRun) -> String {
+    run.backup_status.map_or_else(|| variant_name(&run.status), |status| variant_name(&status))
 }
 
 impl Show for Schedule {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let at = |time| in_zone(time, &self.time_zone);
-        let next: Vec<_> = self.next_runs.iter().map(|t| at(*t)).collect();
+        let next: Vec<_> = self.next_runs.iter().map(|time| at(*time)).collect();
         let mut fields = vec![
             ("name", self.name.clone()),
             ("id", self.id.clone()),
             ("cluster or group", owner(self)),
             ("enabled", yes_no(self.enabled)),
-            ("runs", timing(self)),
-            ("retention", kept(&self.retention)),
-            ("storages", places(self)),
+            ("runs", describe_timing(self)),
+            ("retention", describe_retention(&self.retention)),
+            ("storages", describe_storages(self)),
             ("overlap", self.overlap.as_str().into()),
             (
                 "next runs",
@@ -314,17 +333,17 @@ impl Show for Schedule {
             ),
         ];
         fields.extend(self.stop_nodes.then(|| ("stops the nodes", yes_no(true))));
-        fields.extend(self.waiting.clone().map(|why| ("waiting", why)));
+        fields.extend(self.waiting.clone().map(|reason| ("waiting", reason)));
         if self.last_runs.is_empty() {
             return card(&fields);
         }
-        let row = |r: &ScheduleRun| {
-            let why = r.reason.clone().unwrap_or_default();
+        let row = |run: &ScheduleRun| {
+            let reason = run.reason.clone().unwrap_or_default();
             vec![
-                local(r.at),
-                result(r),
-                r.backup.clone().or(r.group_backup.clone()).unwrap_or_else(|| "-".into()),
-                why,
+                local_time(run.at),
+                run_status(run),
+                run.backup.clone().or(run.group_backup.clone()).unwrap_or_else(|| "-".into()),
+                reason,
             ]
         };
         format!(
@@ -335,26 +354,27 @@ impl Show for Schedule {
     }
 }
 
-fn of_preview(p: &SchedulePreview) -> String {
-    p.group
-        .as_ref()
-        .map_or_else(|| p.cluster.clone().unwrap_or_default(), |group| format!("group {group}"))
+fn preview_owner(preview: &SchedulePreview) -> String {
+    preview.group.as_ref().map_or_else(
+        || preview.cluster.clone().unwrap_or_default(),
+        |group| format!("group {group}"),
+    )
 }
 
 impl Show for SchedulePreview {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let mut fields = vec![
-            ("cluster or group", of_preview(self)),
+            ("cluster or group", preview_owner(self)),
             ("schedule", self.name.clone()),
             ("runs", self.sentence.clone()),
         ];
-        fields.extend(self.in_a_year.as_ref().map(|y| {
+        fields.extend(self.in_a_year.as_ref().map(|forecast| {
             (
                 "after one year",
                 format!(
                     "{}, the oldest {} old",
-                    pluralize(y.backups, "backup"),
-                    pluralize(y.oldest_days, "day")
+                    pluralize(forecast.backups, "backup"),
+                    pluralize(forecast.oldest_days, "day")
                 ),
             )
         }));
@@ -364,7 +384,7 @@ impl Show for SchedulePreview {
             .next_runs
             .iter()
             .zip(&self.on_the_wall)
-            .map(|(at, wall)| vec![wall.clone(), local(*at)]);
+            .map(|(at, zoned)| vec![zoned.clone(), local_time(*at)]);
         format!("{head}\n\n{}", grid(&[self.time_zone.as_str(), "this machine"], runs))
     }
 }

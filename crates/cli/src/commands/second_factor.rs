@@ -14,47 +14,51 @@ use mainstay_model::{Error, ErrorCode, text::pluralize};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::stdin;
 
-pub(crate) async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: SecondFactorVerb) -> Outcome {
     match verb {
-        SecondFactorVerb::Show => s.show(&s.get(routes::show_second_factor()).await?)?,
-        SecondFactorVerb::Enable => enable(s).await?,
+        SecondFactorVerb::Show => {
+            session.show(&session.get(routes::show_second_factor()).await?)?
+        }
+        SecondFactorVerb::Enable => enable(session).await?,
         SecondFactorVerb::Disable => {
-            let ask = routes::disable_second_factor(&ask_for_proof(s).await?);
-            if s.is_dry_run() {
-                s.unchecked(ask, "remove your second factor").await?;
+            let request = routes::disable_second_factor(&ask_for_proof(session).await?);
+            if session.is_dry_run() {
+                session.send_or_describe(request, "remove your second factor").await?;
             } else {
-                s.get(ask).await?;
+                session.get(request).await?;
                 note("the second factor is disabled");
             }
         }
         SecondFactorVerb::Require { switch: None } => {
-            s.show(&s.get(routes::show_second_factor_policy()).await?)?
+            session.show(&session.get(routes::show_second_factor_policy()).await?)?
         }
         SecondFactorVerb::Require { switch: Some(switch) } => {
             let required = switch == "on";
-            let would = if required {
+            let action = if required {
                 "require a second factor, and sign out users without one"
             } else {
                 "make the second factor optional"
             };
-            if let Some(policy) = s
-                .at_once(
+            if let Some(policy) = session
+                .send_or_plan(
                     routes::set_second_factor_policy(&SetSecondFactorPolicy { required }),
-                    would,
+                    action,
                 )
                 .await?
             {
-                s.show(&policy)?;
+                session.show(&policy)?;
             }
         }
-        SecondFactorVerb::Reset(a) => {
-            let would =
-                format!("remove the second factor of user {}, and sign the user out", a.user);
-            if let Some(done) = s.at_once(routes::reset_second_factor(&a.user), &would).await? {
+        SecondFactorVerb::Reset(args) => {
+            let action =
+                format!("remove the second factor of user {}, and sign the user out", args.user);
+            if let Some(result) =
+                session.send_or_plan(routes::reset_second_factor(&args.user), &action).await?
+            {
                 note(format!(
                     "user {} has no second factor now; {} ended",
-                    a.user,
-                    pluralize(done.ended, "session")
+                    args.user,
+                    pluralize(result.ended, "session")
                 ));
             }
         }
@@ -62,27 +66,31 @@ pub(crate) async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn enable(s: &Session) -> Outcome<()> {
-    let ask = routes::set_up_second_factor(&ask_for_proof(s).await?);
-    if s.is_dry_run() {
-        return s
-            .unchecked(ask, "set up a second factor, and end your other sessions")
+async fn enable(session: &Session) -> Outcome<()> {
+    let request = routes::set_up_second_factor(&ask_for_proof(session).await?);
+    if session.is_dry_run() {
+        return session
+            .send_or_describe(request, "set up a second factor, and end your other sessions")
             .await
             .map(drop);
     }
-    // Without an idempotency key, for which the server would store a fast hash of the password.
-    s.show(&s.get(ask).await?)?;
+    // `get` sends no idempotency key, for which the server would store a fast hash of the password.
+    session.show(&session.get(request).await?)?;
     note(
         "add the secret to your authenticator app, and keep the recovery codes in a safe place; they are shown only once",
     );
     loop {
         let code = read_line("Enter the code of the app to finish:").await?;
-        match s.client.send(&routes::confirm_second_factor(&ConfirmSecondFactor { code })).await {
+        match session
+            .client
+            .send(&routes::confirm_second_factor(&ConfirmSecondFactor { code }))
+            .await
+        {
             Err(e) if e.code == ErrorCode::WrongCode => note(e.message),
-            answer => {
+            reply => {
                 note(format!(
                     "the second factor is enabled; {} ended",
-                    pluralize(s.heard(answer)?.ended, "other session")
+                    pluralize(session.check_reply(reply)?.ended, "other session")
                 ));
                 return Ok(());
             }
@@ -90,10 +98,10 @@ async fn enable(s: &Session) -> Outcome<()> {
     }
 }
 
-/// A dry run asks nothing.
-async fn ask_for_proof(s: &Session) -> Outcome<ChangeSecondFactor> {
-    let current = s.get(routes::show_second_factor()).await?;
-    if s.is_dry_run() {
+/// Asks for the password, and for a code if a second factor is enabled. A dry run asks nothing.
+async fn ask_for_proof(session: &Session) -> Outcome<ChangeSecondFactor> {
+    let current = session.get(routes::show_second_factor()).await?;
+    if session.is_dry_run() {
         return Ok(ChangeSecondFactor::default());
     }
     let _hidden = HiddenInput::begin();
@@ -116,16 +124,16 @@ async fn read_line(prompt: &str) -> Outcome<String> {
     line.map_err(|e| Failure::usage(format!("the answer could not be read: {e}")))
 }
 
-/// While it exists, a terminal does not show what is typed.
+/// Turns the terminal's echo off until it is dropped.
 struct HiddenInput(Termios);
 
 impl HiddenInput {
     fn begin() -> Option<Self> {
-        let before = tcgetattr(stdin()).ok()?;
-        let mut hidden = before.clone();
+        let saved = tcgetattr(stdin()).ok()?;
+        let mut hidden = saved.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         tcsetattr(stdin(), OptionalActions::Now, &hidden).ok()?;
-        Some(HiddenInput(before))
+        Some(HiddenInput(saved))
     }
 }
 
@@ -136,7 +144,7 @@ impl Drop for HiddenInput {
 }
 
 impl Show for SecondFactor {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("enabled", yes_no(self.enabled)),
             ("required", yes_no(self.required && self.has_password)),
@@ -146,7 +154,7 @@ impl Show for SecondFactor {
 }
 
 impl Show for SecondFactorSetup {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("secret", self.secret.clone()),
             ("address", self.uri.clone()),
@@ -156,7 +164,7 @@ impl Show for SecondFactorSetup {
 }
 
 impl Show for SecondFactorPolicy {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let without = if self.users_without.is_empty() {
             "none".into()
         } else {

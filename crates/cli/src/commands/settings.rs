@@ -3,7 +3,7 @@
 
 use super::engine;
 use crate::{
-    args::cluster::Settings as Wanted,
+    args::cluster::Settings as SettingsArgs,
     exit::{Exit, Failure, Outcome},
     output::{Show, grid, note},
     session::Session,
@@ -13,48 +13,55 @@ use mainstay_model::engine::{Parameter, RecommendedSetting};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 
-pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
-    let mut changes: BTreeMap<_, _> = a.set.into_iter().map(|(k, v)| (k, Some(v))).collect();
-    for name in a.reset.concat() {
+pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Outcome {
+    let mut changes: BTreeMap<_, _> =
+        args.set.into_iter().map(|(name, value)| (name, Some(value))).collect();
+    for name in args.reset.concat() {
         if changes.insert(name.clone(), None).is_some() {
             return Err(Failure::usage(format!("parameter {name} is in both --set and --reset")));
         }
     }
-    let applies = a.recommended && (s.common.yes || s.is_dry_run());
-    if a.recommended && !applies {
-        return recommended(s, &a.name, changes.is_empty()).await;
+    let applies = args.recommended && (session.common.yes || session.is_dry_run());
+    if args.recommended && !applies {
+        return show_recommended(session, &args.name, changes.is_empty()).await;
     }
     if changes.is_empty() && !applies {
-        s.show(&s.get(routes::show_settings(&a.name)).await?)?;
+        session.show(&session.get(routes::show_settings(&args.name)).await?)?;
         return Ok(Exit::Done);
     }
-    let before = s.get(routes::show_settings(&a.name)).await?;
-    let ask = routes::patch_settings(
-        &a.name,
+    let before = session.get(routes::show_settings(&args.name)).await?;
+    let request = routes::patch_settings(
+        &args.name,
         &PatchSettings { settings: changes.clone(), recommended: applies },
     );
-    s.agree_if_planned(&ask, "primaries_without_room", &a.name).await?;
-    if s.perform(ask).await?.is_none() {
+    session.confirm_if_plan_has(&request, "primaries_without_room", &args.name).await?;
+    if session.perform(request).await?.is_none() {
         return Ok(Exit::Done);
     }
-    let now = s.get(routes::show_settings(&a.name)).await?;
-    let asked = |p: &Parameter| {
-        changes.contains_key(&p.name) || before.settings.get(&p.name) != now.settings.get(&p.name)
+    let after = session.get(routes::show_settings(&args.name)).await?;
+    let is_changed = |parameter: &Parameter| {
+        changes.contains_key(&parameter.name)
+            || before.settings.get(&parameter.name) != after.settings.get(&parameter.name)
     };
-    let names = now.parameters.iter().filter(|p| asked(p)).map(|p| p.name.clone()).collect();
-    s.show(&ChangedSettings { now, names })?;
+    let names = after
+        .parameters
+        .iter()
+        .filter(|parameter| is_changed(parameter))
+        .map(|parameter| parameter.name.clone())
+        .collect();
+    session.show(&ChangedSettings { settings: after, names })?;
     Ok(Exit::Done)
 }
 
-/// What suits the machine, and how to have it.
-async fn recommended(s: &Session, name: &str, alone: bool) -> Outcome {
-    if !alone {
+/// Lists the recommended settings, and says how to apply them.
+async fn show_recommended(session: &Session, name: &str, is_only_option: bool) -> Outcome {
+    if !is_only_option {
         return Err(Failure::usage("--recommended needs --yes if there are other changes"));
     }
-    let now = s.get(routes::show_settings(name)).await?;
-    let any = !now.recommended.is_empty();
-    s.show(&RecommendedView(now))?;
-    if any {
+    let settings = session.get(routes::show_settings(name)).await?;
+    let has_recommendations = !settings.recommended.is_empty();
+    session.show(&RecommendedView(settings))?;
+    if has_recommendations {
         note(format!(
             "to apply the recommended settings: mainstay cluster settings {name} --recommended --yes"
         ));
@@ -62,29 +69,38 @@ async fn recommended(s: &Session, name: &str, alone: bool) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// What was asked to change. Scripts get all there is, as they do without a change.
+/// The settings after a change. People see the changed ones, and scripts get all, as they do
+/// without a change.
 struct ChangedSettings {
-    now: Settings,
+    settings: Settings,
     names: Vec<String>,
 }
 
 impl Serialize for ChangedSettings {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.now.serialize(serializer)
+        self.settings.serialize(serializer)
     }
 }
 
 impl Show for ChangedSettings {
-    fn people(&self) -> String {
-        let row = |name: &String| match self.now.waiting.iter().find(|w| &w.name == name) {
-            Some(w) => vec![
+    fn to_text(&self) -> String {
+        let row = |name: &String| match self
+            .settings
+            .waiting
+            .iter()
+            .find(|pending| &pending.name == name)
+        {
+            Some(pending) => vec![
                 name.clone(),
-                w.value.clone(),
-                format!("after a restart; until then {}", w.in_force),
+                pending.value.clone(),
+                format!("after a restart; until then {}", pending.in_force),
             ],
-            None => vec![name.clone(), in_force(&self.now, name), "immediately".into()],
+            None => vec![name.clone(), in_force(&self.settings, name), "immediately".into()],
         };
-        with_notes(grid(&["parameter", "value", "applies"], self.names.iter().map(row)), &self.now)
+        with_notes(
+            grid(&["parameter", "value", "applies"], self.names.iter().map(row)),
+            &self.settings,
+        )
     }
 }
 
@@ -97,44 +113,62 @@ impl Serialize for RecommendedView {
 }
 
 impl Show for RecommendedView {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.0.recommended.is_empty() {
             return "no recommendations: the settings are suitable for this machine".into();
         }
-        let row = |r: &RecommendedSetting| {
-            vec![r.name.clone(), in_force(&self.0, &r.name), r.value.clone(), r.reason.clone()]
+        let row = |setting: &RecommendedSetting| {
+            vec![
+                setting.name.clone(),
+                in_force(&self.0, &setting.name),
+                setting.value.clone(),
+                setting.reason.clone(),
+            ]
         };
         grid(&["parameter", "current", "recommended", "reason"], self.0.recommended.iter().map(row))
     }
 }
 
 impl Show for Settings {
-    fn people(&self) -> String {
-        let value = |p: &Parameter| {
-            if let Some(w) = self.waiting.iter().find(|w| w.name == p.name) {
-                return Some(format!("{} ({} after a restart)", w.in_force, w.value));
+    fn to_text(&self) -> String {
+        let value = |parameter: &Parameter| {
+            if let Some(pending) =
+                self.waiting.iter().find(|pending| pending.name == parameter.name)
+            {
+                return Some(format!("{} ({} after a restart)", pending.in_force, pending.value));
             }
-            let how = if self.reasons.contains_key(&p.name) { "recommended" } else { "set" };
-            let chosen = self.settings.get(&p.name).map(|v| format!("{v} ({how})"));
-            chosen.or_else(|| self.in_force.get(&p.name).cloned())
+            let origin =
+                if self.reasons.contains_key(&parameter.name) { "recommended" } else { "set" };
+            let chosen =
+                self.settings.get(&parameter.name).map(|value| format!("{value} ({origin})"));
+            chosen.or_else(|| self.in_force.get(&parameter.name).cloned())
         };
-        with_notes(engine::parameters(&self.parameters, value), self)
+        with_notes(engine::parameter_table(&self.parameters, value), self)
     }
 }
 
-/// As it is, or as it would be where nobody answers.
-fn in_force(s: &Settings, name: &str) -> String {
-    let default = || s.parameters.iter().find(|p| p.name == name).map(|p| p.default.clone());
-    s.in_force
+/// Returns a parameter's effective value. If no node reports one, it returns the configured value
+/// or the default.
+fn in_force(settings: &Settings, name: &str) -> String {
+    let default = || {
+        settings
+            .parameters
+            .iter()
+            .find(|parameter| parameter.name == name)
+            .map(|parameter| parameter.default.clone())
+    };
+    settings
+        .in_force
         .get(name)
-        .or_else(|| s.settings.get(name))
+        .or_else(|| settings.settings.get(name))
         .cloned()
         .or_else(default)
         .unwrap_or_default()
 }
 
-fn with_notes(table: String, s: &Settings) -> String {
-    let gap = if s.warnings.is_empty() { "" } else { "\n" };
-    let notes: String = s.warnings.iter().map(|w| format!("\nnote: {w}")).collect();
+fn with_notes(table: String, settings: &Settings) -> String {
+    let gap = if settings.warnings.is_empty() { "" } else { "\n" };
+    let notes: String =
+        settings.warnings.iter().map(|warning| format!("\nnote: {warning}")).collect();
     format!("{table}{gap}{notes}")
 }

@@ -9,23 +9,23 @@ use crate::{
 };
 use mainstay_api_types::{SetShards, Shard, routes};
 
-pub(crate) async fn run(s: &Session, a: Shards) -> Outcome {
-    let mut cluster = cluster::get(s, &a.name).await?;
-    if let Some(shards) = a.set {
+pub(crate) async fn run(session: &Session, args: Shards) -> Outcome {
+    let mut cluster = cluster::get(session, &args.name).await?;
+    if let Some(shards) = args.set {
         let converts = cluster.shards.is_empty();
         let body = SetShards { shards, confirm: converts.then(|| cluster.name.clone()) };
-        let ask = routes::set_shards(&cluster.id, &body);
+        let request = routes::set_shards(&cluster.id, &body);
         if converts {
-            s.confirm_warned(&ask, &cluster.name).await?;
+            session.confirm_with_warnings(&request, &cluster.name).await?;
         } else {
-            s.warn(&ask).await?;
+            session.print_warnings(&request).await?;
         }
-        if s.perform(ask).await?.is_none() {
+        if session.perform(request).await?.is_none() {
             return Ok(Exit::Done);
         }
-        cluster = cluster::get(s, &cluster.id).await?;
+        cluster = cluster::get(session, &cluster.id).await?;
     }
-    s.show(&cluster.shards)?;
+    session.show(&cluster.shards)?;
     Ok(Exit::Done)
 }
 
@@ -34,7 +34,7 @@ pub fn table(shards: &[Shard]) -> String {
 }
 
 impl Row for Shard {
-    const NONE: &'static str = "the cluster has no shards; if its engine has them, `--set 3 --dry-run` shows what a conversion would do";
+    const EMPTY_MESSAGE: &'static str = "the cluster has no shards; if its engine has them, `--set 3 --dry-run` shows what a conversion would do";
     const HEADER: &'static [&'static str] =
         &["shard", "primary", "replicas", "slots", "keys", "memory"];
     fn cells(&self) -> Vec<String> {

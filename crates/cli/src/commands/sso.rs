@@ -4,7 +4,7 @@ use crate::{
     args::sso::{ProviderOptions, Verb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, card, grid, lines, local, note, or_dash, paragraphs, yes_no},
+    output::{Row, Show, card, grid, lines, local_time, note, or_dash, paragraphs, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -17,46 +17,51 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Set(options) => {
             let body = read_options(options)?;
-            check_first_provider(s, &body).await?;
-            change(s, routes::set_sso(&body), "save the identity provider").await?
+            check_first_provider(session, &body).await?;
+            change(session, routes::set_sso(&body), "save the identity provider").await?
         }
-        Verb::Show => s.show(&s.get(routes::show_sso()).await?)?,
+        Verb::Show => session.show(&session.get(routes::show_sso()).await?)?,
         Verb::Map { group, role, administrator } => {
-            if administrator && s.common.project.is_some() {
+            if administrator && session.common.project.is_some() {
                 return Err(Failure::usage(
                     "an administrator has all rights in all projects; for one project, use --role",
                 ));
             }
-            let would =
+            let action =
                 format!("map the group {group} to {}", role.as_deref().unwrap_or("administrator"));
             let role = role.as_deref().and_then(Role::parse);
             change(
-                s,
-                routes::map_sso_group(&MapGroup { role, ..mapping(s, group, administrator) }),
-                &would,
+                session,
+                routes::map_sso_group(&MapGroup { role, ..mapping(session, group, administrator) }),
+                &action,
             )
             .await?;
         }
         Verb::Unmap { group, administrator } => {
-            let would = format!("remove the mapping of the group {group}");
-            change(s, routes::unmap_sso_group(&mapping(s, group, administrator)), &would).await?;
+            let action = format!("remove the mapping of the group {group}");
+            change(
+                session,
+                routes::unmap_sso_group(&mapping(session, group, administrator)),
+                &action,
+            )
+            .await?;
         }
-        Verb::Test => return test(s).await,
-        Verb::Accounts => s.show(&s.list(routes::list_sso_accounts()).await?)?,
+        Verb::Test => return test(session).await,
+        Verb::Accounts => session.show(&session.list(routes::list_sso_accounts()).await?)?,
         Verb::Require { switch } => {
             let required = switch == "on";
-            let would = if required {
+            let action = if required {
                 "refuse passwords, and sign out all users who are not linked"
             } else {
                 "accept passwords"
             };
-            change(s, routes::require_sso(&RequireSso { required }), would).await?;
+            change(session, routes::require_sso(&RequireSso { required }), action).await?;
         }
-        Verb::Remove => remove(s).await?,
+        Verb::Remove => remove(session).await?,
     }
     Ok(Exit::Done)
 }
@@ -66,15 +71,15 @@ fn read_options(options: ProviderOptions) -> Outcome<SetSso> {
         name: options.name,
         issuer: options.issuer,
         client_id: options.client_id,
-        client_secret: input::secret(options.client_secret_file.as_deref())?,
-        scopes: (!options.scopes.is_empty()).then(|| input::list(&options.scopes)),
+        client_secret: input::read_secret(options.client_secret_file.as_deref())?,
+        scopes: (!options.scopes.is_empty()).then(|| input::split_lists(&options.scopes)),
         groups_claim: options.groups_claim,
-        ca: input::optional(options.ca_file)?,
+        ca: input::read_optional(options.ca_file)?,
     })
 }
 
-/// The first provider needs three options, and the server's error names only one field.
-async fn check_first_provider(s: &Session, body: &SetSso) -> Outcome<()> {
+/// Names all missing options if no provider is set up yet. The server's error would name only one.
+async fn check_first_provider(session: &Session, body: &SetSso) -> Outcome<()> {
     let needed = [
         ("--issuer", body.issuer.is_some()),
         ("--client-id", body.client_id.is_some()),
@@ -82,14 +87,14 @@ async fn check_first_provider(s: &Session, body: &SetSso) -> Outcome<()> {
     ];
     let missing: Vec<&str> =
         needed.into_iter().filter(|(_, is_given)| !is_given).map(|(flag, _)| flag).collect();
-    if missing.is_empty() || s.get(routes::show_sso()).await?.provider.is_some() {
+    if missing.is_empty() || session.get(routes::show_sso()).await?.provider.is_some() {
         return Ok(());
     }
     Err(Failure::usage(format!("single sign-on is not set up yet; add {}", missing.join(", "))))
 }
 
-fn mapping(s: &Session, group: String, administrator: bool) -> MapGroup {
-    let name = s.common.project.as_deref().unwrap_or(project::DEFAULT_NAME);
+fn mapping(session: &Session, group: String, administrator: bool) -> MapGroup {
+    let name = session.common.project.as_deref().unwrap_or(project::DEFAULT_NAME);
     MapGroup {
         group,
         project: (!administrator).then(|| name.to_string()),
@@ -98,48 +103,52 @@ fn mapping(s: &Session, group: String, administrator: bool) -> MapGroup {
     }
 }
 
-async fn change(s: &Session, request: Request<Sso>, would: &str) -> Outcome<()> {
-    if let Some(sso) = s.at_once(request, would).await? {
-        s.show(&sso)?;
+async fn change(session: &Session, request: Request<Sso>, action: &str) -> Outcome<()> {
+    if let Some(sso) = session.send_or_plan(request, action).await? {
+        session.show(&sso)?;
     }
     Ok(())
 }
 
-/// The server ends the wait: a test fails when it expires.
-async fn test(s: &Session) -> Outcome {
-    let started = s.at_once(routes::start_sso_test(), "start a test of single sign-on").await?;
+/// Starts a test and waits for its result. The wait ends because the server fails a test that
+/// expires.
+async fn test(session: &Session) -> Outcome {
+    let started =
+        session.send_or_plan(routes::start_sso_test(), "start a test of single sign-on").await?;
     let Some(started) = started else { return Ok(Exit::Done) };
     note(format!(
         "open this link in a browser before {}, and sign in as the person to test:\n\n{}\n",
-        local(started.expires_at),
+        local_time(started.expires_at),
         started.url
     ));
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let current = s.get(routes::show_sso_test(&started.id)).await?;
+        let current = session.get(routes::show_sso_test(&started.id)).await?;
         if let Some(error) = current.error {
             return Err(Failure::new(Exit::Failed, error));
         }
         if let Some(report) = current.report {
-            s.show(&report)?;
+            session.show(&report)?;
             return Ok(if report.problems.is_empty() { Exit::Done } else { Exit::Failed });
         }
     }
 }
 
-async fn remove(s: &Session) -> Outcome<()> {
-    let lost = "linked users are signed out and cannot sign in, and their API tokens stop working";
-    let name = s.get(routes::show_sso()).await?.provider.map(|provider| provider.name);
-    if let Some(name) = name.as_deref().filter(|_| !s.is_dry_run()) {
-        note(lost);
-        s.confirm_shown(name).await?;
+async fn remove(session: &Session) -> Outcome<()> {
+    let consequence =
+        "linked users are signed out and cannot sign in, and their API tokens stop working";
+    let name = session.get(routes::show_sso()).await?.provider.map(|provider| provider.name);
+    if let Some(name) = name.as_deref().filter(|_| !session.is_dry_run()) {
+        note(consequence);
+        session.confirm_without_plan(name).await?;
     }
-    if s.at_once(
-        routes::remove_sso(&Confirm { confirm: name }),
-        &format!("remove single sign-on; {lost}"),
-    )
-    .await?
-    .is_some()
+    if session
+        .send_or_plan(
+            routes::remove_sso(&Confirm { confirm: name }),
+            &format!("remove single sign-on; {consequence}"),
+        )
+        .await?
+        .is_some()
     {
         note("single sign-on removed");
     }
@@ -147,7 +156,7 @@ async fn remove(s: &Session) -> Outcome<()> {
 }
 
 impl Show for Sso {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let Some(provider) = &self.provider else {
             return card(&[
                 ("provider", "none; set one up with `mainstay sso set`".into()),
@@ -185,7 +194,7 @@ impl Show for Sso {
 }
 
 impl Show for SsoTestReport {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let claims = self.claims.iter().map(|(name, value)| match value {
             Value::String(text) => vec![name.clone(), text.clone()],
             other => vec![name.clone(), other.to_string()],
@@ -196,7 +205,7 @@ impl Show for SsoTestReport {
             roles.insert(0, "administrator".into());
         }
         let list =
-            |all: &[String]| if all.is_empty() { "none".to_string() } else { all.join(", ") };
+            |items: &[String]| if items.is_empty() { "none".to_string() } else { items.join(", ") };
         let delay = format_duration(self.withdrawal_seconds.unsigned_abs() * 1000);
         let summary = card(&[
             ("linked user", self.user.clone().unwrap_or_else(|| "none".into())),
@@ -210,15 +219,15 @@ impl Show for SsoTestReport {
 }
 
 impl Row for SsoAccount {
-    const NONE: &'static str = "no user has signed in with single sign-on";
+    const EMPTY_MESSAGE: &'static str = "no user has signed in with single sign-on";
     const HEADER: &'static [&'static str] =
         &["user", "groups", "confirmed", "access until", "problem"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
             self.groups.join(", "),
-            or_dash(self.confirmed_at, local),
-            self.access_until.map_or_else(|| "suspended".into(), local),
+            or_dash(self.confirmed_at, local_time),
+            self.access_until.map_or_else(|| "suspended".into(), local_time),
             self.problem.clone().unwrap_or_default(),
         ]
     }

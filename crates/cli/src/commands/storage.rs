@@ -4,7 +4,7 @@ use crate::{
     args::storage::{self, LocationArgs, SetStorage, StorageVerb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, bytes, card, grid, local, note, or_dash, yes_no},
+    output::{Row, Show, bytes, card, grid, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
@@ -18,60 +18,63 @@ use mainstay_model::{
 };
 use std::path::PathBuf;
 
-pub(crate) async fn run(s: &Session, verb: StorageVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: StorageVerb) -> Outcome {
     match verb {
-        StorageVerb::Add(a) => add(s, *a).await?,
-        StorageVerb::List => s.show(&s.list(routes::list_storages()).await?)?,
-        StorageVerb::Show(a) => s.show(&s.get(routes::show_storage(&a.storage)).await?)?,
-        StorageVerb::Check(a) => return check(s, &a.storage).await,
-        StorageVerb::Set(a) => set(s, *a).await?,
-        StorageVerb::Rekey(a) => rekey(s, &a.storage).await?,
-        StorageVerb::Repair(a) => repair(s, &a.storage).await?,
-        StorageVerb::Undelete(a) => {
-            return undelete(s, &a.storage, input::moment("--as-of", a.as_of)?).await;
+        StorageVerb::Add(args) => add(session, *args).await?,
+        StorageVerb::List => session.show(&session.list(routes::list_storages()).await?)?,
+        StorageVerb::Show(args) => {
+            session.show(&session.get(routes::show_storage(&args.storage)).await?)?
         }
-        StorageVerb::Use(a) => return super::offsite::use_storage(s, a).await,
-        StorageVerb::Retire(a) => return super::offsite::retire(s, &a.storage).await,
-        StorageVerb::Remove(a) => remove(s, &a.storage).await?,
+        StorageVerb::Check(args) => return check(session, &args.storage).await,
+        StorageVerb::Set(args) => set(session, *args).await?,
+        StorageVerb::Rekey(args) => rekey(session, &args.storage).await?,
+        StorageVerb::Repair(args) => repair(session, &args.storage).await?,
+        StorageVerb::Undelete(args) => {
+            return undelete(session, &args.storage, input::parse_time("--as-of", args.as_of)?)
+                .await;
+        }
+        StorageVerb::Use(args) => return super::offsite::use_storage(session, args).await,
+        StorageVerb::Retire(args) => return super::offsite::retire(session, &args.storage).await,
+        StorageVerb::Remove(args) => remove(session, &args.storage).await?,
     }
     Ok(Exit::Done)
 }
 
-/// What the server is asked to add; files are read here, where the person is.
-pub fn body(name: String, place: LocationArgs) -> Result<AddStorage, Failure> {
+/// Builds the request that adds a storage. Files with secrets are read here, on the user's machine.
+pub fn build_body(name: String, location: LocationArgs) -> Result<AddStorage, Failure> {
     Ok(AddStorage {
         name,
-        kind: place.kind.to_lowercase(),
-        region: place.region,
+        kind: location.kind.to_lowercase(),
+        region: location.region,
         offsite: None,
-        path: place.path,
-        endpoint: place.endpoint,
-        bucket: place.bucket,
-        prefix: place.prefix,
-        access_key: place.access_key,
-        secret_key: word(place.secret_key_file)?,
-        session_token: word(place.session_token_file)?,
-        s3_region: place.s3_region,
-        path_style: place.path_style,
-        ca: input::optional(place.ca_file)?,
-        host: place.host,
-        port: place.port,
-        user: place.user,
-        repository: place.repository,
-        host_key: place.host_key,
-        ssh_key: input::optional(place.ssh_key_file)?.map(Secret::new),
-        password: input::secret(place.password_file.as_deref())?,
-        bandwidth: place.bandwidth.as_deref().map(rate).transpose()?,
-        parallel: place.parallel,
+        path: location.path,
+        endpoint: location.endpoint,
+        bucket: location.bucket,
+        prefix: location.prefix,
+        access_key: location.access_key,
+        secret_key: read_key(location.secret_key_file)?,
+        session_token: read_key(location.session_token_file)?,
+        s3_region: location.s3_region,
+        path_style: location.path_style,
+        ca: input::read_optional(location.ca_file)?,
+        host: location.host,
+        port: location.port,
+        user: location.user,
+        repository: location.repository,
+        host_key: location.host_key,
+        ssh_key: input::read_optional(location.ssh_key_file)?.map(Secret::new),
+        password: input::read_secret(location.password_file.as_deref())?,
+        bandwidth: location.bandwidth.as_deref().map(parse_bandwidth).transpose()?,
+        parallel: location.parallel,
         read_budget: None,
     })
 }
 
-fn rate(text: &str) -> Result<u64, Failure> {
+fn parse_bandwidth(text: &str) -> Result<u64, Failure> {
     amount::parse_rate(text).map_err(|e| Failure::usage(format!("--bandwidth: {}", e.message)))
 }
 
-fn number(text: &str) -> Result<u32, Failure> {
+fn parse_parallel(text: &str) -> Result<u32, Failure> {
     text.parse().map_err(|_| {
         Failure::usage(format!(
             "--parallel: \"{text}\" is neither a number nor {}",
@@ -80,56 +83,73 @@ fn number(text: &str) -> Result<u32, Failure> {
     })
 }
 
-fn read_budget(text: Option<&str>) -> Result<Option<Option<u32>>, Failure> {
+fn parse_read_budget(text: Option<&str>) -> Result<Option<Option<u32>>, Failure> {
     let refuse = |text: &str| {
         Failure::usage(format!(
             "--read-budget: \"{text}\" is neither a number of full reads a month nor none"
         ))
     };
-    text.map(|text| limit(text, |text| text.parse().map_err(|_| refuse(text)))).transpose()
+    text.map(|text| parse_limit(text, |text| text.parse().map_err(|_| refuse(text)))).transpose()
 }
 
-/// A limit, or that there is none any more.
-fn limit<T>(text: &str, read: impl Fn(&str) -> Result<T, Failure>) -> Result<Option<T>, Failure> {
-    if text == storage_limits::NO_LIMIT { Ok(None) } else { read(text).map(Some) }
+/// Parses a limit, or returns `None` for the word that removes it.
+fn parse_limit<T>(
+    text: &str,
+    parse: impl Fn(&str) -> Result<T, Failure>,
+) -> Result<Option<T>, Failure> {
+    if text == storage_limits::NO_LIMIT { Ok(None) } else { parse(text).map(Some) }
 }
 
-async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
+async fn set(session: &Session, args: SetStorage) -> Outcome<()> {
     let body = PatchStorage {
-        bandwidth: a.bandwidth.as_deref().map(|text| limit(text, rate)).transpose()?,
-        parallel: a.parallel.as_deref().map(|text| limit(text, number)).transpose()?,
-        read_budget: read_budget(a.read_budget.as_deref())?,
-        access_key: a.access_key,
-        secret_key: word(a.secret_key_file)?,
-        session_token: word(a.session_token_file)?,
-        ca: input::optional(a.ca_file)?,
-        host_key: a.host_key,
-        ssh_key: input::optional(a.ssh_key_file)?.map(Secret::new),
-        password: input::secret(a.password_file.as_deref())?,
-        region: a.region.map(|label| Some(label).filter(|l| l != storage_limits::NO_LIMIT)),
-        offsite: a.offsite,
+        bandwidth: args
+            .bandwidth
+            .as_deref()
+            .map(|text| parse_limit(text, parse_bandwidth))
+            .transpose()?,
+        parallel: args
+            .parallel
+            .as_deref()
+            .map(|text| parse_limit(text, parse_parallel))
+            .transpose()?,
+        read_budget: parse_read_budget(args.read_budget.as_deref())?,
+        access_key: args.access_key,
+        secret_key: read_key(args.secret_key_file)?,
+        session_token: read_key(args.session_token_file)?,
+        ca: input::read_optional(args.ca_file)?,
+        host_key: args.host_key,
+        ssh_key: input::read_optional(args.ssh_key_file)?.map(Secret::new),
+        password: input::read_secret(args.password_file.as_deref())?,
+        region: args
+            .region
+            .map(|label| Some(label).filter(|label| label != storage_limits::NO_LIMIT)),
+        offsite: args.offsite,
     };
-    if serde_json::to_value(&body).is_ok_and(|b| b == serde_json::json!({})) {
+    if serde_json::to_value(&body).is_ok_and(|json| json == serde_json::json!({})) {
         return Err(Failure::usage(
             "nothing to change: use --bandwidth, --parallel, --read-budget, --region, --offsite, or options with new credentials; see \
              `mainstay storage set --help`",
         ));
     }
-    let logs_in_otherwise =
-        [&body.access_key, &body.ca, &body.host_key].iter().any(|v| v.is_some());
-    let logs_in_otherwise =
-        logs_in_otherwise || body.secret_key.is_some() || body.ssh_key.is_some();
-    if let Some(storage) = s
-        .at_once(routes::set_storage(&a.storage, &body), &format!("change storage {}", a.storage))
+    let changes_login = body.access_key.is_some()
+        || body.ca.is_some()
+        || body.host_key.is_some()
+        || body.secret_key.is_some()
+        || body.ssh_key.is_some();
+    if let Some(storage) = session
+        .send_or_plan(
+            routes::set_storage(&args.storage, &body),
+            &format!("change storage {}", args.storage),
+        )
         .await?
     {
-        s.show(&storage)?;
-        if logs_in_otherwise {
-            let project = s.common.project.as_deref().unwrap_or("default");
+        session.show(&storage)?;
+        if changes_login {
+            let project = session.common.project.as_deref().unwrap_or("default");
             note(format!(
                 "existing recovery kits contain the old credentials of {}; to create a new one: \
                  mainstay project recovery-key {project} --file recovery.kit --with-storages",
-                a.storage
+                args.storage
             ));
             if project == "default" {
                 note(
@@ -141,15 +161,15 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
     Ok(())
 }
 
-/// An access key's secret has no spaces.
-fn word(file: Option<PathBuf>) -> Result<Option<Secret>, Failure> {
+/// Reads an S3 secret key or session token. Those contain no spaces, so the text is trimmed.
+fn read_key(file: Option<PathBuf>) -> Result<Option<Secret>, Failure> {
     let Some(file) = file else { return Ok(None) };
     let text = input::read(&file)?;
-    let line = text::single_line(&text).map_err(|e| input::about(&file, &e))?;
+    let line = text::single_line(&text).map_err(|e| input::file_error(&file, &e))?;
     Ok(Some(Secret::new(line.trim())))
 }
 
-/// How a row of a check ended, in a word.
+/// Says whether a check has passed. An optional one that failed is only not available.
 fn verdict(check: &Check) -> String {
     match (check.ok, check.optional) {
         (true, _) => "yes".into(),
@@ -158,98 +178,102 @@ fn verdict(check: &Check) -> String {
     }
 }
 
-/// For a table: `show` has the reason.
-fn checked(last: Option<&LastHealthCheck>) -> String {
-    last.map_or("-".into(), |l| if l.ok { "healthy".into() } else { "unhealthy".into() })
+/// Names the health in one word, for the table. `storage show` has the reason.
+fn health_word(last: Option<&LastHealthCheck>) -> String {
+    last.map_or("-".into(), |last| if last.ok { "healthy".into() } else { "unhealthy".into() })
 }
 
-fn looked(last: Option<&LastHealthCheck>) -> String {
+fn describe_health(last: Option<&LastHealthCheck>) -> String {
     match last {
         None => "not checked yet".into(),
-        Some(l) if l.ok => format!("healthy at {}", local(l.at)),
-        Some(l) => {
-            let bad = l.rows.iter().find(|r| r.failed());
+        Some(last) if last.ok => format!("healthy at {}", local_time(last.at)),
+        Some(last) => {
+            let failed = last.rows.iter().find(|check| check.failed());
             format!(
                 "unhealthy at {}{}",
-                local(l.at),
-                bad.map(|r| format!(": {}: {}", r.name, r.detail)).unwrap_or_default()
+                local_time(last.at),
+                failed
+                    .map(|check| format!(": {}: {}", check.name, check.detail))
+                    .unwrap_or_default()
             )
         }
     }
 }
 
-async fn add(s: &Session, a: storage::AddStorage) -> Outcome<()> {
+async fn add(session: &Session, args: storage::AddStorage) -> Outcome<()> {
     let body = AddStorage {
-        offsite: a.offsite,
-        read_budget: read_budget(a.read_budget.as_deref())?,
-        ..body(a.name, a.place)?
+        offsite: args.offsite,
+        read_budget: parse_read_budget(args.read_budget.as_deref())?,
+        ..build_body(args.name, args.place)?
     };
-    let would = format!("add storage {}", body.name);
-    if let Some(storage) = s.at_once(routes::add_storage(&body), &would).await? {
-        s.show(&storage)?;
+    let action = format!("add storage {}", body.name);
+    if let Some(storage) = session.send_or_plan(routes::add_storage(&body), &action).await? {
+        session.show(&storage)?;
         // A typing error, or a disk that is not mounted, looks just like this.
-        let made = |r: &Check| r.name == "directory_created";
-        if storage.last_check.as_ref().is_some_and(|last| last.rows.iter().any(made)) {
+        let is_creation = |check: &Check| check.name == "directory_created";
+        if storage.last_check.as_ref().is_some_and(|last| last.rows.iter().any(is_creation)) {
             note(
                 "the directory did not exist and was created. Is the path right, and is the disk mounted? If not, remove this storage and add it again",
             );
         }
-        note_next_steps(s, &storage).await;
+        note_next_steps(session, &storage).await;
     }
     Ok(())
 }
 
-async fn note_next_steps(s: &Session, storage: &Storage) {
+async fn note_next_steps(session: &Session, storage: &Storage) {
     let name = &storage.name;
     if !storage.offsite {
         return note(format!("next: mainstay backup create CLUSTER --storage {name}"));
     }
     note(format!(
         "existing recovery kits cannot reach {name}, so save them again: {}",
-        kit_commands(s)
+        kit_commands(session)
     ));
     // The storage was added, so a list that cannot be read must not fail the command.
-    if s.list(routes::list_clusters()).await.is_ok_and(|clusters| clusters.is_empty()) {
+    if session.list(routes::list_clusters()).await.is_ok_and(|clusters| clusters.is_empty()) {
         return note(format!("new clusters store their backups in {name} too"));
     }
     note(format!("existing clusters store nothing in {name} until you run the next command"));
     note(format!("next: mainstay storage use {name}"));
 }
 
-/// The storages of the project `default` also hold Mainstay's own backups, which have a kit of
-/// their own.
-fn kit_commands(s: &Session) -> String {
-    let project = s.common.project.as_deref().unwrap_or("default");
-    let of_project =
+/// Names the commands that save new kits. The storages of the project `default` also hold
+/// Mainstay's own backups, which have their own kit.
+fn kit_commands(session: &Session) -> String {
+    let project = session.common.project.as_deref().unwrap_or("default");
+    let project_kit =
         format!("`mainstay project recovery-key {project} --file recovery.kit --with-storages`");
     match project {
         "default" => format!(
-            "{of_project}, and as an administrator `mainstay backup control-plane --save-kit FILE`"
+            "{project_kit}, and as an administrator `mainstay backup control-plane --save-kit FILE`"
         ),
-        _ => of_project,
+        _ => project_kit,
     }
 }
 
-async fn check(s: &Session, name: &str) -> Outcome {
-    let ask = routes::check_storage(name);
-    let Some(report) = s.unchecked(ask, &format!("check storage {name}")).await? else {
+async fn check(session: &Session, name: &str) -> Outcome {
+    let request = routes::check_storage(name);
+    let Some(report) = session.send_or_describe(request, &format!("check storage {name}")).await?
+    else {
         return Ok(Exit::Done);
     };
-    s.show(&report)?;
-    match report.rows.iter().find(|r| r.failed()) {
+    session.show(&report)?;
+    match report.rows.iter().find(|check| check.failed()) {
         None if report.ok => Ok(Exit::Done),
-        bad => {
-            let why = bad
-                .map_or("the storage is unhealthy".into(), |r| format!("{}: {}", r.name, r.detail));
-            Err(Failure::new(Exit::Failed, format!("storage {name} failed the check: {why}")))
+        failed => {
+            let reason = failed.map_or("the storage is unhealthy".into(), |check| {
+                format!("{}: {}", check.name, check.detail)
+            });
+            Err(Failure::new(Exit::Failed, format!("storage {name} failed the check: {reason}")))
         }
     }
 }
 
-async fn rekey(s: &Session, name: &str) -> Outcome<()> {
-    let before = s.get(routes::show_storage(name)).await?;
-    if s.perform(routes::rekey_storage(name)).await?.is_some() {
-        s.show(&s.get(routes::show_storage(before.name.as_str())).await?)?;
+async fn rekey(session: &Session, name: &str) -> Outcome<()> {
+    let before = session.get(routes::show_storage(name)).await?;
+    if session.perform(routes::rekey_storage(name)).await?.is_some() {
+        session.show(&session.get(routes::show_storage(before.name.as_str())).await?)?;
         note(format!(
             "existing backups are in storage {}-edition-{} until they expire",
             before.name, before.edition
@@ -259,17 +283,21 @@ async fn rekey(s: &Session, name: &str) -> Outcome<()> {
     Ok(())
 }
 
-async fn repair(s: &Session, name: &str) -> Outcome<()> {
-    let Some(done) = s.result(routes::repair_storage(name)).await? else { return Ok(()) };
-    s.show(&done.summary)
+async fn repair(session: &Session, name: &str) -> Outcome<()> {
+    let Some(result) = session.perform_for_result(routes::repair_storage(name)).await? else {
+        return Ok(());
+    };
+    session.show(&result.summary)
 }
 
-async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
-    let Some(done) = s.result(routes::undelete_storage(name, &UndeleteStorage { as_of })).await?
+async fn undelete(session: &Session, name: &str, as_of: Option<String>) -> Outcome {
+    let Some(result) = session
+        .perform_for_result(routes::undelete_storage(name, &UndeleteStorage { as_of }))
+        .await?
     else {
         return Ok(Exit::Done);
     };
-    match done.objects {
+    match result.objects {
         0 => note(
             "no object of that time was missing or changed; if backups are still missing, use an earlier time",
         ),
@@ -278,15 +306,16 @@ async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
             text::pluralize(objects as usize, "object")
         )),
     }
-    check(s, name).await
+    check(session, name).await
 }
 
-async fn remove(s: &Session, name: &str) -> Outcome<()> {
-    let storage = s.get(routes::show_storage(name)).await?;
-    let removed =
-        s.at_once(routes::remove_storage(name), &format!("remove storage {name}")).await?;
+async fn remove(session: &Session, name: &str) -> Outcome<()> {
+    let storage = session.get(routes::show_storage(name)).await?;
+    let removed = session
+        .send_or_plan(routes::remove_storage(name), &format!("remove storage {name}"))
+        .await?;
     if removed.is_some() {
-        s.show(&storage)?;
+        session.show(&storage)?;
         note(format!(
             "storage {} removed; the files in {} were not deleted",
             storage.name, storage.location
@@ -296,26 +325,26 @@ async fn remove(s: &Session, name: &str) -> Outcome<()> {
 }
 
 impl Row for Storage {
-    const NONE: &'static str = "no backup storages";
+    const EMPTY_MESSAGE: &'static str = "no backup storages";
     const HEADER: &'static [&'static str] =
         &["name", "kind", "region", "off-site", "location", "added", "last check"];
     fn cells(&self) -> Vec<String> {
         let region = self.region.clone().unwrap_or_else(|| "-".into());
-        let health = checked(self.last_check.as_ref());
+        let health = health_word(self.last_check.as_ref());
         vec![
             self.name.clone(),
             self.kind.clone(),
             region,
             yes_no(self.offsite),
             self.location.clone(),
-            local(self.created_at),
+            local_time(self.created_at),
             health,
         ]
     }
 }
 
 impl Show for Storage {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let rows = [
             ("name", self.name.clone()),
             ("id", self.id.clone()),
@@ -332,10 +361,14 @@ impl Show for Storage {
                     format!("{} a month", text::pluralize(n as usize, "full read"))
                 }),
             ),
-            ("added", local(self.created_at)),
-            ("last check", looked(self.last_check.as_ref())),
+            ("added", local_time(self.created_at)),
+            ("last check", describe_health(self.last_check.as_ref())),
         ];
-        let usage = self.traffic.iter().flat_map(traffic).chain(self.reads.iter().flat_map(reads));
+        let usage = self
+            .traffic
+            .iter()
+            .flat_map(traffic_fields)
+            .chain(self.reads.iter().flat_map(read_fields));
         card(&rows.into_iter().chain(usage).collect::<Vec<_>>())
     }
 }
@@ -343,7 +376,7 @@ impl Show for Storage {
 fn takes_backups(storage: &Storage) -> String {
     match storage.as_of {
         Some(time) => {
-            format!("no: it shows the bucket as of {}, until `storage undelete`", local(time))
+            format!("no: it shows the bucket as of {}, until `storage undelete`", local_time(time))
         }
         None if storage.rekeyed => {
             "no: after `storage rekey`, it only keeps its existing backups".into()
@@ -352,50 +385,58 @@ fn takes_backups(storage: &Storage) -> String {
     }
 }
 
-fn traffic(t: &StorageTraffic) -> Vec<(&'static str, String)> {
+fn traffic_fields(traffic: &StorageTraffic) -> Vec<(&'static str, String)> {
     let mut rows = vec![
-        ("traffic since", local(t.since)),
-        ("sent", bytes(t.sent_bytes)),
-        ("received", bytes(t.received_bytes)),
+        ("traffic since", local_time(traffic.since)),
+        ("sent", bytes(traffic.sent_bytes)),
+        ("received", bytes(traffic.received_bytes)),
     ];
     if let (Some(writes), Some(reads), Some(deletes)) =
-        (t.write_requests, t.read_requests, t.delete_requests)
+        (traffic.write_requests, traffic.read_requests, traffic.delete_requests)
     {
         rows.push(("requests", format!("{writes} write or list, {reads} read, {deletes} delete")));
     }
     rows.push((
         "last 31 days",
-        format!("{} sent, {} received", bytes(t.month_sent_bytes), bytes(t.month_received_bytes)),
+        format!(
+            "{} sent, {} received",
+            bytes(traffic.month_sent_bytes),
+            bytes(traffic.month_received_bytes)
+        ),
     ));
     rows
 }
 
-fn reads(r: &StorageReads) -> Vec<(&'static str, String)> {
-    let scrubs = text::pluralize(r.scrubs as usize, "scrub");
-    let tests = text::pluralize(r.restore_tests as usize, "restore test");
+fn read_fields(reads: &StorageReads) -> Vec<(&'static str, String)> {
+    let scrubs = text::pluralize(reads.scrubs as usize, "scrub");
+    let tests = text::pluralize(reads.restore_tests as usize, "restore test");
     let mut rows = vec![
         (
             "expected reads",
             format!(
                 "about {} a month for scrubs and restore tests, besides reading new data back",
-                bytes(r.expected_bytes)
+                bytes(reads.expected_bytes)
             ),
         ),
         (
             "used reads",
-            format!("about {} in the last 31 days, by {scrubs} and {tests}", bytes(r.used_bytes)),
+            format!(
+                "about {} in the last 31 days, by {scrubs} and {tests}",
+                bytes(reads.used_bytes)
+            ),
         ),
     ];
     let until = |read: &PostponedRead| {
         format!(
             "{} until {}",
             read.cluster,
-            read.until.map_or("the budget is raised".into(), local)
+            read.until.map_or("the budget is raised".into(), local_time)
         )
     };
-    for (label, postponed) in
-        [("postponed scrubs", &r.postponed_scrubs), ("postponed tests", &r.postponed_restore_tests)]
-    {
+    for (label, postponed) in [
+        ("postponed scrubs", &reads.postponed_scrubs),
+        ("postponed tests", &reads.postponed_restore_tests),
+    ] {
         if !postponed.is_empty() {
             rows.push((label, postponed.iter().map(until).collect::<Vec<_>>().join(", ")));
         }
@@ -404,10 +445,12 @@ fn reads(r: &StorageReads) -> Vec<(&'static str, String)> {
 }
 
 impl Show for StorageCheck {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let rows = grid(
             &["check", "passed", "detail"],
-            self.rows.iter().map(|r| vec![r.name.clone(), verdict(r), r.detail.clone()]),
+            self.rows
+                .iter()
+                .map(|check| vec![check.name.clone(), verdict(check), check.detail.clone()]),
         );
         let space = format!(
             "{} free of {}",
@@ -426,12 +469,13 @@ impl Show for StorageCheck {
 }
 
 impl Show for StorageRepair {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         if self.damaged_files.is_empty() && self.repaired.is_empty() && self.repaired_wal_parts == 0
         {
             return "All data was read. No damage was found.".into();
         }
-        let list = |all: &[String]| if all.is_empty() { "none".into() } else { all.join(", ") };
+        let list =
+            |items: &[String]| if items.is_empty() { "none".into() } else { items.join(", ") };
         let files =
             (!self.damaged_files.is_empty()).then(|| ("damaged files", list(&self.damaged_files)));
         let backups: Vec<String> = self.repaired.iter().map(ToString::to_string).collect();
@@ -439,7 +483,7 @@ impl Show for StorageRepair {
             ("repaired backups", list(&backups)),
             ("repaired parts of WAL archives", self.repaired_wal_parts.to_string()),
         ];
-        let found = card(&files.into_iter().chain(repaired).collect::<Vec<_>>());
-        format!("{found}\n\nAll backups and WAL archives in the storage are good now.")
+        let summary = card(&files.into_iter().chain(repaired).collect::<Vec<_>>());
+        format!("{summary}\n\nAll backups and WAL archives in the storage are good now.")
     }
 }

@@ -1,78 +1,86 @@
 //! `mainstay cluster copy`, `refresh` and `expire`
 
-use super::{cluster, restore::tell_notes};
+use super::{cluster, restore::print_notes};
 use crate::{
     args::copy::{Copy, Expire, Refresh},
     exit::{Exit, Outcome},
     input,
-    output::{bytes, local, note, yes_no},
+    output::{bytes, local_time, note, yes_no},
     session::Session,
 };
 use mainstay_api_types::{ClusterCopy, CopyCluster, PatchCluster, routes};
 use mainstay_model::restore::DeltaBytes;
 
-pub(crate) async fn copy(s: &Session, a: Copy) -> Outcome {
+pub(crate) async fn copy(session: &Session, args: Copy) -> Outcome {
     let body = CopyCluster {
-        name: a.new.clone(),
-        latest: a.latest,
-        script: input::optional(a.script)?,
-        keep_databases: a.keep_databases,
-        allow_no_changes: a.allow_no_changes,
-        refresh: a.refresh,
-        plan: a.plan,
-        expires: a.expires,
+        name: args.new.clone(),
+        latest: args.latest,
+        script: input::read_optional(args.script)?,
+        keep_databases: args.keep_databases,
+        allow_no_changes: args.allow_no_changes,
+        refresh: args.refresh,
+        plan: args.plan,
+        expires: args.expires,
     };
-    let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else {
+    let Some(result) = session.perform_for_result(routes::copy_cluster(&args.name, &body)).await?
+    else {
         return Ok(Exit::Done);
     };
-    s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
-    tell_shared(done.delta);
-    done.emptied.iter().for_each(note);
-    tell_notes(&done.notes);
-    note(format!("next: mainstay cluster credentials {}", a.new));
+    session.show(&cluster::get(session, result.cluster.as_str()).await?)?;
+    note_shared_blocks(result.delta);
+    result.emptied.iter().for_each(note);
+    print_notes(&result.notes);
+    note(format!("next: mainstay cluster credentials {}", args.new));
     Ok(Exit::Done)
 }
 
-pub(crate) async fn refresh(s: &Session, a: Refresh) -> Outcome {
-    let found = cluster::get(s, &a.name).await?;
-    if let Some(every) = a.every {
+pub(crate) async fn refresh(session: &Session, args: Refresh) -> Outcome {
+    let cluster = cluster::get(session, &args.name).await?;
+    if let Some(every) = args.every {
         let body = PatchCluster { refresh: Some(every), ..PatchCluster::default() };
-        let would = format!("change when {} is refreshed", found.name);
-        if let Some(changed) = s.at_once(routes::patch_cluster(&found.id, &body), &would).await? {
-            s.show(&changed)?;
+        let action = format!("change when {} is refreshed", cluster.name);
+        if let Some(changed) =
+            session.send_or_plan(routes::patch_cluster(&cluster.id, &body), &action).await?
+        {
+            session.show(&changed)?;
         }
         return Ok(Exit::Done);
     }
-    let ask = routes::refresh_copy(&found.id);
-    if !s.common.yes && !s.is_dry_run() {
+    let request = routes::refresh_copy(&cluster.id);
+    if !session.common.yes && !session.is_dry_run() {
         // A refusal comes before the question. The offer to install an engine is part of the
         // question.
-        if let Some(refusal) = s.try_plan(&ask).await.err().filter(|e| e.install.is_none()) {
+        if let Some(refusal) =
+            session.try_plan(&request).await.err().filter(|e| e.install.is_none())
+        {
             return Err(refusal.into());
         }
     }
-    s.confirm(&ask, &found.name).await?;
-    if let Some(done) = s.result(ask).await? {
-        s.show(&cluster::get(s, &found.id).await?)?;
-        tell_shared(done.delta);
-        done.emptied.iter().for_each(note);
-        tell_notes(&done.notes);
+    session.confirm(&request, &cluster.name).await?;
+    if let Some(result) = session.perform_for_result(request).await? {
+        session.show(&cluster::get(session, &cluster.id).await?)?;
+        note_shared_blocks(result.delta);
+        result.emptied.iter().for_each(note);
+        print_notes(&result.notes);
     }
     Ok(Exit::Done)
 }
 
-pub(crate) async fn expire(s: &Session, a: Expire) -> Outcome {
-    let body = PatchCluster { expires: Some(a.expires), ..PatchCluster::default() };
-    if let Some(changed) = s
-        .at_once(routes::patch_cluster(&a.name, &body), &format!("change when {} expires", a.name))
+pub(crate) async fn expire(session: &Session, args: Expire) -> Outcome {
+    let body = PatchCluster { expires: Some(args.expires), ..PatchCluster::default() };
+    if let Some(changed) = session
+        .send_or_plan(
+            routes::patch_cluster(&args.name, &body),
+            &format!("change when {} expires", args.name),
+        )
         .await?
     {
-        s.show(&changed)?;
+        session.show(&changed)?;
     }
     Ok(Exit::Done)
 }
 
-/// The lines that `cluster show` has for a copy.
+/// Returns the fields that `cluster show` prints for a copy.
 pub fn fields(copy: &ClusterCopy) -> [(&'static str, String); 4] {
     let state = copy.verification.as_deref().unwrap_or("passed");
     let verification = match &copy.verification_detail {
@@ -82,12 +90,12 @@ pub fn fields(copy: &ClusterCopy) -> [(&'static str, String); 4] {
     [
         ("verification", verification),
         ("masked copy", yes_no(copy.masked)),
-        ("next refresh", copy.next_refresh_at.map_or_else(|| "only on request".into(), local)),
-        ("expires", copy.expires_at.map_or_else(|| "never".into(), local)),
+        ("next refresh", copy.next_refresh_at.map_or_else(|| "only on request".into(), local_time)),
+        ("expires", copy.expires_at.map_or_else(|| "never".into(), local_time)),
     ]
 }
 
-fn tell_shared(delta: Option<DeltaBytes>) {
+fn note_shared_blocks(delta: Option<DeltaBytes>) {
     let Some(DeltaBytes { fetched_bytes, kept_bytes, .. }) = delta else { return };
     let shared = format!("{} share their disk blocks", bytes(kept_bytes));
     match fetched_bytes {

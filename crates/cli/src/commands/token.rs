@@ -4,26 +4,26 @@ use crate::{
     args::{copy::TokenLimits, token::TokenVerb},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{Row, Show, card, local, note, or_dash, yes_no},
+    output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{CopyLimits, CreateToken, Token, TokenCreated, routes};
 use mainstay_model::role::Role;
 
-pub(crate) async fn run(s: &Session, verb: TokenVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: TokenVerb) -> Outcome {
     match verb {
         TokenVerb::Create { name, role, expires, limits } => {
-            create(s, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits)
+            create(session, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits)
                 .await?
         }
-        TokenVerb::List => s.show(&list(s).await?)?,
-        TokenVerb::Revoke { id } => revoke(s, &find_id(s, id).await?).await?,
+        TokenVerb::List => session.show(&list(session).await?)?,
+        TokenVerb::Revoke { id } => revoke(session, &find_id(session, id).await?).await?,
     }
     Ok(Exit::Done)
 }
 
 async fn create(
-    s: &Session,
+    session: &Session,
     name: String,
     role: Option<Role>,
     expires: Option<i64>,
@@ -39,14 +39,14 @@ async fn create(
         max_expires,
         max_copies,
     } = limits;
-    let would = match role {
+    let action = match role {
         Some(role) => format!("create token {name} with the role {}", role.as_str()),
         None => format!(
             "create token {name} for masked copies of {}",
             copies_of.as_deref().unwrap_or_default()
         ),
     };
-    let script = input::optional(script)?.unwrap_or_default();
+    let script = input::read_optional(script)?.unwrap_or_default();
     let copies = copies_of.map(|cluster| CopyLimits {
         cluster,
         script,
@@ -57,9 +57,9 @@ async fn create(
         max_expires,
         max_copies,
     });
-    let body = CreateToken { name, role, copies, project: s.common.project.clone(), expires };
-    if let Some(created) = s.at_once(routes::create_token(&body), &would).await? {
-        s.show(&created)?;
+    let body = CreateToken { name, role, copies, project: session.common.project.clone(), expires };
+    if let Some(created) = session.send_or_plan(routes::create_token(&body), &action).await? {
+        session.show(&created)?;
         note("the token is shown only once; use it with MAINSTAY_TOKEN or --token");
         if !created.copies_left_behind.is_empty() {
             note(format!(
@@ -72,25 +72,26 @@ async fn create(
     Ok(())
 }
 
-/// The server sends an administrator the tokens of all projects, so `--project` is applied here.
-async fn list(s: &Session) -> Outcome<Vec<Token>> {
-    let mut tokens = s.list(routes::list_tokens()).await?;
-    if s.common.project.is_some() {
+/// Lists the tokens. The server sends an administrator those of all projects, so `--project` is
+/// applied here.
+async fn list(session: &Session) -> Outcome<Vec<Token>> {
+    let mut tokens = session.list(routes::list_tokens()).await?;
+    if session.common.project.is_some() {
         tokens.retain(|token| {
-            token.project == s.common.project || token.project_name == s.common.project
+            token.project == session.common.project || token.project_name == session.common.project
         });
     }
     Ok(tokens)
 }
 
-/// Revoked tokens do not count, nor do those outside `--project`. What is no token's name is left
-/// for the server to judge.
-async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
+/// Returns the ID of the token with this name, among those in `--project` that are not revoked. Any
+/// other text is returned unchanged, for the server to check.
+async fn find_id(session: &Session, id_or_name: String) -> Outcome<String> {
     // Only IDs have an underscore.
     if id_or_name.contains('_') {
         return Ok(id_or_name);
     }
-    let mut tokens = list(s).await?;
+    let mut tokens = list(session).await?;
     tokens.retain(|token| token.name == id_or_name && token.revoked_at.is_none());
     if tokens.len() > 1 {
         let ids: Vec<&str> = tokens.iter().map(|token| token.id.as_str()).collect();
@@ -102,13 +103,15 @@ async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
     Ok(tokens.pop().map_or(id_or_name, |token| token.id))
 }
 
-async fn revoke(s: &Session, id: &str) -> Outcome<()> {
-    let ask = routes::revoke_token(id);
-    if s.at_once(ask, &format!("revoke token {id}")).await?.is_none() {
+async fn revoke(session: &Session, id: &str) -> Outcome<()> {
+    let request = routes::revoke_token(id);
+    if session.send_or_plan(request, &format!("revoke token {id}")).await?.is_none() {
         return Ok(());
     }
-    if let Some(token) = s.list(routes::list_tokens()).await?.into_iter().find(|t| t.id == id) {
-        s.show(&token)?;
+    if let Some(token) =
+        session.list(routes::list_tokens()).await?.into_iter().find(|token| token.id == id)
+    {
+        session.show(&token)?;
     }
     note(format!("token {id} revoked"));
     Ok(())
@@ -121,13 +124,13 @@ fn rights(token: &Token) -> String {
     )
 }
 
-/// Older servers send only the ID.
+/// Names the token's project. Older servers send only its ID.
 fn project(token: &Token) -> String {
     token.project_name.as_deref().or(token.project.as_deref()).unwrap_or("all").into()
 }
 
 impl Row for Token {
-    const NONE: &'static str = "no tokens";
+    const EMPTY_MESSAGE: &'static str = "no tokens";
     const HEADER: &'static [&'static str] =
         &["id", "name", "role", "project", "created", "expires", "last used", "revoked"];
     fn cells(&self) -> Vec<String> {
@@ -136,30 +139,30 @@ impl Row for Token {
             self.name.clone(),
             if self.administrator { "administrator".into() } else { rights(self) },
             project(self),
-            local(self.created_at),
-            or_dash(self.expires_at, local),
-            or_dash(self.last_used_at, local),
-            or_dash(self.revoked_at, local),
+            local_time(self.created_at),
+            or_dash(self.expires_at, local_time),
+            or_dash(self.last_used_at, local_time),
+            or_dash(self.revoked_at, local_time),
         ]
     }
 }
 
 impl Show for Token {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("id", self.id.clone()),
             ("name", self.name.clone()),
             ("role", rights(self)),
             ("project", project(self)),
             ("administrator", yes_no(self.administrator)),
-            ("expires", or_dash(self.expires_at, local)),
-            ("revoked", or_dash(self.revoked_at, local)),
+            ("expires", or_dash(self.expires_at, local_time)),
+            ("revoked", or_dash(self.revoked_at, local_time)),
         ])
     }
 }
 
 impl Show for TokenCreated {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[("id", self.id.clone()), ("token", self.token.clone())])
     }
 }

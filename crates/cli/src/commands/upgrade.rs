@@ -13,33 +13,37 @@ use mainstay_api_types::{
     routes,
 };
 
-pub(crate) async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
-    let found = cluster::get(s, &a.name).await?;
-    let confirm = Some(found.name.clone());
-    if a.cancel {
-        let ask = routes::cancel_upgrade(&found.id);
-        s.at_once(ask, &format!("cancel the planned upgrade of {}", found.name)).await?;
+pub(crate) async fn run(session: &Session, args: UpgradeArgs) -> Outcome {
+    let cluster = cluster::get(session, &args.name).await?;
+    let confirm = Some(cluster.name.clone());
+    if args.cancel {
+        let request = routes::cancel_upgrade(&cluster.id);
+        session
+            .send_or_plan(request, &format!("cancel the planned upgrade of {}", cluster.name))
+            .await?;
         return Ok(Exit::Done);
     }
-    if a.finalize {
-        let ask = routes::finalize_upgrade(&found.id, &Confirm { confirm });
-        s.confirm(&ask, &found.name).await?;
-        if s.perform(ask).await?.is_some() {
-            s.show(&cluster::get(s, &found.id).await?)?;
+    if args.finalize {
+        let request = routes::finalize_upgrade(&cluster.id, &Confirm { confirm });
+        session.confirm(&request, &cluster.name).await?;
+        if session.perform(request).await?.is_some() {
+            session.show(&cluster::get(session, &cluster.id).await?)?;
         }
         return Ok(Exit::Done);
     }
-    if a.undo {
-        let ask = routes::undo_upgrade(&found.id, &Confirm { confirm });
-        s.confirm(&ask, &found.name).await?;
-        let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
-        s.show(&cluster::get(s, &found.id).await?)?;
-        tell_warnings(&done.warnings);
+    if args.undo {
+        let request = routes::undo_upgrade(&cluster.id, &Confirm { confirm });
+        session.confirm(&request, &cluster.name).await?;
+        let Some(result) = session.perform_for_result(request).await? else {
+            return Ok(Exit::Done);
+        };
+        session.show(&cluster::get(session, &cluster.id).await?)?;
+        print_warnings(&result.warnings);
         return Ok(Exit::Done);
     }
-    let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = a.clone();
-    let ask = routes::upgrade_cluster(
-        &found.id,
+    let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = args.clone();
+    let request = routes::upgrade_cluster(
+        &cluster.id,
         &UpgradeCluster {
             to: with.version(to),
             rehearse_only: rehearse,
@@ -49,38 +53,38 @@ pub(crate) async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
         },
     );
     // A minor version only restarts the nodes.
-    if a.with.version(a.to.clone()).is_some() && !a.rehearse {
-        s.confirm(&ask, &found.name).await?;
+    if args.with.version(args.to.clone()).is_some() && !args.rehearse {
+        session.confirm(&request, &cluster.name).await?;
     }
-    let Some(done) = s.perform(ask).await? else { return Ok(Exit::Done) };
-    match a.rehearse {
-        true => s.show(&done)?,
-        false => s.show(&cluster::get(s, &found.id).await?)?,
+    let Some(operation) = session.perform(request).await? else { return Ok(Exit::Done) };
+    match args.rehearse {
+        true => session.show(&operation)?,
+        false => session.show(&cluster::get(session, &cluster.id).await?)?,
     }
     // An upgrade that waits for its window starts with a rehearsal.
-    if let Some(pause) = done.result::<UpgradeRehearsal>()?.pause_seconds {
+    if let Some(pause) = operation.result::<UpgradeRehearsal>()?.pause_seconds {
         note(format!("the rehearsal succeeded; clients will wait for about {}", seconds(pause)));
     }
-    let upgrade: MajorUpgrade = done.result()?;
-    if let Some(away) = upgrade.away_seconds {
-        note(format!("the cluster was unavailable for {}", seconds(away)));
+    let upgrade: MajorUpgrade = operation.result()?;
+    if let Some(outage) = upgrade.away_seconds {
+        note(format!("the cluster was unavailable for {}", seconds(outage)));
     }
-    tell_warnings(&upgrade.warnings);
-    match (a.with.version(a.to.clone()), a.rehearse) {
+    print_warnings(&upgrade.warnings);
+    match (args.with.version(args.to.clone()), args.rehearse) {
         (Some(to), true) => {
-            note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", found.name))
+            note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", cluster.name))
         }
-        (Some(_), false) if a.window.is_some() || done.kind == "update_cluster" => {}
+        (Some(_), false) if args.window.is_some() || operation.kind == "update_cluster" => {}
         (Some(_), false) => note(format!(
             "to return to the old version within 3 days: mainstay cluster upgrade {} --undo",
-            found.name
+            cluster.name
         )),
         (None, _) => {}
     }
     Ok(Exit::Done)
 }
 
-fn tell_warnings(warnings: &[String]) {
+fn print_warnings(warnings: &[String]) {
     for warning in warnings {
         note(format!("warning: {}", clean(&in_local_time(warning))));
     }

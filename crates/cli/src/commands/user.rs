@@ -3,21 +3,21 @@
 use crate::{
     args::people::UserVerb,
     exit::{Exit, Outcome},
-    output::{Row, Show, card, local, note, or_dash, yes_no},
+    output::{Row, Show, card, local_time, note, or_dash, yes_no},
     session::Session,
 };
 use mainstay_api_types::{
     Confirm, LinkMade, Me, PatchUser, ProjectRole, User, request::Request, routes,
 };
 
-pub(crate) async fn run(s: &Session, verb: UserVerb) -> Outcome {
+pub(crate) async fn run(session: &Session, verb: UserVerb) -> Outcome {
     match verb {
-        UserVerb::List => s.show(&s.list(routes::list_users()).await?)?,
-        UserVerb::Show(a) => s.show(&s.get(routes::show_user(&a.user)).await?)?,
-        UserVerb::Me => s.show(&s.get(routes::show_me()).await?)?,
+        UserVerb::List => session.show(&session.list(routes::list_users()).await?)?,
+        UserVerb::Show(args) => session.show(&session.get(routes::show_user(&args.user)).await?)?,
+        UserVerb::Me => session.show(&session.get(routes::show_me()).await?)?,
         UserVerb::Administrator { user, switch } => {
             let on = switch == "on";
-            let would = format!(
+            let action = format!(
                 "{} {user}",
                 if on {
                     "grant administrator rights to"
@@ -25,69 +25,92 @@ pub(crate) async fn run(s: &Session, verb: UserVerb) -> Outcome {
                     "revoke the administrator rights of"
                 }
             );
-            patch(s, &user, PatchUser { administrator: Some(on), ..PatchUser::default() }, &would)
-                .await?;
+            patch(
+                session,
+                &user,
+                PatchUser { administrator: Some(on), ..PatchUser::default() },
+                &action,
+            )
+            .await?;
         }
-        UserVerb::Disable(a) => {
-            let would = format!("disable user {}", a.user);
-            patch(s, &a.user, PatchUser { disabled: Some(true), ..PatchUser::default() }, &would)
-                .await?;
+        UserVerb::Disable(args) => {
+            let action = format!("disable user {}", args.user);
+            patch(
+                session,
+                &args.user,
+                PatchUser { disabled: Some(true), ..PatchUser::default() },
+                &action,
+            )
+            .await?;
         }
-        UserVerb::Enable(a) => {
-            let would = format!("enable user {}", a.user);
-            patch(s, &a.user, PatchUser { disabled: Some(false), ..PatchUser::default() }, &would)
-                .await?;
+        UserVerb::Enable(args) => {
+            let action = format!("enable user {}", args.user);
+            patch(
+                session,
+                &args.user,
+                PatchUser { disabled: Some(false), ..PatchUser::default() },
+                &action,
+            )
+            .await?;
         }
-        UserVerb::Remove(a) => remove(s, &a.user).await?,
-        UserVerb::ResetPassword(a) => {
-            let would = format!("create a link to set a new password for user {}", a.user);
-            link(s, routes::create_password_link(&a.user), &would).await?;
+        UserVerb::Remove(args) => remove(session, &args.user).await?,
+        UserVerb::ResetPassword(args) => {
+            let action = format!("create a link to set a new password for user {}", args.user);
+            create_link(session, routes::create_password_link(&args.user), &action).await?;
         }
         UserVerb::FirstLink => {
-            link(s, routes::create_first_link(), "create a new link for the first administrator")
-                .await?;
+            create_link(
+                session,
+                routes::create_first_link(),
+                "create a new link for the first administrator",
+            )
+            .await?;
         }
     }
     Ok(Exit::Done)
 }
 
-async fn patch(s: &Session, user: &str, body: PatchUser, would: &str) -> Outcome<()> {
-    if let Some(user) = s.at_once(routes::patch_user(user, &body), would).await? {
-        s.show(&user)?;
+async fn patch(session: &Session, user: &str, body: PatchUser, action: &str) -> Outcome<()> {
+    if let Some(user) = session.send_or_plan(routes::patch_user(user, &body), action).await? {
+        session.show(&user)?;
     }
     Ok(())
 }
 
-async fn remove(s: &Session, user: &str) -> Outcome<()> {
-    let found = s.get(routes::show_user(user)).await?;
-    let lost =
-        format!("all sessions, memberships and tokens of user {} are deleted too", found.name);
-    if !s.is_dry_run() {
-        note(&lost);
+async fn remove(session: &Session, user: &str) -> Outcome<()> {
+    let user = session.get(routes::show_user(user)).await?;
+    let consequence =
+        format!("all sessions, memberships and tokens of user {} are deleted too", user.name);
+    if !session.is_dry_run() {
+        note(&consequence);
     }
-    s.confirm_shown(&found.name).await?;
-    let ask = routes::delete_user(&found.id, &Confirm { confirm: Some(found.name.clone()) });
-    if s.at_once(ask, &format!("delete user {}; {lost}", found.name)).await?.is_some() {
-        note(format!("user {} deleted", found.name));
+    session.confirm_without_plan(&user.name).await?;
+    let request = routes::delete_user(&user.id, &Confirm { confirm: Some(user.name.clone()) });
+    if session
+        .send_or_plan(request, &format!("delete user {}; {consequence}", user.name))
+        .await?
+        .is_some()
+    {
+        note(format!("user {} deleted", user.name));
     }
     Ok(())
 }
 
-async fn link(s: &Session, ask: Request<LinkMade>, would: &str) -> Outcome<()> {
-    if let Some(made) = s.at_once(ask, would).await? {
-        s.show(&made)?;
+async fn create_link(session: &Session, request: Request<LinkMade>, action: &str) -> Outcome<()> {
+    if let Some(link) = session.send_or_plan(request, action).await? {
+        session.show(&link)?;
         note("the link is shown only once");
     }
     Ok(())
 }
 
-fn roles(all: &[ProjectRole]) -> String {
-    let each = all.iter().map(|r| format!("{} in {}", r.role.as_str(), r.project));
-    each.collect::<Vec<_>>().join(", ")
+fn roles(roles: &[ProjectRole]) -> String {
+    let names = roles.iter().map(|entry| format!("{} in {}", entry.role.as_str(), entry.project));
+    names.collect::<Vec<_>>().join(", ")
 }
 
 impl Row for User {
-    const NONE: &'static str =
+    const EMPTY_MESSAGE: &'static str =
         "no users; `mainstay user first-link` creates a link for the first administrator";
     const HEADER: &'static [&'static str] = &[
         "name",
@@ -105,8 +128,8 @@ impl Row for User {
             self.email.clone(),
             yes_no(self.administrator),
             roles(&self.roles),
-            or_dash(self.last_seen_at, local),
-            or_dash(self.disabled_at, local),
+            or_dash(self.last_seen_at, local_time),
+            or_dash(self.disabled_at, local_time),
             yes_no(self.second_factor),
             self.id.clone(),
         ]
@@ -114,23 +137,23 @@ impl Row for User {
 }
 
 impl Show for User {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("name", self.name.clone()),
             ("e-mail", self.email.clone()),
             ("administrator", yes_no(self.administrator)),
             ("roles", roles(&self.roles)),
             ("second factor", yes_no(self.second_factor)),
-            ("created", local(self.created_at)),
-            ("last seen", or_dash(self.last_seen_at, local)),
-            ("disabled", or_dash(self.disabled_at, local)),
+            ("created", local_time(self.created_at)),
+            ("last seen", or_dash(self.last_seen_at, local_time)),
+            ("disabled", or_dash(self.disabled_at, local_time)),
             ("id", self.id.clone()),
         ])
     }
 }
 
 impl Show for Me {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("kind", self.kind.clone()),
             ("name", self.name.clone()),

@@ -1,21 +1,27 @@
-//! The data of the demo: written, damaged and compared through the endpoints, as a client would.
+//! Writes, damages and compares the demo's data through the endpoints, as a client would.
 
 use mainstay_api_types::Credentials;
 use mainstay_model::{Error, ErrorCode, Result};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio_postgres::NoTls;
 
-/// What the data is, short enough to print and sharp enough to tell one row's difference.
+/// A summary of the data that is short enough to print, and changes if one row does.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     count: u64,
-    what: &'static str,
-    sum: String,
+    unit: &'static str,
+    checksum: String,
 }
 
 impl std::fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {} (checksum {})", self.count, self.what, &self.sum[..8.min(self.sum.len())])
+        write!(
+            f,
+            "{} {} (checksum {})",
+            self.count,
+            self.unit,
+            &self.checksum[..8.min(self.checksum.len())]
+        )
     }
 }
 
@@ -25,43 +31,43 @@ pub enum Data {
     Keys,
 }
 
-/// Keys asked for at once.
+/// The number of keys in one request.
 const CHUNK: u32 = 1_000;
 
 impl Data {
-    pub fn of(engine: &str) -> Data {
+    pub fn for_engine(engine: &str) -> Data {
         if engine == "postgres" { Data::Rows } else { Data::Keys }
     }
 
-    pub async fn write(self, c: &Credentials, rows: u32) -> Result<()> {
+    pub async fn write(self, credentials: &Credentials, rows: u32) -> Result<()> {
         match self {
             Data::Rows => {
                 let insert = format!(
                     "create table orders(id int primary key, customer text not null, cents int not null);
                      insert into orders select g, md5(g::text), (g * 7919) % 100000 from generate_series(1, {rows}) g"
                 );
-                Sql::connect(c).await?.run(&insert).await
+                Sql::connect(credentials).await?.run(&insert).await
             }
             Data::Keys => {
-                let mut keys = connect(c).await?;
-                for from in (0..rows).step_by(CHUNK as usize) {
+                let mut connection = connect_redis(credentials).await?;
+                for first in (0..rows).step_by(CHUNK as usize) {
                     let mut pipe = redis::pipe();
-                    for n in from..rows.min(from + CHUNK) {
+                    for n in first..rows.min(first + CHUNK) {
                         pipe.set(key(n), format!("cart of customer {}", n.wrapping_mul(7919)))
                             .ignore();
                     }
-                    pipe.query_async::<()>(&mut keys).await.map_err(failed)?;
+                    pipe.query_async::<()>(&mut connection).await.map_err(redis_error)?;
                 }
                 Ok(())
             }
         }
     }
 
-    /// The sort of accident that replication copies faithfully to every replica.
-    pub async fn damage(self, c: &Credentials, rows: u32) -> Result<()> {
+    /// Damages the data in a way that replication copies to every replica.
+    pub async fn damage(self, credentials: &Credentials, rows: u32) -> Result<()> {
         match self {
             Data::Rows => {
-                Sql::connect(c)
+                Sql::connect(credentials)
                     .await?
                     .run(&format!(
                         "delete from orders where id > {}; update orders set cents = 0",
@@ -69,16 +75,17 @@ impl Data {
                     ))
                     .await
             }
-            Data::Keys => {
-                redis::cmd("FLUSHALL").query_async(&mut connect(c).await?).await.map_err(failed)
-            }
+            Data::Keys => redis::cmd("FLUSHALL")
+                .query_async(&mut connect_redis(credentials).await?)
+                .await
+                .map_err(redis_error),
         }
     }
 
-    pub async fn look(self, c: &Credentials, rows: u32) -> Result<Fingerprint> {
+    pub async fn fingerprint(self, credentials: &Credentials, rows: u32) -> Result<Fingerprint> {
         match self {
-            Data::Rows => Sql::connect(c).await?.fingerprint().await,
-            Data::Keys => keys_now(c, rows).await,
+            Data::Rows => Sql::connect(credentials).await?.fingerprint().await,
+            Data::Keys => fingerprint_keys(credentials, rows).await,
         }
     }
 }
@@ -87,62 +94,72 @@ fn key(n: u32) -> String {
     format!("cart:{n}")
 }
 
-async fn connect(c: &Credentials) -> Result<redis::aio::MultiplexedConnection> {
-    let url = format!("redis://{}:{}@{}:{}/", c.user, c.password, c.host, c.port);
+async fn connect_redis(credentials: &Credentials) -> Result<redis::aio::MultiplexedConnection> {
+    let url = format!(
+        "redis://{}:{}@{}:{}/",
+        credentials.user, credentials.password, credentials.host, credentials.port
+    );
     redis::Client::open(url)
-        .map_err(failed)?
+        .map_err(redis_error)?
         .get_multiplexed_async_connection()
         .await
-        .map_err(failed)
+        .map_err(redis_error)
 }
 
-async fn keys_now(c: &Credentials, rows: u32) -> Result<Fingerprint> {
-    let mut keys = connect(c).await?;
-    let count: u64 = redis::cmd("DBSIZE").query_async(&mut keys).await.map_err(failed)?;
-    let mut sum = DefaultHasher::new();
-    for from in (0..rows).step_by(CHUNK as usize) {
+async fn fingerprint_keys(credentials: &Credentials, rows: u32) -> Result<Fingerprint> {
+    let mut connection = connect_redis(credentials).await?;
+    let count: u64 =
+        redis::cmd("DBSIZE").query_async(&mut connection).await.map_err(redis_error)?;
+    let mut hasher = DefaultHasher::new();
+    for first in (0..rows).step_by(CHUNK as usize) {
         let mut get = redis::cmd("MGET");
-        (from..rows.min(from + CHUNK)).for_each(|n| {
+        (first..rows.min(first + CHUNK)).for_each(|n| {
             get.arg(key(n));
         });
-        let values: Vec<Option<String>> = get.query_async(&mut keys).await.map_err(failed)?;
-        values.hash(&mut sum);
+        let values: Vec<Option<String>> =
+            get.query_async(&mut connection).await.map_err(redis_error)?;
+        values.hash(&mut hasher);
     }
-    Ok(Fingerprint { count, what: "keys", sum: format!("{:016x}", sum.finish()) })
+    Ok(Fingerprint { count, unit: "keys", checksum: format!("{:016x}", hasher.finish()) })
 }
 
-fn failed(e: redis::RedisError) -> Error {
+fn redis_error(e: redis::RedisError) -> Error {
     Error::failed(ErrorCode::DemoClient, format!("a command of the demo failed: {e}"))
 }
 
 struct Sql(tokio_postgres::Client);
 
 impl Sql {
-    async fn connect(c: &Credentials) -> Result<Sql> {
+    async fn connect(credentials: &Credentials) -> Result<Sql> {
         let mut config = tokio_postgres::Config::new();
-        config.host(&c.host).port(c.port).user(&c.user).password(&c.password);
-        config.dbname(c.database.as_deref().unwrap_or(&c.user));
-        let (client, connection) = config.connect(NoTls).await.map_err(refused)?;
+        config
+            .host(&credentials.host)
+            .port(credentials.port)
+            .user(&credentials.user)
+            .password(&credentials.password);
+        config.dbname(credentials.database.as_deref().unwrap_or(&credentials.user));
+        let (client, connection) = config.connect(NoTls).await.map_err(sql_error)?;
         // Ends with the client; its error is the client's too.
         tokio::spawn(connection);
         Ok(Sql(client))
     }
     async fn run(&self, sql: &str) -> Result<()> {
-        self.0.batch_execute(sql).await.map_err(refused)
+        self.0.batch_execute(sql).await.map_err(sql_error)
     }
     async fn fingerprint(&self) -> Result<Fingerprint> {
         let sql = "select count(*), coalesce(md5(string_agg(md5(o::text), '' order by id)), '') from orders o";
-        let row = self.0.query_one(sql, &[]).await.map_err(refused)?;
-        let count: i64 = row.try_get(0).map_err(refused)?;
+        let row = self.0.query_one(sql, &[]).await.map_err(sql_error)?;
+        let count: i64 = row.try_get(0).map_err(sql_error)?;
         Ok(Fingerprint {
             count: count.unsigned_abs(),
-            what: "rows",
-            sum: row.try_get(1).map_err(refused)?,
+            unit: "rows",
+            checksum: row.try_get(1).map_err(sql_error)?,
         })
     }
 }
 
-fn refused(e: tokio_postgres::Error) -> Error {
-    let why = e.as_db_error().map_or_else(|| e.to_string(), |d| d.message().to_string());
-    Error::failed(ErrorCode::DemoClient, format!("an SQL statement of the demo failed: {why}"))
+fn sql_error(e: tokio_postgres::Error) -> Error {
+    let reason =
+        e.as_db_error().map_or_else(|| e.to_string(), |db_error| db_error.message().to_string());
+    Error::failed(ErrorCode::DemoClient, format!("an SQL statement of the demo failed: {reason}"))
 }

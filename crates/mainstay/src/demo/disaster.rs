@@ -1,14 +1,14 @@
-//! The end of the demo: its data directory is deleted, and everything comes back from the off-site
-//! storage and the kit.
+//! The last part of the demo: its data directory is deleted, and everything is recovered from the
+//! off-site storage and the kit.
 
 use super::{
     CLUSTERS, compare, credentials,
     data::Data,
-    open_session, say,
+    open_session,
     workspace::{DemoWorkspace, Server},
 };
 use crate::{
-    recovery::{self, command::all::Terminal},
+    recovery::{self, command::all::TerminalWatcher},
     server::{config::Config, now},
 };
 use mainstay_api_types::{
@@ -16,10 +16,11 @@ use mainstay_api_types::{
 };
 use mainstay_cli::{
     exit::{Exit, Failure, Outcome},
-    output::{grid, in_local_time, local, or_dash, seconds},
+    output::{grid, in_local_time, local_time, or_dash, seconds, write},
     session::Session,
 };
 use mainstay_control::requests::storages;
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, Secret, Time};
 use mainstay_recovery::Kit;
 use std::{
@@ -27,12 +28,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-const OFFSITE_WITHIN: Duration = Duration::from_secs(120);
+const OFFSITE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Adds the off-site storage and saves the kit. A directory beside the data directory stands in for
 /// a bucket.
-pub(super) async fn prepare(s: &Session, place: &DemoWorkspace) -> Outcome<Kit> {
-    let path = Some(place.offsite_dir().to_string_lossy().into_owned());
+pub(super) async fn prepare(session: &Session, workspace: &DemoWorkspace) -> Outcome<Kit> {
+    let path = Some(workspace.offsite_dir().to_string_lossy().into_owned());
     let storage = AddStorage {
         name: "offsite".into(),
         kind: "local".into(),
@@ -40,47 +42,48 @@ pub(super) async fn prepare(s: &Session, place: &DemoWorkspace) -> Outcome<Kit> 
         offsite: Some(true),
         ..AddStorage::default()
     };
-    s.send(&routes::add_storage(&storage)).await?;
-    let kit = s.send(&routes::export_control_plane_kit()).await?;
-    s.send(&routes::confirm_control_plane_kit(&ConfirmControlPlaneKit { key: kit.key.clone() }))
+    session.send(&routes::add_storage(&storage)).await?;
+    let kit = session.send(&routes::export_control_plane_kit()).await?;
+    session
+        .send(&routes::confirm_control_plane_kit(&ConfirmControlPlaneKit { key: kit.key.clone() }))
         .await?;
-    say(
+    write(
         "Added the storage offsite, a directory that stands in for a bucket, and saved the control-plane kit.",
     )?;
     let spec = storages::unlisted(&mainstay_api::new_storage(storage)?)?;
     Ok(Kit { key: Secret::new(kit.key), made_at: Some(kit.made_at), storages: vec![spec] })
 }
 
-/// Returns the server of the recovered machine, what differs from before the loss, and the result
-/// in words.
-pub(super) async fn play(
-    place: &DemoWorkspace,
+/// Loses the machine and recovers it. Returns the new server, the differences from before the loss,
+/// and a summary.
+pub(super) async fn lose_and_recover(
+    workspace: &DemoWorkspace,
     server: Server,
     kit: Kit,
     engine_dirs: Vec<PathBuf>,
     rows: u32,
 ) -> Outcome<(Server, Vec<String>, String)> {
-    let s = open_session(&server)?;
+    let session = open_session(&server)?;
     let mut before = vec![];
     for (name, _) in CLUSTERS {
-        let (data, changed_at) = change(&s, name, rows).await?;
-        let login = credentials(&s, name).await?;
-        before.push((name, data, data.look(&login, rows).await?, login, changed_at));
+        let (data, changed_at) = change_data(&session, name, rows).await?;
+        let login = credentials(&session, name).await?;
+        before.push((name, data, data.fingerprint(&login, rows).await?, login, changed_at));
     }
-    s.send(&routes::back_up_control_plane()).await?;
+    session.send(&routes::back_up_control_plane()).await?;
     for (name, .., changed_at) in &before {
-        wait_until_offsite(&s, name, *changed_at).await?;
+        wait_until_offsite(&session, name, *changed_at).await?;
     }
-    say(&format!(
+    write(&format!(
         "\nLosing the machine: all processes end, and {} is deleted.",
-        place.data_dir().display()
+        workspace.data_dir().display()
     ))?;
-    drop((s, server));
-    place.lose_machine().await?;
+    drop((session, server));
+    workspace.lose_machine().await?;
 
-    say("Recovering as `mainstay recover --key KIT --all` and `mainstay up` do.")?;
-    let began = Instant::now();
-    let config = Config::local(place.data_dir(), engine_dirs.clone());
+    write("Recovering as `mainstay recover --key KIT --all` and `mainstay up` do.")?;
+    let started = Instant::now();
+    let config = Config::local(workspace.data_dir(), engine_dirs.clone());
     let options = Default::default();
     let request = recovery::all::Request {
         kit,
@@ -91,77 +94,84 @@ pub(super) async fn play(
         is_dry_run: false,
         config,
     };
-    let recovered = recovery::all::plan(request).await?.run(&Terminal::default()).await?;
-    let server = place.serve(engine_dirs).await?;
-    let took = seconds(began.elapsed().as_secs_f64());
+    let recovered = recovery::all::plan(request).await?.run(&TerminalWatcher::default()).await?;
+    let server = workspace.serve(engine_dirs).await?;
+    let duration = seconds(started.elapsed().as_secs_f64());
 
     let mut faults: Vec<String> = recovered
         .clusters
         .iter()
-        .filter_map(|c| Some(format!("{}: {}", c.cluster, c.reason.as_ref()?)))
+        .filter_map(|cluster| Some(format!("{}: {}", cluster.cluster, cluster.reason.as_ref()?)))
         .collect();
-    let mut lines = vec![];
-    for (name, data, expected, login, _) in
-        before.into_iter().filter(|_| recovered.clusters.iter().all(|c| c.reason.is_none()))
+    let mut table_rows = vec![];
+    for (name, data, expected, login, _) in before
+        .into_iter()
+        .filter(|_| recovered.clusters.iter().all(|cluster| cluster.reason.is_none()))
     {
-        let found = data.look(&login, rows).await?;
+        let found = data.fingerprint(&login, rows).await?;
         let at = recovered
             .clusters
             .iter()
             .find(|cluster| cluster.cluster == name)
             .and_then(|cluster| cluster.data_as_of);
-        lines.push(vec![name.to_string(), or_dash(at, local), found.to_string()]);
+        table_rows.push(vec![name.to_string(), or_dash(at, local_time), found.to_string()]);
         compare(&mut faults, &format!("{name} after the recovery"), &expected, found);
     }
-    let table =
-        grid(&["recovered cluster", "data as of", "read with the old login"], lines.into_iter());
+    let table = grid(
+        &["recovered cluster", "data as of", "read with the old login"],
+        table_rows.into_iter(),
+    );
     Ok((
         server,
         faults,
         format!(
-            "{table}\n\nThe data directory was deleted. Mainstay and all data were back after {took}."
+            "{table}\n\nThe data directory was deleted. Mainstay and all data were back after {duration}."
         ),
     ))
 }
 
 /// Changes the data. It reaches the off-site storage in the WAL archive if the engine has one, else
 /// in a backup.
-async fn change(s: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> {
-    let engine =
-        s.get(routes::show_engine(&s.get(routes::show_cluster(cluster)).await?.engine)).await?;
+async fn change_data(session: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> {
+    let engine = session
+        .get(routes::show_engine(&session.get(routes::show_cluster(cluster)).await?.engine))
+        .await?;
     let has_wal = engine.capabilities.iter().any(|capability| capability == "point_in_time");
-    let data = Data::of(&engine.name);
+    let data = Data::for_engine(&engine.name);
     if !has_wal {
-        let backup = s.result(routes::create_backup(cluster, &CreateBackup::default())).await?;
+        let backup = session
+            .perform_for_result(routes::create_backup(cluster, &CreateBackup::default()))
+            .await?;
         let id = backup.ok_or_else(|| Error::internal("the demo waits for its operations"))?.backup;
         // Some engines note the time of a backup in whole seconds.
         return Ok((
             data,
-            s.get(routes::show_backup(id.as_str())).await?.created_at.plus_seconds(-1),
+            session.get(routes::show_backup(id.as_str())).await?.created_at.plus_seconds(-1),
         ));
     }
-    say(&format!(
+    write(&format!(
         "\n{cluster}: enabling point-in-time recovery, and changing the data after its backup"
     ))?;
-    s.perform(routes::set_point_in_time(
-        cluster,
-        &SetPointInTime { on: true, ..SetPointInTime::default() },
-    ))
-    .await?;
-    data.damage(&credentials(s, cluster).await?, rows).await?;
+    session
+        .perform(routes::set_point_in_time(
+            cluster,
+            &SetPointInTime { on: true, ..SetPointInTime::default() },
+        ))
+        .await?;
+    data.damage(&credentials(session, cluster).await?, rows).await?;
     Ok((data, now()))
 }
 
-async fn wait_until_offsite(s: &Session, cluster: &str, time: Time) -> Outcome<()> {
-    let began = Instant::now();
+async fn wait_until_offsite(session: &Session, cluster: &str, time: Time) -> Outcome<()> {
+    let mut wait = Wait::new(OFFSITE_TIMEOUT, POLL_INTERVAL);
     loop {
-        let offsite = s.get(routes::show_cluster(cluster)).await?.offsite;
-        let own_backups = s.get(routes::list_control_plane_backups()).await?.items;
+        let offsite = session.get(routes::show_cluster(cluster)).await?.offsite;
+        let own_backups = session.get(routes::list_control_plane_backups()).await?.items;
         if offsite.to >= Some(time) && own_backups.iter().all(|backup| backup.last_at >= Some(time))
         {
-            return say(&format!("{cluster}: {}", in_local_time(&offsite.sentence)));
+            return write(&format!("{cluster}: {}", in_local_time(&offsite.sentence)));
         }
-        if began.elapsed() > OFFSITE_WITHIN {
+        if !wait.tick().await {
             return Err(Failure::new(
                 Exit::Failed,
                 format!(
@@ -170,6 +180,5 @@ async fn wait_until_offsite(s: &Session, cluster: &str, time: Time) -> Outcome<(
                 ),
             ));
         }
-        tokio::time::sleep(Duration::from_millis(300)).await;
     }
 }

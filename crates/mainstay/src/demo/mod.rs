@@ -22,36 +22,36 @@ use serde::de::DeserializeOwned;
 use std::{io::IsTerminal, time::Instant};
 use workspace::{DemoWorkspace, Server};
 
-/// What is deployed: the first engine of each line that is installed.
+/// The name of each cluster, and its possible engines. The first one that is installed is used.
 const CLUSTERS: [(&str, &[&str]); 2] = [("shop", &["postgres"]), ("cache", &["valkey", "redis"])];
 
-/// What was seen of one cluster.
+/// The measurements of one cluster. Durations are in seconds.
 #[derive(Default)]
 struct DemoTimings {
     cluster: String,
     engine: String,
-    deploy: f64,
+    create: f64,
     backup: f64,
     restore: f64,
-    away: f64,
+    outage: f64,
     restore_new: f64,
     data_bytes: u64,
     added_bytes: u64,
     faults: Vec<String>,
 }
 
-pub(crate) async fn run(a: Demo) -> Outcome {
-    let place = DemoWorkspace::choose(a.data_dir.clone())?;
-    let played = tokio::select! {
-        played = play(&place, &a) => played,
-        () = workspace::told_to_stop() => Err(Failure::new(Exit::Interrupted, "interrupted; deleting everything that the demo created")),
+pub(crate) async fn run(args: Demo) -> Outcome {
+    let workspace = DemoWorkspace::create(args.data_dir.clone())?;
+    let result = tokio::select! {
+        result = run_all(&workspace, &args) => result,
+        () = workspace::wait_for_signal() => Err(Failure::new(Exit::Interrupted, "interrupted; deleting everything that the demo created")),
     };
-    let outcome = match played {
-        Ok((server, result)) => farewell(&place, &server, result).await,
+    let outcome = match result {
+        Ok((server, summary)) => finish(&workspace, &server, summary).await,
         Err(e) => Err(e),
     };
-    let dir = place.data_dir();
-    if let Err(e) = place.clean_up().await {
+    let dir = workspace.data_dir();
+    if let Err(e) = workspace.clean_up().await {
         let e = e.context(format!(
             "the demo could not delete everything; to stop its databases: mainstay down --engines --data-dir {}",
             dir.display()
@@ -71,27 +71,30 @@ fn open_session(server: &Server) -> Outcome<Session> {
     Ok(Session::open(common)?)
 }
 
-/// Returns the server of the recovered machine, and the result in words.
-async fn play(place: &DemoWorkspace, a: &Demo) -> Outcome<(Server, String)> {
-    say(&format!(
+/// Runs all parts of the demo. Returns the server of the recovered machine, and a summary.
+async fn run_all(workspace: &DemoWorkspace, args: &Demo) -> Outcome<(Server, String)> {
+    write(&format!(
         "Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.",
-        place.dir().display()
+        workspace.dir().display()
     ))?;
-    let engine_dirs = non_empty_dirs(&a.engine_dirs);
-    let server = place.serve(engine_dirs.clone()).await?;
+    let engine_dirs = non_empty_dirs(&args.engine_dirs);
+    let server = workspace.serve(engine_dirs.clone()).await?;
     let session = open_session(&server)?;
     let engines = session.list(routes::list_engines()).await?;
-    let kit = disaster::prepare(&session, place).await?;
-    let mut all = Vec::new();
-    for (name, wanted) in CLUSTERS {
-        all.push(story(&session, name, installed(&engines, wanted)?, a.rows).await?);
-        remove(&server, &format!("{name}-copy")).await?;
+    let kit = disaster::prepare(&session, workspace).await?;
+    let mut all_timings = Vec::new();
+    for (name, candidates) in CLUSTERS {
+        all_timings.push(
+            exercise_cluster(&session, name, find_installed(&engines, candidates)?, args.rows)
+                .await?,
+        );
+        delete_cluster(&server, &format!("{name}-copy")).await?;
     }
     let (server, mut faults, recovery) =
-        disaster::play(place, server, kit, engine_dirs, a.rows).await?;
-    faults.extend(all.iter().flat_map(|m| m.faults.clone()));
+        disaster::lose_and_recover(workspace, server, kit, engine_dirs, args.rows).await?;
+    faults.extend(all_timings.iter().flat_map(|timings| timings.faults.clone()));
     if !faults.is_empty() {
-        write(&format!("\n{}", table(&all)))?;
+        write(&format!("\n{}", table(&all_timings)))?;
         faults.iter().for_each(|fault| note(format!("error: {fault}")));
         return Err(Failure::new(Exit::Integrity, "the restored clusters differ from the backup"));
     }
@@ -99,81 +102,84 @@ async fn play(place: &DemoWorkspace, a: &Demo) -> Outcome<(Server, String)> {
         server,
         format!(
             "\n{}\n\nAll rows and keys were restored, in place and in the new clusters.\n\n{recovery}",
-            table(&all)
+            table(&all_timings)
         ),
     ))
 }
 
-async fn farewell(place: &DemoWorkspace, server: &Server, result: String) -> Outcome<String> {
-    linger(place, &server.address, &result).await?;
+async fn finish(workspace: &DemoWorkspace, server: &Server, summary: String) -> Outcome<String> {
+    wait_for_user(workspace, &server.address, &summary).await?;
     for (name, _) in CLUSTERS {
-        remove(server, name).await?;
+        delete_cluster(server, name).await?;
     }
-    Ok(result)
+    Ok(summary)
 }
 
-/// As a person would: with it go the traces that are not in the demo's directory. Its steps are not
-/// shown.
-async fn remove(server: &Server, cluster: &str) -> Outcome<()> {
+/// Deletes a cluster through the API, which also removes its traces outside the demo's directory.
+/// The steps are not shown.
+async fn delete_cluster(server: &Server, cluster: &str) -> Outcome<()> {
     let body = DeleteCluster {
         skip_final_backup: true,
         delete_backups: true,
         confirm: Some(cluster.into()),
         ..DeleteCluster::default()
     };
-    let begun = open_session(server)?.send(&routes::delete_cluster(cluster, &body)).await?;
-    let id = mainstay_model::OperationId::parse(&begun.id)
+    let operation = open_session(server)?.send(&routes::delete_cluster(cluster, &body)).await?;
+    let id = mainstay_model::OperationId::parse(&operation.id)
         .ok_or_else(|| Error::internal("an operation has no valid ID"))?;
     server.app.runner.wait(&id).await?.error.map_or(Ok(()), |e| Err(e.into()))
 }
 
-/// On a terminal everything stays until the person has seen enough.
-async fn linger(place: &DemoWorkspace, address: &str, result: &str) -> Outcome<()> {
+/// On a terminal, keeps everything running until the user presses Ctrl-C.
+async fn wait_for_user(workspace: &DemoWorkspace, address: &str, summary: &str) -> Outcome<()> {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         return Ok(());
     }
-    say(result)?;
-    say(&format!(
+    write(summary)?;
+    write(&format!(
         "\nThe demo is still running at {address}. You can use it from another terminal:"
     ))?;
-    say(&format!("  mainstay cluster list --data-dir {}", place.data_dir().display()))?;
-    say("To stop the demo and delete everything, press Ctrl-C here.")?;
-    workspace::told_to_stop().await;
+    write(&format!("  mainstay cluster list --data-dir {}", workspace.data_dir().display()))?;
+    write("To stop the demo and delete everything, press Ctrl-C here.")?;
+    workspace::wait_for_signal().await;
     Ok(())
 }
 
-fn say(text: &str) -> Outcome<()> {
-    write(text)
-}
-
-fn installed<'a>(engines: &'a [Engine], wanted: &[&str]) -> Outcome<&'a Engine> {
-    let named = |name: &&str| engines.iter().find(|e| e.name == **name);
-    let found: Vec<&Engine> = wanted.iter().filter_map(named).collect();
-    found.iter().find(|e| e.available).copied().ok_or_else(|| {
-        let how: Vec<String> =
-            found.iter().map(|e| format!("{}: {}", e.title, e.install_hint)).collect();
+fn find_installed<'a>(engines: &'a [Engine], candidates: &[&str]) -> Outcome<&'a Engine> {
+    let named = |name: &&str| engines.iter().find(|engine| engine.name == **name);
+    let found: Vec<&Engine> = candidates.iter().filter_map(named).collect();
+    found.iter().find(|engine| engine.available).copied().ok_or_else(|| {
+        let hints: Vec<String> = found
+            .iter()
+            .map(|engine| format!("{}: {}", engine.title, engine.install_hint))
+            .collect();
         Failure::new(
             Exit::Failed,
             format!(
                 "the demo needs one of {} on this machine; {}",
-                wanted.join(", "),
-                how.join("; or ")
+                candidates.join(", "),
+                hints.join("; or ")
             ),
         )
     })
 }
 
-/// One cluster's whole story.
-async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcome<DemoTimings> {
-    let mut m = DemoTimings {
+/// Creates, fills, backs up, damages and restores one cluster.
+async fn exercise_cluster(
+    session: &Session,
+    cluster: &str,
+    engine: &Engine,
+    rows: u32,
+) -> Outcome<DemoTimings> {
+    let mut timings = DemoTimings {
         cluster: cluster.into(),
         engine: engine.title.clone(),
         ..DemoTimings::default()
     };
-    say(&format!(
+    write(&format!(
         "\n{cluster}: creating a {} {} cluster with one replica",
         engine.title,
-        engine.versions.first().map_or("", |v| v.as_str())
+        engine.versions.first().map_or("", |version| version.as_str())
     ))?;
     let body = CreateCluster {
         name: cluster.into(),
@@ -181,58 +187,63 @@ async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcom
         replicas: Some(1),
         ..CreateCluster::default()
     };
-    (m.deploy, _) = timed(s, routes::create_cluster(&body)).await?;
+    (timings.create, _) = timed(session, routes::create_cluster(&body)).await?;
 
-    let data = Data::of(&engine.name);
-    data.write(&credentials(s, cluster).await?, rows).await?;
-    let before = data.look(&credentials(s, cluster).await?, rows).await?;
-    say(&format!("{cluster}: wrote {before}; making a backup"))?;
-    let backup = back_up(s, cluster, &mut m).await?;
+    let data = Data::for_engine(&engine.name);
+    data.write(&credentials(session, cluster).await?, rows).await?;
+    let before = data.fingerprint(&credentials(session, cluster).await?, rows).await?;
+    write(&format!("{cluster}: wrote {before}; making a backup"))?;
+    let backup = back_up(session, cluster, &mut timings).await?;
 
-    data.damage(&credentials(s, cluster).await?, rows).await?;
-    let damaged = data.look(&credentials(s, cluster).await?, rows).await?;
-    say(&format!("{cluster}: damaged the data, now {damaged}; restoring in place"))?;
-    restore_in_place(s, cluster, &backup, &mut m).await?;
+    data.damage(&credentials(session, cluster).await?, rows).await?;
+    let damaged = data.fingerprint(&credentials(session, cluster).await?, rows).await?;
+    write(&format!("{cluster}: damaged the data, now {damaged}; restoring in place"))?;
+    restore_in_place(session, cluster, &backup, &mut timings).await?;
     compare(
-        &mut m.faults,
+        &mut timings.faults,
         &format!("{cluster} after the restore in place"),
         &before,
-        data.look(&credentials(s, cluster).await?, rows).await?,
+        data.fingerprint(&credentials(session, cluster).await?, rows).await?,
     );
-    all_nodes_run(s, cluster, &mut m.faults).await?;
+    check_nodes_run(session, cluster, &mut timings.faults).await?;
 
     let copy = format!("{cluster}-copy");
-    say(&format!("{cluster}: restoring the same backup to the new cluster {copy}"))?;
+    write(&format!("{cluster}: restoring the same backup to the new cluster {copy}"))?;
     let request = RestoreRequest {
         backup: Some(backup.id),
         new: Some(copy.clone()),
         ..RestoreRequest::default()
     };
-    (m.restore_new, _) = restore(s, request).await?;
-    compare(&mut m.faults, &copy, &before, data.look(&credentials(s, &copy).await?, rows).await?);
-    Ok(m)
+    (timings.restore_new, _) = restore(session, request).await?;
+    compare(
+        &mut timings.faults,
+        &copy,
+        &before,
+        data.fingerprint(&credentials(session, &copy).await?, rows).await?,
+    );
+    Ok(timings)
 }
 
-async fn back_up(s: &Session, cluster: &str, m: &mut DemoTimings) -> Outcome<Backup> {
+async fn back_up(session: &Session, cluster: &str, timings: &mut DemoTimings) -> Outcome<Backup> {
     let body = CreateBackup { description: "before the damage".into(), ..CreateBackup::default() };
-    let (took, done) = timed(s, routes::create_backup(cluster, &body)).await?;
-    let backup = s.get(routes::show_backup(done.backup.as_str())).await?;
-    m.backup = took;
-    m.data_bytes = backup.data_bytes.unwrap_or(0);
-    m.added_bytes = backup.copies.iter().filter_map(|c| c.added_bytes).sum();
-    say(&format!(
+    let (duration, result) = timed(session, routes::create_backup(cluster, &body)).await?;
+    let backup = session.get(routes::show_backup(result.backup.as_str())).await?;
+    timings.backup = duration;
+    timings.data_bytes = backup.data_bytes.unwrap_or(0);
+    timings.added_bytes = backup.copies.iter().filter_map(|copy| copy.added_bytes).sum();
+    write(&format!(
         "{cluster}: backed up {}, stored as {}, read back and checked",
-        bytes(m.data_bytes),
-        bytes(m.added_bytes)
+        bytes(timings.data_bytes),
+        bytes(timings.added_bytes)
     ))?;
     Ok(backup)
 }
 
 async fn restore_in_place(
-    s: &Session,
+    session: &Session,
     cluster: &str,
     backup: &Backup,
-    m: &mut DemoTimings,
+    timings: &mut DemoTimings,
 ) -> Outcome<()> {
     let request = RestoreRequest {
         backup: Some(backup.id.clone()),
@@ -240,42 +251,51 @@ async fn restore_in_place(
         confirm: Some(cluster.into()),
         ..RestoreRequest::default()
     };
-    let (took, done) = restore(s, request).await?;
-    m.restore = took;
-    m.away = done.away_seconds.unwrap_or(f64::NAN);
+    let (duration, result) = restore(session, request).await?;
+    timings.restore = duration;
+    timings.outage = result.away_seconds.unwrap_or(f64::NAN);
     Ok(())
 }
 
-async fn restore(s: &Session, request: RestoreRequest) -> Outcome<(f64, RestoredInPlace)> {
-    let plan = s.send(&routes::plan_restore(&request)).await?;
-    timed(s, routes::run_restore(&request).with_if_match(&plan.hash)).await
+async fn restore(session: &Session, request: RestoreRequest) -> Outcome<(f64, RestoredInPlace)> {
+    let plan = session.send(&routes::plan_restore(&request)).await?;
+    timed(session, routes::run_restore(&request).with_if_match(&plan.hash)).await
 }
 
-fn compare(faults: &mut Vec<String>, what: &str, before: &Fingerprint, after: Fingerprint) {
+fn compare(faults: &mut Vec<String>, subject: &str, before: &Fingerprint, after: Fingerprint) {
     if *before != after {
-        faults.push(format!("{what} has {after}, but the backup has {before}"));
+        faults.push(format!("{subject} has {after}, but the backup has {before}"));
     }
 }
 
-async fn all_nodes_run(s: &Session, cluster: &str, faults: &mut Vec<String>) -> Outcome<()> {
-    let seen = s.get(routes::show_cluster(cluster)).await?;
-    let unwell = seen.nodes.iter().filter(|n| n.status != NodeStatus::Running);
-    faults.extend(unwell.map(|n| format!("{} is not running after the restore", n.name)));
+async fn check_nodes_run(
+    session: &Session,
+    cluster: &str,
+    faults: &mut Vec<String>,
+) -> Outcome<()> {
+    let current = session.get(routes::show_cluster(cluster)).await?;
+    let stopped = current.nodes.iter().filter(|node| node.status != NodeStatus::Running);
+    faults.extend(stopped.map(|node| format!("{} is not running after the restore", node.name)));
     Ok(())
 }
 
-async fn credentials(s: &Session, cluster: &str) -> Outcome<Credentials> {
-    s.get(routes::show_credentials(cluster)).await
+async fn credentials(session: &Session, cluster: &str) -> Outcome<Credentials> {
+    session.get(routes::show_credentials(cluster)).await
 }
 
-async fn timed<O: DeserializeOwned>(s: &Session, ask: Request<Operation, O>) -> Outcome<(f64, O)> {
-    let began = Instant::now();
-    let result =
-        s.result(ask).await?.ok_or_else(|| Error::internal("the demo waits for its operations"))?;
-    Ok((began.elapsed().as_secs_f64(), result))
+async fn timed<O: DeserializeOwned>(
+    session: &Session,
+    request: Request<Operation, O>,
+) -> Outcome<(f64, O)> {
+    let started = Instant::now();
+    let result = session
+        .perform_for_result(request)
+        .await?
+        .ok_or_else(|| Error::internal("the demo waits for its operations"))?;
+    Ok((started.elapsed().as_secs_f64(), result))
 }
 
-fn table(all: &[DemoTimings]) -> String {
+fn table(all_timings: &[DemoTimings]) -> String {
     let header = [
         "cluster",
         "engine",
@@ -287,18 +307,18 @@ fn table(all: &[DemoTimings]) -> String {
         "unavailable",
         "restore to new",
     ];
-    let row = |m: &DemoTimings| {
+    let row = |timings: &DemoTimings| {
         vec![
-            m.cluster.clone(),
-            m.engine.clone(),
-            seconds(m.deploy),
-            seconds(m.backup),
-            bytes(m.data_bytes),
-            bytes(m.added_bytes),
-            seconds(m.restore),
-            seconds(m.away),
-            seconds(m.restore_new),
+            timings.cluster.clone(),
+            timings.engine.clone(),
+            seconds(timings.create),
+            seconds(timings.backup),
+            bytes(timings.data_bytes),
+            bytes(timings.added_bytes),
+            seconds(timings.restore),
+            seconds(timings.outage),
+            seconds(timings.restore_new),
         ]
     };
-    grid(&header, all.iter().map(row))
+    grid(&header, all_timings.iter().map(row))
 }

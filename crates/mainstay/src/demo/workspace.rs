@@ -29,7 +29,7 @@ const LOG: &str = "demo.log";
 pub struct DemoWorkspace {
     dir: PathBuf,
     /// Whether the demo made the directory. It then removes it, unless the user has added files.
-    made: bool,
+    is_new: bool,
     server: Mutex<Option<(CancellationToken, JoinHandle<Result<()>>)>>,
 }
 
@@ -40,22 +40,23 @@ pub struct Server {
 }
 
 impl DemoWorkspace {
-    /// Only an empty or new directory, so that the names that the demo deletes are its own.
-    pub fn choose(wanted: Option<PathBuf>) -> Result<DemoWorkspace> {
+    /// Creates the workspace. The directory must be empty or new, so that the demo deletes only its
+    /// own files.
+    pub fn create(named: Option<PathBuf>) -> Result<DemoWorkspace> {
         let random =
             || std::env::temp_dir().join(format!("mainstay-demo-{:08x}", rand::random::<u32>()));
-        let dir = wanted.unwrap_or_else(random);
-        let made = !dir.exists();
-        if !made && std::fs::read_dir(&dir)?.next().is_some() {
-            let why = format!(
+        let dir = named.unwrap_or_else(random);
+        let is_new = !dir.exists();
+        if !is_new && std::fs::read_dir(&dir)?.next().is_some() {
+            let message = format!(
                 "{} is not empty, and the demo needs a directory of its own; use an empty or new directory",
                 dir.display()
             );
-            return Err(Error::invalid("data_dir", why));
+            return Err(Error::invalid("data_dir", message));
         }
         let dir = data_dir::prepare(&dir)?;
         server::log_to_file("info", std::fs::File::create(dir.join(LOG))?)?;
-        Ok(DemoWorkspace { dir, made, server: Mutex::new(None) })
+        Ok(DemoWorkspace { dir, is_new, server: Mutex::new(None) })
     }
 
     pub fn dir(&self) -> &Path {
@@ -72,20 +73,20 @@ impl DemoWorkspace {
         self.dir.join("offsite")
     }
 
-    /// The same server as `mainstay up`, on a free port.
+    /// Starts the same server as `mainstay up`, on a free port.
     pub async fn serve(&self, engine_dirs: Vec<PathBuf>) -> Result<Server> {
         let config = Config {
             rehearsals: Some(crate::recovery::rehearsal::start),
             ..Config::local(self.data_dir(), engine_dirs)
         };
         let shutdown = CancellationToken::new();
-        let (tell, told) = oneshot::channel();
+        let (ready_sender, ready_receiver) = oneshot::channel();
         let serving = up::serve(config, shutdown.clone(), move |ready| {
-            let _ = tell.send((ready.address, ready.app.clone()));
+            let _ = ready_sender.send((ready.address, ready.app.clone()));
         });
-        // Kept at once: whoever cleans up has to find it, even where this is not waited for.
+        // The task is stored first, so that the cleanup finds it even if this future is dropped.
         *self.server.lock() = Some((shutdown, tokio::spawn(serving)));
-        let Ok((address, app)) = told.await else {
+        let Ok((address, app)) = ready_receiver.await else {
             return Err(self
                 .stop()
                 .await
@@ -105,8 +106,8 @@ impl DemoWorkspace {
             .map_err(Error::internal)?
     }
 
-    /// Again until nothing ran: a verb that was under way when the server stopped may have started
-    /// something after the first look.
+    /// Stops the engines until none is left. A call that was under way when the server stopped may
+    /// have started one after the first round.
     async fn stop_engines(&self) -> Result<()> {
         for _ in 0..5 {
             if down::stop_engines(&self.data_dir()).await?
@@ -119,7 +120,7 @@ impl DemoWorkspace {
         Err(Error::timed_out("the databases of the demo did not stop"))
     }
 
-    /// Ends the server, the engines and the gateway, and deletes the data directory.
+    /// Stops the server, the engines and the gateway, and deletes the data directory.
     pub async fn lose_machine(&self) -> Result<()> {
         if let Err(e) = self.stop().await {
             tracing::warn!("the server did not stop cleanly: {e}");
@@ -143,18 +144,18 @@ impl DemoWorkspace {
             std::fs::remove_file(self.dir.join(LOG))?;
         }
         // The user may have saved files here while the demo ran.
-        if self.made && std::fs::read_dir(&self.dir)?.next().is_none() {
+        if self.is_new && std::fs::read_dir(&self.dir)?.next().is_none() {
             std::fs::remove_dir(&self.dir)?;
         }
         Ok(())
     }
 }
 
-/// Ctrl-C, a polite kill, or the terminal going away.
-pub(crate) async fn told_to_stop() {
+/// Waits for SIGINT, SIGTERM or SIGHUP.
+pub(crate) async fn wait_for_signal() {
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-    let mut signals: Vec<_> = kinds.into_iter().filter_map(|k| signal(k).ok()).collect();
-    let waits = signals.iter_mut().map(|s| Box::pin(s.recv()));
+    let mut signals: Vec<_> = kinds.into_iter().filter_map(|kind| signal(kind).ok()).collect();
+    let waits = signals.iter_mut().map(|signal| Box::pin(signal.recv()));
     futures::future::select_all(waits).await;
 }
 
@@ -166,7 +167,8 @@ mod tests {
     async fn files_that_the_user_added_are_kept() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("demo");
-        let workspace = || DemoWorkspace { dir: dir.clone(), made: true, server: Mutex::new(None) };
+        let workspace =
+            || DemoWorkspace { dir: dir.clone(), is_new: true, server: Mutex::new(None) };
         for name in ["data/nodes", "offsite/project", "dumps"] {
             std::fs::create_dir_all(dir.join(name)).unwrap();
         }

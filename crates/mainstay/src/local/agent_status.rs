@@ -1,11 +1,12 @@
-//! `mainstay status` on a host that does not run the control plane: what its agent knows by itself.
+//! `mainstay status` on a host that does not run the control plane. It shows what the host's agent
+//! knows by itself.
 
 use crate::server::{data_dir, membership};
 use mainstay_cli::{
     args::Common,
     exit::{Exit, Failure, Outcome},
     is_server_named,
-    output::{self, Show, grid, or_dash, word},
+    output::{self, Show, grid, or_dash, variant_name},
 };
 use mainstay_model::{
     ErrorCode,
@@ -15,46 +16,49 @@ use mainstay_rpc::verbs::{GetLocalStatus, HostReport, ReportedNode, ReportedPrim
 use serde::Serialize;
 use std::{path::PathBuf, time::Duration};
 
-/// The control plane calls every second, unless it waits for another host.
+/// After this long without a call, the first host counts as silent. It calls every second, unless
+/// it waits for another host.
 const SILENT_SECONDS: u32 = 12;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-fn dir(common: &Common) -> PathBuf {
+fn data_dir_of(common: &Common) -> PathBuf {
     common.data_dir.clone().unwrap_or_else(data_dir::default_path)
 }
 
-/// Whether the data directory is that of an agent, and no server was named.
-pub fn is_meant(common: &Common) -> bool {
+/// Whether the data directory belongs to an agent, and no server was named.
+pub fn applies(common: &Common) -> bool {
     !is_server_named(common)
-        && membership::has_joined(&dir(common))
-        && !dir(common).join("server.json").exists()
+        && membership::has_joined(&data_dir_of(common))
+        && !data_dir_of(common).join("server.json").exists()
 }
 
 pub(crate) async fn run(common: &Common) -> Outcome {
     let agent = mainstay_rpc::AgentClient::local(data_dir::socket(
-        &data_dir::resolve(&dir(common))?,
+        &data_dir::resolve(&data_dir_of(common))?,
         "agent.sock",
     )?)?;
     let report = tokio::time::timeout(TIMEOUT, agent.call(&GetLocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
-        let why = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
-        Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, why))
+        let message = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
+        Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, message))
     })?;
     output::show(&AgentStatus(report), common.output.unwrap_or_default()).map(|()| Exit::Done)
 }
 
-fn node(ReportedNode { name, cluster, is_fenced, seen }: &ReportedNode) -> Vec<String> {
+fn node_cells(ReportedNode { name, cluster, is_fenced, seen }: &ReportedNode) -> Vec<String> {
     let status = match (seen.state, seen.role) {
         _ if *is_fenced => "fenced".into(),
         (EngineState::Ready, Some(NodeRole::Replica)) if seen.link_up != Some(true) => {
             "running, not connected to the primary".into()
         }
         (EngineState::Ready, _) => "running".into(),
-        (state, _) => seen.detail.clone().unwrap_or_else(|| word(&state)),
+        (state, _) => seen.detail.clone().unwrap_or_else(|| variant_name(&state)),
     };
-    vec![name.clone(), cluster.clone(), or_dash(seen.role, |role| word(&role)), status]
+    vec![name.clone(), cluster.clone(), or_dash(seen.role, |role| variant_name(&role)), status]
 }
 
-fn primary(ReportedPrimary { name, address, is_open, replaced }: &ReportedPrimary) -> Vec<String> {
+fn primary_cells(
+    ReportedPrimary { name, address, is_open, replaced }: &ReportedPrimary,
+) -> Vec<String> {
     let note = match replaced.is_empty() {
         _ if !is_open => "a failover is under way".into(),
         true => "-".into(),
@@ -68,9 +72,9 @@ fn primary(ReportedPrimary { name, address, is_open, replaced }: &ReportedPrimar
 struct AgentStatus(HostReport);
 
 impl Show for AgentStatus {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let report = &self.0;
-        let first = match report.first_host_silent_seconds {
+        let first_host = match report.first_host_silent_seconds {
             _ if let Some(address) = report.missing_address => format!(
                 "This machine lacks its host's address, {address}, so it takes no part in failover. If it is a clone of that host, run \
                  `mainstay down --engines`. If the host has a new address, join it again."
@@ -94,12 +98,13 @@ impl Show for AgentStatus {
             true => "no nodes on this host".into(),
             false => grid(
                 &["node on this host", "cluster", "role", "status"],
-                report.nodes.iter().map(node),
+                report.nodes.iter().map(node_cells),
             ),
         };
-        let primaries = (!report.primaries.is_empty())
-            .then(|| grid(&["primary", "host", "failover"], report.primaries.iter().map(primary)));
-        [format!("{first}\n{failover}"), nodes]
+        let primaries = (!report.primaries.is_empty()).then(|| {
+            grid(&["primary", "host", "failover"], report.primaries.iter().map(primary_cells))
+        });
+        [format!("{first_host}\n{failover}"), nodes]
             .into_iter()
             .chain(primaries)
             .collect::<Vec<_>>()

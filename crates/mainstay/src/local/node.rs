@@ -1,10 +1,11 @@
-//! `mainstay agent open-node` and `stop-node`: the nodes of this machine, without a control plane.
+//! `mainstay agent open-node` and `stop-node`, which reach the nodes of this machine without a
+//! control plane.
 
 use crate::server::data_dir;
 use mainstay_cli::{
     args::{Common, host::LocalNode},
     exit::Outcome,
-    output::{self, Show, card, note, or_dash, word},
+    output::{self, Show, card, note, or_dash, variant_name},
 };
 use mainstay_control::plan::clusters::urls::encoded;
 use mainstay_model::node::NodeRole;
@@ -19,21 +20,22 @@ struct Login {
     node: String,
     engine: String,
     role: Option<NodeRole>,
-    /// Without the password, as `migration start --from` takes it.
+    /// The URL without the password, as `migration start --from` takes it.
     url: String,
     password: String,
 }
 
-fn agent(common: &Common, asked: &LocalNode) -> Outcome<AgentClient> {
+fn connect_to_agent(common: &Common, args: &LocalNode) -> Outcome<AgentClient> {
     let dir =
-        asked.data_dir.clone().or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
-    let silent = "Mainstay does not answer on this machine; start it with `mainstay up`, or run this as the user that runs it";
+        args.data_dir.clone().or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
+    let unreachable = "Mainstay does not answer on this machine; start it with `mainstay up`, or run this as the user that runs it";
     Ok(AgentClient::local(data_dir::socket(&data_dir::resolve(&dir)?, "agent.sock")?)?
-        .with_unreachable_message(silent))
+        .with_unreachable_message(unreachable))
 }
 
-pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
-    let node = agent(common, asked)?.call(&StartNodeLocally { name: asked.node.clone() }).await?;
+pub(crate) async fn open(common: &Common, args: &LocalNode) -> Outcome<()> {
+    let node =
+        connect_to_agent(common, args)?.call(&StartNodeLocally { name: args.node.clone() }).await?;
     let database = node.database.map(|name| format!("/{}", encoded(&name))).unwrap_or_default();
     let url = format!("{}://{}@{}{database}", node.url_scheme, encoded(&node.user), node.address);
     let login = Login {
@@ -43,18 +45,18 @@ pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
         url,
         password: node.password.reveal().into(),
     };
-    output::show(&login, asked.output.or(common.output).unwrap_or_default())
+    output::show(&login, args.output.or(common.output).unwrap_or_default())
 }
 
-pub(crate) async fn stop(common: &Common, asked: &LocalNode) -> Outcome<()> {
-    agent(common, asked)?.call(&StopNodeLocally { name: asked.node.clone() }).await?;
-    note(format!("node {} is stopped and keeps its data", asked.node));
+pub(crate) async fn stop(common: &Common, args: &LocalNode) -> Outcome<()> {
+    connect_to_agent(common, args)?.call(&StopNodeLocally { name: args.node.clone() }).await?;
+    note(format!("node {} is stopped and keeps its data", args.node));
     Ok(())
 }
 
 impl Show for Login {
-    fn people(&self) -> String {
-        let role = or_dash(self.role, |role| word(&role));
+    fn to_text(&self) -> String {
+        let role = or_dash(self.role, |role| variant_name(&role));
         let Login { node, engine, url, password, .. } = self;
         card(&[
             ("node", node.clone()),

@@ -70,7 +70,7 @@ pub struct Request {
     pub kit: Kit,
     /// Whether the storage's login was given in place of the kit's.
     pub has_new_login: bool,
-    /// The ID of Mainstay's own backup. Default: the newest.
+    /// The ID of Mainstay's own backup, or `None` for the newest.
     pub backup: Option<String>,
     pub options: Options,
     /// Whether hosts that do not answer are kept, with the clusters on them.
@@ -81,7 +81,7 @@ pub struct Request {
 
 pub struct PlannedRecovery {
     pub data_dir: PathBuf,
-    /// What happens besides the restores, a sentence each.
+    /// One sentence for each step besides the restores.
     pub steps: Vec<String>,
     pub warnings: Vec<String>,
     pub clusters: Vec<ClusterPlan>,
@@ -99,11 +99,12 @@ pub struct PlannedRecovery {
 pub struct RecoveryReport {
     pub clusters: Vec<ClusterResult>,
     pub warnings: Vec<String>,
-    /// A sentence for each storage that may have more. The recovery is then not complete.
+    /// One sentence for each storage that could not be read and may have more data. The recovery is
+    /// then incomplete.
     pub unread: Vec<String>,
-    /// What the storages have besides the recovered clusters.
+    /// Notes on the data that the storages have besides the recovered clusters.
     pub notes: Vec<String>,
-    /// For `mainstay up`, so that new clusters get it too.
+    /// The address to pass to `mainstay up`, so that new clusters get it too.
     pub endpoint_address: Option<IpAddr>,
 }
 
@@ -111,9 +112,9 @@ pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
     let opened = open_storages(ReadOnly::default())?;
     let is_continued = request.config.data_dir.join(DATABASE).exists();
     let mut planned = if is_continued {
-        continued(request, &opened.storages).await?
+        continue_recovery(request, &opened.storages).await?
     } else {
-        staged(request, &opened.storages).await?
+        begin_recovery(request, &opened.storages).await?
     };
     planned.coverage = coverage::load(&planned.store, &planned.request.options).await?;
     planned.plan_clusters().await?;
@@ -121,7 +122,8 @@ pub(crate) async fn plan(request: Request) -> Result<PlannedRecovery> {
     Ok(planned)
 }
 
-async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
+/// Begins a new recovery by restoring Mainstay's own backup into a staging directory.
+async fn begin_recovery(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
     let staging = Staging::begin(&request.config.data_dir, request.is_dry_run).await?;
     let dir = staging.data_dir.clone();
     let stage = StageRequest {
@@ -156,21 +158,22 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<PlannedReco
     })
 }
 
-async fn continued(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
+/// Continues a recovery whose earlier run has already restored Mainstay itself.
+async fn continue_recovery(request: Request, storages: &dyn Storages) -> Result<PlannedRecovery> {
     let dir = data_dir::resolve(&request.config.data_dir)?;
-    if data_dir::holder(&dir).is_some() {
-        let why = format!(
+    if data_dir::lock_holder(&dir).is_some() {
+        let message = format!(
             "Mainstay is running in {0}. To continue a recovery there, first run `mainstay down --data-dir {0}`; databases keep running. \
              For a new recovery, use an empty --data-dir",
             dir.display()
         );
-        return Err(Error::conflict(ErrorCode::DataDirUsed, why));
+        return Err(Error::conflict(ErrorCode::DataDirUsed, message));
     }
     let lock = data_dir::Lock::take(&dir)?;
     let store = mainstay_recovery::open(&dir).await?;
     if !control_plane_key::was_recovered_with(&store, &request.kit.key).await? {
         store.close().await;
-        return staging::refuse_another(&dir)
+        return staging::refuse_existing_installation(&dir)
             .and(Err(Error::internal("the database has vanished")));
     }
     if let Some((named, used)) =
@@ -178,12 +181,12 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<PlannedR
         && named != used.as_str()
     {
         store.close().await;
-        let why = format!(
+        let message = format!(
             "an earlier run has recovered Mainstay in {0} from backup {used}. For another backup, run \
              `mainstay down --engines --data-dir {0}`, and use an empty --data-dir",
             dir.display()
         );
-        return Err(Error::conflict(ErrorCode::DataDirUsed, why));
+        return Err(Error::conflict(ErrorCode::DataDirUsed, message));
     }
     let mut steps = vec![format!(
         "Mainstay itself is already recovered in {}; the recovery of its clusters continues",
@@ -204,21 +207,19 @@ impl PlannedRecovery {
         store: Store,
         lock: Option<data_dir::Lock>,
     ) -> PlannedRecovery {
-        let (steps, warnings, clusters, moves, lost_hosts, silent_hosts, coverage) =
-            Default::default();
         PlannedRecovery {
             data_dir,
-            steps,
-            warnings,
-            clusters,
+            steps: vec![],
+            warnings: vec![],
+            clusters: vec![],
             request,
             store,
             staging: None,
             lock,
-            moves,
-            lost_hosts,
-            silent_hosts,
-            coverage,
+            moves: Moves::default(),
+            lost_hosts: vec![],
+            silent_hosts: vec![],
+            coverage: Coverage::default(),
         }
     }
 
@@ -329,7 +330,8 @@ impl PlannedRecovery {
         self.request.options.until
     }
 
-    /// Databases and their endpoints keep running afterwards, and Mainstay does not.
+    /// Runs the recovery. Afterwards, the databases and their endpoints keep running, and Mainstay
+    /// does not.
     pub async fn run(mut self, watcher: &dyn Watcher) -> Result<RecoveryReport> {
         for (from, to) in &self.moves.endpoints {
             prepare::move_endpoints(&self.store, *from, *to).await?;
@@ -366,8 +368,8 @@ impl PlannedRecovery {
             .unwrap_or_default()
             .into_iter()
             .filter_map(|copy| Some((copy.storage_name, copy.error?)));
-        warnings.extend(failed.map(|(storage, why)| {
-            format!("Mainstay could not back itself up to storage {storage}: {why}")
+        warnings.extend(failed.map(|(storage, reason)| {
+            format!("Mainstay could not back itself up to storage {storage}: {reason}")
         }));
         warnings.extend(backed_up.err().map(|e| format!("Mainstay could not back itself up: {e}")));
         let stopped = server.stop().await;

@@ -15,17 +15,17 @@ use mainstay_recovery::{Kit, StageRequest};
 use mainstay_storages::ReadOnly;
 use std::path::{Path, PathBuf};
 
-/// What came back.
+/// The result of restoring the control plane.
 pub struct RebuiltControlPlane {
     pub data_dir: PathBuf,
     pub backup: DiscoveredBackup,
-    pub settled: ReconcileReport,
-    /// Backups of earlier versions do not have it.
+    pub reconciled: ReconcileReport,
+    /// Whether the CA was restored. Backups of earlier versions do not have it.
     pub has_ca: bool,
     pub warnings: Vec<String>,
 }
 
-/// Brings the control plane back into a data directory that has none.
+/// Restores the control plane into a data directory that has none.
 pub(crate) async fn rebuild(
     kit: &Kit,
     backup: Option<&str>,
@@ -44,7 +44,7 @@ pub(crate) async fn rebuild(
         is_rehearsal: false,
         now: now(),
     };
-    let (staged, settled) = mainstay_recovery::stage(&opened.storages, &request).await?;
+    let (staged, reconciled) = mainstay_recovery::stage(&opened.storages, &request).await?;
     let coverage = coverage::load(&staged.store, request.options).await?;
     let mut warnings = [vec![staged.replaces()], staged.warnings].concat();
     for missing in coverage.missing {
@@ -56,5 +56,5 @@ pub(crate) async fn rebuild(
     }
     staged.store.close().await;
     let has_ca = !is_dry_run && staging::publish(staging)?;
-    Ok(RebuiltControlPlane { data_dir, backup: staged.backup, settled, has_ca, warnings })
+    Ok(RebuiltControlPlane { data_dir, backup: staged.backup, reconciled, has_ca, warnings })
 }

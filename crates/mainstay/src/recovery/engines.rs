@@ -5,10 +5,10 @@ use mainstay_builds::{ARCH, Installs};
 use mainstay_drivers::install::Distribution;
 use mainstay_model::{Error, ErrorCode, Result};
 
-/// Refuses where the engine of a cluster is not installed here, as `up` would find it, and cannot
-/// be installed; where it is not known which one that is, where there is none at all.
+/// Fails if the engine, given as name and version, is neither installed nor installable here. If
+/// the engine is not known, it fails only if this machine has no engine at all.
 pub(crate) async fn refuse_missing_engine(
-    wanted: Option<(&str, &str)>,
+    required: Option<(&str, &str)>,
     config: &Config,
 ) -> Result<()> {
     let uploaded = Installs::cache_in(&config.data_dir.join("engines")).entries();
@@ -24,33 +24,33 @@ pub(crate) async fn refuse_missing_engine(
     let mut missing = vec![];
     for engine in mainstay_engines::all() {
         let info = engine.info();
-        if wanted.is_some_and(|(name, _)| name != info.name) {
+        if required.is_some_and(|(name, _)| name != info.name) {
             continue;
         }
-        let found: Vec<String> = engine
+        let installed: Vec<String> = engine
             .discover(runtime.as_ref(), &config.engine_dirs)
             .await
             .into_iter()
-            .map(|i| i.version)
+            .map(|installation| installation.version)
             .collect();
         let major = |version: &str| version.split('.').next().map(String::from);
         let installable =
             builds.iter().filter(|build| build.name == info.name).map(|build| &build.version);
-        if found
+        if installed
             .iter()
             .chain(installable)
-            .any(|here| wanted.is_none_or(|(_, version)| major(here) == major(version)))
+            .any(|available| required.is_none_or(|(_, version)| major(available) == major(version)))
         {
             return Ok(());
         }
-        let version = wanted
+        let version = required
             .and_then(|(_, version)| major(version))
-            .map(|v| format!(" {v}"))
+            .map(|major| format!(" {major}"))
             .unwrap_or_default();
-        let others = if found.is_empty() {
+        let others = if installed.is_empty() {
             String::new()
         } else {
-            format!(" (installed: {})", found.join(", "))
+            format!(" (installed: {})", installed.join(", "))
         };
         missing.push(format!(
             "{}{version} is not installed on this host{others}: {}",
@@ -58,7 +58,7 @@ pub(crate) async fn refuse_missing_engine(
             info.install_advice(Distribution::detect(), false).hint
         ));
     }
-    let why = format!(
+    let message = format!(
         "{}. For unpacked packages, use --engine-dir or MAINSTAY_ENGINE_DIRS",
         missing.join("; ")
     );
@@ -66,6 +66,6 @@ pub(crate) async fn refuse_missing_engine(
     if missing.is_empty() {
         Ok(())
     } else {
-        Err(Error::conflict(ErrorCode::EngineNotInstalled, why))
+        Err(Error::conflict(ErrorCode::EngineNotInstalled, message))
     }
 }

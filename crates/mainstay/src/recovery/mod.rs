@@ -1,4 +1,5 @@
-//! Recovers Mainstay and its clusters on this machine. It starts servers, and no server uses it.
+//! Recovers Mainstay and its clusters on this machine. This module uses `server`, and `server` does
+//! not use it.
 
 pub mod all;
 pub mod command;

@@ -1,5 +1,5 @@
-//! What a recovery finds out about the machine that it runs on: its addresses, its disk, and which
-//! other hosts it reaches.
+//! Inspects the machine on which a recovery runs: its addresses, its disk, and the other hosts that
+//! it reaches.
 
 use mainstay_control::requests::restores::disaster::prepare::Addresses;
 use mainstay_model::{
@@ -16,7 +16,7 @@ use tokio::{net::TcpStream, time::timeout};
 /// A host that restarts its agent is back within this time.
 const HOSTS_ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
-/// The hosts on which no agent accepts a connection. Nothing is sent.
+/// Returns the hosts on which no agent accepts a connection. No request is sent.
 pub(super) async fn silent_hosts(hosts: Vec<Host>) -> Vec<Host> {
     let is_silent = async |host: Host| {
         let address = host.address?;
@@ -39,14 +39,14 @@ pub(super) fn has_data(data_dir: &Path, node: &NodeId) -> bool {
         .is_ok_and(|mut files| files.next().is_some())
 }
 
-/// Of the disk on which the directory is, or would be created.
+/// Returns the free space of the disk on which the directory is, or would be created.
 pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
     dir.ancestors()
         .find_map(|dir| rustix::fs::statvfs(dir).ok())
         .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// This machine's address on the route to `other`. No packet is sent.
+/// Returns this machine's address on the route to `other`. No packet is sent.
 pub(super) fn address_towards(other: IpAddr) -> Option<IpAddr> {
     let any: IpAddr =
         if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -58,9 +58,9 @@ pub(super) fn address_towards(other: IpAddr) -> Option<IpAddr> {
 /// The addresses that this machine takes in place of those of the lost one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Moves {
-    /// `None` if it stays.
+    /// The new address of the host, or `None` if it stays the same.
     pub host: Option<IpAddr>,
-    /// From and to.
+    /// The old and the new address of each endpoint that moves.
     pub endpoints: Vec<(IpAddr, IpAddr)>,
 }
 
@@ -71,8 +71,9 @@ pub(super) struct GivenAddresses {
     pub endpoints: Option<IpAddr>,
 }
 
-/// `towards` gives this machine's address on the route to another one, and the address itself if
-/// this machine has it. Unless the user says so, no endpoint moves to a public address.
+/// Chooses the new addresses. `towards` returns this machine's address on the route to another
+/// address, or that address if this machine has it. No endpoint moves to a public address unless
+/// the user gives one.
 pub(super) fn choose_addresses(
     old: &Addresses,
     given: GivenAddresses,
@@ -114,14 +115,14 @@ mod tests {
             (None, None, Some("127.0.0.1"), Some("127.0.0.1")),
             (Some("203.0.113.9"), Some("10.0.0.1"), None, Some("203.0.113.9")),
         ];
-        for (given, here, host, endpoint) in rows {
+        for (given, local, host, endpoint) in rows {
             let moves = choose_addresses(
                 &old,
                 GivenAddresses { host: None, endpoints: given.map(ip) },
-                |_| here.map(ip),
+                |_| local.map(ip),
             );
             let endpoints = Vec::from_iter(endpoint.map(|to| (ip("10.0.0.1"), ip(to))));
-            assert_eq!(moves, Moves { host: host.map(ip), endpoints }, "{given:?} {here:?}");
+            assert_eq!(moves, Moves { host: host.map(ip), endpoints }, "{given:?} {local:?}");
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::storages::open_storages;
 use crate::server::{
-    LINGER,
+    SHUTDOWN_GRACE,
     config::Config,
     data_dir::{self, local_storage},
     down, now, scratch_dir,
@@ -34,35 +34,36 @@ use std::{
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const SCRATCH: &str = "rehearsal";
 
 pub struct Request {
-    /// With the off-site storages only.
+    /// The kit, with only its off-site storages.
     pub kit: Kit,
     pub backup: Option<String>,
     pub options: Options,
-    /// The scratch directory is made in its data directory, which may be that of a running
-    /// Mainstay.
+    /// The scratch directory is created in this configuration's data directory, which may belong to
+    /// a running Mainstay.
     pub config: Config,
     /// The data directory whose downloaded builds are used.
     pub builds_from: PathBuf,
 }
 
-/// `None` if it was cancelled. An error only if the scratch directory cannot be made or deleted.
+/// Runs a rehearsal and returns its report, or `None` if it was cancelled. It returns an error only
+/// if the scratch directory cannot be created or deleted.
 pub(crate) async fn run(
     request: &Request,
     watcher: &dyn Watcher,
     cancel: &CancellationToken,
 ) -> Result<Option<Rehearsal>> {
     let scratch = data_dir::prepare(&scratch_dir::ensure(&request.config.data_dir, SCRATCH)?)?;
-    let running = |_| {
+    let already_running = |_| {
         Error::conflict(
             ErrorCode::Locked,
             format!("another rehearsal is running in {}", scratch.display()),
         )
     };
-    let _lock = data_dir::Lock::take(&scratch).map_err(running)?;
+    let _lock = data_dir::Lock::take(&scratch).map_err(already_running)?;
     let dir = scratch.join("data");
     clean_up(&dir).await?;
     let mut report = blank_report(now());
@@ -100,8 +101,8 @@ async fn rehearse(
     watcher: &dyn Watcher,
 ) -> Result<()> {
     if request.kit.storages.is_empty() {
-        let why = "the kit names no off-site storage; add one with `mainstay storage add`, and save the kit again";
-        return Err(Error::conflict(ErrorCode::NoBackups, why));
+        let message = "the kit names no off-site storage; add one with `mainstay storage add`, and save the kit again";
+        return Err(Error::conflict(ErrorCode::NoBackups, message));
     }
     let read_only = ReadOnly::default();
     let opened = open_storages(read_only.clone())?;
@@ -116,8 +117,8 @@ async fn rehearse(
     };
     let (staged, _) = mainstay_recovery::stage(&opened.storages, &stage).await?;
     let storage = staged.storage_name().await;
-    (report.storage, report.control_plane_as_of) =
-        (Some(storage.clone()), Some(staged.backup.created_at));
+    report.storage = Some(storage.clone());
+    report.control_plane_as_of = Some(staged.backup.created_at);
     watcher.note(&format!(
         "Mainstay's own data of {} comes from storage {storage}",
         staged.backup.created_at
@@ -125,7 +126,7 @@ async fn rehearse(
     let coverage = coverage::load(&staged.store, &request.options).await?;
     report.warnings = [staged.warnings, coverage.notes].concat();
     data_dir::prepare(dir)?;
-    borrow_builds(&request.builds_from, dir)?;
+    link_builds(&request.builds_from, dir)?;
     let config =
         Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
     let agent = serve_agent(&config, dir, None).await?;
@@ -138,7 +139,7 @@ async fn rehearse(
             ..Default::default()
         },
         runner_options: RunnerOptions::default(),
-        // Only tasks and other operations than a restore test use these.
+        // A restore test uses none of these three.
         notifiers: Arc::new(mainstay_notifiers::OpenNotifiers),
         providers: Arc::new(mainstay_providers::OpenProviders),
         ssh: Arc::new(mainstay_providers::OpenSsh),
@@ -149,8 +150,8 @@ async fn rehearse(
     let runner = app.runner.start(stop.clone()).await;
     let clusters = rehearse::all(&app, &request.options, report.started_at, watcher).await;
     stop.cancel();
-    let _ = tokio::time::timeout(LINGER, runner).await;
-    agent.end().await;
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, runner).await;
+    agent.shut_down().await;
     staged.store.close().await;
     report.clusters = clusters?;
     if coverage.unread.is_empty() {
@@ -159,9 +160,9 @@ async fn rehearse(
     Err(Error::unavailable(ErrorCode::StorageUnreachable, coverage.unread.join("; ")))
 }
 
-/// Packages that an installation has downloaded are not downloaded again. They are only linked, and
-/// never changed.
-fn borrow_builds(from: &Path, to: &Path) -> Result<()> {
+/// Links the packages that an installation has downloaded, so that they are not downloaded again.
+/// They are never changed.
+fn link_builds(from: &Path, to: &Path) -> Result<()> {
     let Ok(files) = std::fs::read_dir(Installs::cache_in(&from.join("engines")).dir()) else {
         return Ok(());
     };
@@ -177,7 +178,7 @@ fn borrow_builds(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Also for what a killed rehearsal has left.
+/// Stops the processes of a rehearsal and deletes its data, also after the rehearsal was killed.
 async fn clean_up(dir: &Path) -> Result<()> {
     if dir.join("agent").exists() {
         down::stop_engines(dir).await?;
@@ -190,9 +191,9 @@ async fn clean_up(dir: &Path) -> Result<()> {
 
 // ---- beside a running Mainstay ----
 
-struct Log;
+struct LogWatcher;
 
-impl Watcher for Log {
+impl Watcher for LogWatcher {
     fn note(&self, text: &str) {
         tracing::info!("rehearsal: {text}");
     }
@@ -209,7 +210,7 @@ pub(crate) fn start(app: Arc<App>, config: Config, shutdown: CancellationToken) 
                 "could not clean up after an interrupted rehearsal: {e}"
             );
         }
-        while shutdown.run_until_cancelled(tokio::time::sleep(POLL)).await.is_some() {
+        while shutdown.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             if let Err(e) = run_if_due(&app, &config, &shutdown).await {
                 tracing::warn!(
                     inside = e.internal_detail,
@@ -235,8 +236,9 @@ async fn run_if_due(app: &App, config: &Config, shutdown: &CancellationToken) ->
         return Ok(());
     }
     let started_at = now();
-    let ran = async { run(&own_request(app, config).await?, &Log, shutdown).await }.await;
-    let Some(report) = ran.unwrap_or_else(|e| {
+    let result =
+        async { run(&build_request(app, config).await?, &LogWatcher, shutdown).await }.await;
+    let Some(report) = result.unwrap_or_else(|e| {
         Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })
     }) else {
         return Ok(());
@@ -244,7 +246,8 @@ async fn run_if_due(app: &App, config: &Config, shutdown: &CancellationToken) ->
     rehearsals::record(app, report).await
 }
 
-async fn own_request(app: &App, config: &Config) -> Result<Request> {
+/// Builds the request with which the running Mainstay rehearses its own recovery.
+async fn build_request(app: &App, config: &Config) -> Result<Request> {
     let (_, kit) = control_plane_kit::make(app).await?;
     let kit = Kit {
         key: kit.key,

@@ -24,7 +24,7 @@ pub(super) struct Staging {
 impl Staging {
     /// Locks the data directory, which must have no control plane. A dry run leaves it alone.
     pub(super) async fn begin(dir: &Path, is_dry_run: bool) -> Result<Staging> {
-        refuse_another(dir)?;
+        refuse_existing_installation(dir)?;
         if is_dry_run {
             let name = format!("mainstay-plan-{:016x}", rand::random::<u64>());
             let data_dir = data_dir::resolve(dir)?;
@@ -35,7 +35,7 @@ impl Staging {
         let data_dir = data_dir::prepare(dir)?;
         orphans::refuse(&data_dir).await?;
         let lock = data_dir::Lock::take(&data_dir)?;
-        refuse_another(&data_dir)?;
+        refuse_existing_installation(&data_dir)?;
         let scratch = scratch_dir::ensure(&data_dir, scratch_dir::STAGING)?;
         Ok(Staging { data_dir, scratch, is_new, _lock: Some(lock) })
     }
@@ -56,30 +56,31 @@ impl Drop for Staging {
     }
 }
 
-/// Directories of nodes may be there, their engines running: they are found again. A store is not
-/// written over.
-pub(super) fn refuse_another(dir: &Path) -> Result<()> {
+/// Fails if the directory already has a control plane. It may have the directories of nodes, even
+/// with running engines, which are adopted later.
+pub(super) fn refuse_existing_installation(dir: &Path) -> Result<()> {
     if !dir.join(DATABASE).exists() && !dir.join(mainstay_agent::STANDBY).exists() {
         return Ok(());
     }
-    let why = format!(
+    let message = format!(
         "{} already has the data of a Mainstay, which is not overwritten; use an empty --data-dir",
         dir.display()
     );
-    Err(Error::conflict(ErrorCode::DataDirUsed, why))
+    Err(Error::conflict(ErrorCode::DataDirUsed, message))
 }
 
-/// Other hosts and clients trust only this CA. One that an empty installation has made here is kept
-/// beside it. Returns whether there is a CA now that they may know.
+/// Installs the recovered CA, the only one that other hosts and clients trust. A CA that an empty
+/// installation has created here is kept beside it. Returns whether there is now a CA that they may
+/// know.
 fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
     if !CA.iter().all(|name| staging.join(name).exists()) {
         return Ok(CA.iter().all(|name| tls.join(name).exists()));
     }
-    data_dir::private(tls)?;
+    data_dir::create_private(tls)?;
     for name in CA {
         let recovered = std::fs::read(staging.join(name))?;
         let file = tls.join(name);
-        if std::fs::read(&file).is_ok_and(|there| there != recovered) {
+        if std::fs::read(&file).is_ok_and(|existing| existing != recovered) {
             std::fs::rename(&file, tls.join(format!("{name}.before-recovery")))?;
         }
         data_dir::write_secret(&file, &recovered)?;
@@ -87,15 +88,15 @@ fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// The database last: with it the control plane is there. Returns whether there is a CA that other
-/// hosts may know.
+/// Moves the files into the data directory, the database last. Returns whether there is a CA that
+/// other hosts may know.
 pub(super) fn publish(staging: Staging) -> Result<bool> {
     let dir = &staging.data_dir;
     let staging = &staging.files();
     let has_ca = publish_ca(staging, &tls::authority_dir(dir))?;
     let agent = dir.join("agent");
     DirBuilder::new().recursive(true).mode(0o700).create(&agent)?;
-    // Of a data directory whose nodes are there, its own says whose they are.
+    // A data directory that has nodes keeps its installation file, which says whose nodes they are.
     if !agent.join(INSTALLATION).exists() {
         std::fs::rename(staging.join(INSTALLATION), agent.join(INSTALLATION))?;
     }

@@ -7,14 +7,14 @@ use mainstay_drivers::storage::{DiscoveredRepository, ObjectVersions, StorageSpe
 use mainstay_model::{Result, Secret};
 use mainstay_storages::{Borg, OpenStorages, ReadOnly};
 
-/// Every kind of storage, without a data directory: what a tool needs of one is in a temporary
-/// place.
+/// Storages of every kind, opened without a data directory. The files that their tools need are in
+/// a temporary directory.
 pub(super) struct ScratchStorages {
     pub storages: OpenStorages,
     _scratch: tempfile::TempDir,
 }
 
-/// It only reads.
+/// Opens the storages for reading only.
 pub(super) fn open_storages(read_only: ReadOnly) -> Result<ScratchStorages> {
     let scratch = tempfile::Builder::new().prefix("mainstay-recover-").tempdir()?;
     let borg = Borg::new(open_runtime(scratch.path())?, scratch.path().join("borg"));
@@ -24,11 +24,14 @@ pub(super) fn open_storages(read_only: ReadOnly) -> Result<ScratchStorages> {
     })
 }
 
-pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<DiscoveredRepository>> {
+pub(crate) async fn find_repositories(
+    spec: &StorageSpec,
+    key: &Secret,
+) -> Result<Vec<DiscoveredRepository>> {
     recovery::survey(&open_storages(ReadOnly::default())?.storages, spec, key, now()).await
 }
 
-pub(crate) async fn incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
+pub(crate) async fn find_incidents(spec: &StorageSpec) -> Result<Vec<Incident>> {
     Ok(deletions::incidents(
         OpenStorages::new().find_deletions(spec, None).await?.unwrap_or_default(),
     ))

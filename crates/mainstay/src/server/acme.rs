@@ -21,10 +21,10 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 const TASK: &str = "acme";
-/// The clock can jump, and a machine can be suspended.
+/// The longest sleep between two checks, as the clock can jump and a machine can be suspended.
 const LONGEST_SLEEP_SECONDS: f64 = 60.0;
 
-/// `None` without `--acme`.
+/// Reads the ACME settings from the flags. Returns `None` without `--acme`.
 pub fn settings(up: &Up) -> Result<Option<Settings>> {
     if !up.acme.acme {
         return Ok(None);
@@ -53,12 +53,12 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
 pub(super) fn start(
     app: &Arc<App>,
     config: &Config,
-    served: Option<&tls::HttpsConfig>,
+    https: Option<&tls::HttpsConfig>,
     data_dir: &Path,
     shutdown: &CancellationToken,
 ) {
     let Some(settings) = config.acme.clone() else { return };
-    let Some(certificates) = served.and_then(|served| served.acme.clone()) else { return };
+    let Some(certificates) = https.and_then(|https| https.acme.clone()) else { return };
     let file = tls::authority_dir(data_dir).join("acme.json");
     let stored = read_record(&file).inspect_err(|e| {
         tracing::error!("{} cannot be read, and is replaced: {e}", file.display())
@@ -113,8 +113,9 @@ impl Renewal {
         }
     }
 
-    /// A failure leaves the renewal where it was, so it raises no alert.
-    async fn ask_ca_if_due(&mut self) {
+    /// Asks the CA when to renew the certificate, if that is due. A failure leaves the planned
+    /// renewal unchanged, so it raises no alert.
+    async fn fetch_advice_if_due(&mut self) {
         let now = super::now();
         let Some(issued) = self.record.due_for_check(now) else { return };
         let advice = acme::fetch_renewal_advice(&self.record.settings, issued, now).await;
@@ -130,7 +131,7 @@ impl Renewal {
     }
 
     async fn order_if_due(&mut self) -> Result<()> {
-        self.ask_ca_if_due().await;
+        self.fetch_advice_if_due().await;
         let now = super::now();
         if now < self.record.next_order(now) {
             return if self.is_saved { Ok(()) } else { self.save() };
@@ -145,7 +146,7 @@ impl Renewal {
         saved
     }
 
-    /// The CA is not asked unless a restart would know of the attempt.
+    /// Orders a certificate. The attempt is saved first, so that it is known after a restart.
     async fn order(&mut self) -> Result<IssuedCertificate, Failure> {
         self.save()
             .map_err(|e| Failure::new(format!("{e}; check the disk of the data directory")))?;

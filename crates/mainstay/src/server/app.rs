@@ -25,12 +25,12 @@ pub(super) async fn open_app(
     listen: SocketAddr,
     certificate: Option<Certificate>,
     store: Store,
-    serving: &ServedAgent,
-    seat: Option<&ControlPlaneConfig>,
+    served_agent: &ServedAgent,
+    control_plane: Option<&ControlPlaneConfig>,
 ) -> Result<Arc<App>> {
     let options = ControlOptions {
         dashboard_url: Some(
-            config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some())),
+            config.public_url.clone().unwrap_or_else(|| local_url(listen, certificate.is_some())),
         ),
         certificate,
         ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(
@@ -42,7 +42,9 @@ pub(super) async fn open_app(
         wal_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
         default_storage: local_storage(
-            &seat.and_then(ControlPlaneConfig::elsewhere).map_or(data_dir.into(), |(dir, _)| dir),
+            &control_plane
+                .and_then(ControlPlaneConfig::remote_origin)
+                .map_or(data_dir.into(), |(dir, _)| dir),
         ),
         plans_file: Some(data_dir.join(plans_file::NAME)),
         self_backup_dir: Some(data_dir.join(mainstay_agent::COPIES)),
@@ -53,10 +55,10 @@ pub(super) async fn open_app(
             .machine_timeout
             .unwrap_or(ControlOptions::default().machine_timeout),
         external_etcd: config.etcd.clone(),
-        standby_secret: seat.map(|seat| seat.own.shared.clone()),
+        standby_secret: control_plane.map(|control_plane| control_plane.own.shared.clone()),
         ..ControlOptions::default()
     };
-    let agent = mainstay_rpc::AgentClient::local(serving.socket.clone())?;
+    let agent = mainstay_rpc::AgentClient::local(served_agent.socket.clone())?;
     let notifiers = Arc::new(mainstay_notifiers::OpenNotifiers);
     let providers = Arc::new(mainstay_providers::OpenProviders);
     let ssh = Arc::new(mainstay_providers::OpenSsh);
@@ -70,17 +72,20 @@ pub(super) async fn open_app(
     let app = App::open(parts).await?;
     hosts::open(
         &app,
-        Arc::new(network::Hosts(data_dir.into(), config.shared_address.names())),
+        Arc::new(network::Hosts {
+            data_dir: data_dir.into(),
+            endpoint_names: config.shared_address.names(),
+        }),
         config.host_address,
         config.host_listen_address,
     )
     .await?;
-    hosts::claims::open(&app, serving.claims.clone()).await?;
+    hosts::claims::open(&app, served_agent.claims.clone()).await?;
     Ok(app)
 }
 
-/// Where the server is reached from this machine.
-pub(super) fn url_here(address: SocketAddr, tls: bool) -> String {
+/// Returns the URL at which this machine reaches the server.
+pub(super) fn local_url(address: SocketAddr, tls: bool) -> String {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),

@@ -10,13 +10,14 @@ use tokio_util::sync::CancellationToken;
 pub(super) enum ClaimStatus {
     Leads,
     Replaced,
-    /// It was replaced, and its agent has already begun to take part in failover.
+    /// The control plane was replaced, and its agent has already begun to take part in failover.
     MustRestart,
 }
 
+/// Decides at the start whether this control plane leads, and makes it step down if not.
 pub(super) async fn settle(
     app: &Arc<App>,
-    serving: &ServedAgent,
+    served_agent: &ServedAgent,
     data_dir: &Path,
     shutdown: &CancellationToken,
 ) -> Result<ClaimStatus> {
@@ -40,12 +41,12 @@ pub(super) async fn settle(
         )));
     }
     match app.leadership.replaced() {
-        Some(replaced) => step_down(app, &replaced, serving, data_dir).await,
+        Some(replaced) => step_down(app, &replaced, served_agent, data_dir).await,
         None => {
-            serving.agent.set_claim(app.leadership.claim.get()).await;
+            served_agent.agent.set_claim(app.leadership.claim.get()).await;
             if data_dir::is_marked_replaced(data_dir) {
                 std::fs::remove_file(data_dir::replaced_marker(data_dir))?;
-                serving.start_failover();
+                served_agent.start_failover();
             }
             Ok(ClaimStatus::Leads)
         }
@@ -55,7 +56,7 @@ pub(super) async fn settle(
 async fn step_down(
     app: &App,
     replaced: &ReplacementCause,
-    serving: &ServedAgent,
+    served_agent: &ServedAgent,
     data_dir: &Path,
 ) -> Result<ClaimStatus> {
     claims::record_replacement(app, replaced).await?;
@@ -67,7 +68,7 @@ async fn step_down(
         "{}; `mainstay status` says how to save its data and stop it",
         replaced.to_error()
     );
-    if let Err(e) = serving.agent.retire().await {
+    if let Err(e) = served_agent.agent.retire().await {
         tracing::error!(
             inside = e.internal_detail,
             "nodes of this machine may still reach other hosts; run `mainstay down --engines`: {e}"

@@ -16,22 +16,25 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-const REPORT_EVERY: Duration = Duration::from_secs(10);
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For a host that joined. Returns when the machine has the address.
+/// Reports the missing address of a joined host until the machine has it, and logs an error if the
+/// machine is a clone.
 pub(super) async fn watch_as_member(first: AgentClient, name: String, address: IpAddr) {
     let mut is_logged = false;
     while lacks_address(address) {
-        if matches!(timeout(REPORT_EVERY, first.call(&ReportMissingAddress {})).await, Ok(Ok(true)))
-            && !is_logged
+        if matches!(
+            timeout(REPORT_INTERVAL, first.call(&ReportMissingAddress {})).await,
+            Ok(Ok(true))
+        ) && !is_logged
         {
             is_logged = true;
             tracing::error!(
                 "this machine is a clone of host {name}, which runs at {address}; stop it with `mainstay down --engines`"
             );
         }
-        sleep(REPORT_EVERY).await;
+        sleep(REPORT_INTERVAL).await;
     }
 }
 
@@ -41,17 +44,18 @@ pub(super) async fn is_original_at(data_dir: &Path, address: IpAddr) -> bool {
         mainstay_agent::dial(data_dir, (address, AGENT_PORT).into(), None),
         "no answer",
     );
-    matches!(timeout(ANSWERS_WITHIN, original.call(&ReportMissingAddress {})).await, Ok(Ok(true)))
+    matches!(timeout(ANSWER_TIMEOUT, original.call(&ReportMissingAddress {})).await, Ok(Ok(true)))
 }
 
-/// Returns when the machine has the address.
+/// Makes the control plane step down if its original answers at the missing address. Returns when
+/// the machine has the address.
 pub(super) async fn watch_as_first_host(app: Arc<App>, first: Host, data_dir: PathBuf) {
     let Some((address, local)) = first.address.zip(first.local_address()) else { return };
     while lacks_address(local) {
-        // If the address has come meanwhile, the answer is this machine's own.
+        // If the address has appeared meanwhile, this machine has answered itself.
         if is_original_at(&data_dir, address).await && lacks_address(local) {
             app.leadership.step_down(ReplacementCause::CloneOf { address });
         }
-        sleep(REPORT_EVERY).await;
+        sleep(REPORT_INTERVAL).await;
     }
 }

@@ -16,47 +16,48 @@ use tokio_util::sync::CancellationToken;
 /// Starts the task that runs rehearsals. It ends after the shutdown, when it has cleaned up.
 pub type StartRehearsals = fn(Arc<App>, Config, CancellationToken) -> JoinHandle<()>;
 
-/// Everything `up` was told, resolved and checked.
+/// The options of `mainstay up`, resolved and checked.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
     pub endpoint_address: Option<IpAddr>,
     pub shared_address: fleet::SharedAddress,
-    /// Where other hosts reach this one. It is remembered.
+    /// The address at which other hosts reach this one. It is stored for later starts.
     pub host_address: Option<IpAddr>,
     pub host_listen_address: Option<IpAddr>,
     /// The members of the user's own etcd, and the login there.
     pub etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
     pub store_file: Option<PathBuf>,
-    /// `agent run` has none of the flags of a control plane.
-    pub is_of_agent: bool,
+    /// Whether `mainstay agent run` started this process. That command has no flags for a control
+    /// plane.
+    pub is_agent: bool,
     pub log_spool_bytes: u64,
     pub engine_user: Option<String>,
     pub engine_dirs: Vec<PathBuf>,
     pub catalogue: Catalogue,
     pub public_url: Option<String>,
-    /// Certificate and key, where HTTPS is served with one's own.
+    /// The files with the user's own certificate and key for HTTPS.
     pub tls: Option<(PathBuf, PathBuf)>,
     pub acme: Option<mainstay_identity::acme::Settings>,
     pub copy_again_after: u32,
-    /// Below these a project's owner may add storages.
+    /// The directories below which a project's owner may add storages.
     pub storage_roots: Vec<PathBuf>,
     pub lease_ms: Option<u64>,
     pub machine_timeout: Option<Duration>,
     /// The directory in which a test names the steps at which operations pause.
     pub pause_dir: Option<PathBuf>,
     pub tasks: tasks::Overrides,
-    /// Whether a recovery runs this server, and not a user who means to go on with it.
+    /// Whether a recovery runs this server only for its own duration.
     pub is_recovering: bool,
-    /// A server without it runs no rehearsals.
+    /// Starts the task of rehearsals. A server without it runs none.
     pub rehearsals: Option<StartRehearsals>,
-    /// For a rehearsal, whose storages refuse every write.
+    /// Set in a rehearsal, whose storages refuse every write.
     pub read_only: Option<mainstay_storages::ReadOnly>,
 }
 
 impl Config {
-    /// On a free port of loopback.
+    /// Returns the default options, with the API on a free port of the loopback address.
     pub fn local(data_dir: PathBuf, engine_dirs: Vec<PathBuf>) -> Config {
         Config {
             data_dir,
@@ -67,7 +68,7 @@ impl Config {
             host_listen_address: None,
             etcd: None,
             store_file: None,
-            is_of_agent: false,
+            is_agent: false,
             log_spool_bytes: 4 << 30,
             engine_user: None,
             engine_dirs,

@@ -1,5 +1,5 @@
-//! The seat: the settings and secrets that a host needs to run the control plane when Mainstay's
-//! database is in PostgreSQL. The first host creates the seat and gives it to its standbys.
+//! The settings and secrets that a host needs to run the control plane when Mainstay's database is
+//! in PostgreSQL. The first host creates them and gives them to its standbys.
 
 use super::{config::Config, data_dir, membership, now, tls};
 use mainstay_agent::{DATABASE, STANDBY};
@@ -22,15 +22,16 @@ use std::{
 
 #[derive(Debug, Clone)]
 pub struct ControlPlaneConfig {
+    /// This host's part, which is what the file holds. It contains `shared` as JSON.
     pub own: StandbyConfig,
     pub shared: SharedConfig,
 }
 
-/// The same on all hosts.
+/// The part of the configuration that is the same on all hosts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SharedConfig {
     pub url: Secret,
-    /// Of the store's secrets, hexadecimal.
+    /// The key of the store's secrets, in hexadecimal.
     key: Secret,
     ca: [Secret; 2],
     /// The host that was given the flags below. It has the storage `local`, in its data directory.
@@ -74,40 +75,44 @@ impl ControlPlaneConfig {
         }))
     }
 
-    /// The seat after a start with these flags. The first start with a URL moves the database.
+    /// Returns the configuration for a start with these flags, and saves it. The first start with a
+    /// URL moves the database to PostgreSQL.
     pub async fn prepare(config: &Config, data_dir: &Path) -> Result<Option<ControlPlaneConfig>> {
-        let given = config.store_file.as_deref().map(url).transpose()?;
-        let known = ControlPlaneConfig::read(data_dir)?;
-        let mut given = given;
-        if let (Some(seat), Some(url)) = (&known, &given)
-            && seat.shared.url != *url
-            && let Err(e) = require(url, DatabaseStatus::InUse).await
+        let mut given = config.store_file.as_deref().map(read_url).transpose()?;
+        let saved = ControlPlaneConfig::read(data_dir)?;
+        if let (Some(control_plane), Some(url)) = (&saved, &given)
+            && control_plane.shared.url != *url
+            && let Err(e) = require_status(url, DatabaseStatus::InUse).await
         {
-            // Its nodes need their agent.
+            // This is not fatal, because the host's nodes need their agent.
             tracing::error!("{}; Mainstay goes on with the database that it had", e.message);
             given = None;
         }
-        let seat = match (known, given) {
+        let control_plane = match (saved, given) {
             (None, None) => return Ok(None),
-            // It may have been the first host once, and its nodes need their agent.
+            // This is not fatal: the host may have been the first one once, and its nodes need
+            // their agent.
             (None, Some(_)) if membership::has_joined(data_dir) => {
                 tracing::warn!(
                     "--store-file is ignored on an agent; to make it a standby, run `mainstay host set NAME --standby on`"
                 );
                 return Ok(None);
             }
-            (None, Some(url)) => share(config, data_dir, url).await?,
-            (Some(seat), None) if !seat.is_set_by(config) => return Ok(Some(seat)),
-            (Some(mut seat), Some(url)) if !seat.is_set_by(config) => {
-                seat.shared.url = url;
-                seat.own.shared =
-                    Secret::new(serde_json::to_string(&seat.shared).map_err(Error::internal)?);
-                seat
+            (None, Some(url)) => move_to_postgres(config, data_dir, url).await?,
+            (Some(control_plane), None) if !control_plane.is_set_by(config) => {
+                return Ok(Some(control_plane));
+            }
+            (Some(mut control_plane), Some(url)) if !control_plane.is_set_by(config) => {
+                control_plane.shared.url = url;
+                control_plane.own.shared = Secret::new(
+                    serde_json::to_string(&control_plane.shared).map_err(Error::internal)?,
+                );
+                control_plane
             }
             (Some(ControlPlaneConfig { own, shared }), url) => {
                 let own =
                     StandbyConfig { address: config.host_address.unwrap_or(own.address), ..own };
-                ControlPlaneConfig::of(
+                ControlPlaneConfig::from_flags(
                     config,
                     own,
                     url.unwrap_or(shared.url),
@@ -118,15 +123,15 @@ impl ControlPlaneConfig {
         };
         data_dir::write_secret(
             &data_dir.join(STANDBY),
-            &serde_json::to_vec(&seat.own).map_err(Error::internal)?,
+            &serde_json::to_vec(&control_plane.own).map_err(Error::internal)?,
         )?;
         if data_dir.join(DATABASE).exists() {
             std::fs::rename(data_dir.join(DATABASE), data_dir.join(format!("{DATABASE}.moved")))?;
         }
-        Ok(Some(seat))
+        Ok(Some(control_plane))
     }
 
-    fn of(
+    fn from_flags(
         config: &Config,
         own: StandbyConfig,
         url: Secret,
@@ -170,14 +175,14 @@ impl ControlPlaneConfig {
         })
     }
 
-    /// The data directory and the name of the origin, if that is another host.
-    pub fn elsewhere(&self) -> Option<(PathBuf, String)> {
+    /// Returns the data directory and the name of the origin, if that is another host.
+    pub fn remote_origin(&self) -> Option<(PathBuf, String)> {
         (self.shared.origin != self.own.host).then(|| self.shared.origin_dir.clone())
     }
 
-    /// Whether these flags count, and not the shared ones.
+    /// Whether this process's flags apply in place of the shared ones.
     fn is_set_by(&self, config: &Config) -> bool {
-        self.shared.origin == self.own.host && !config.is_of_agent
+        self.shared.origin == self.own.host && !config.is_agent
     }
 
     pub fn sealer(&self) -> Result<Sealer> {
@@ -186,20 +191,20 @@ impl ControlPlaneConfig {
             .ok_or_else(|| Error::integrity("the key of Mainstay's database is damaged"))
     }
 
-    /// Makes the data directory that of the first host, and returns the flags for that: those of
-    /// the origin, with this host's address.
-    pub fn lead(&self, own: Config, data_dir: &Path) -> Result<Config> {
+    /// Prepares the data directory for leading, and returns the options for that: those of the
+    /// origin, with this host's address.
+    pub fn lead(&self, config: Config, data_dir: &Path) -> Result<Config> {
         let shared = self.shared.clone();
         let address = self.own.address;
-        if self.is_set_by(&own) {
-            return Ok(own);
+        if self.is_set_by(&config) {
+            return Ok(config);
         }
-        data_dir::private(&tls::authority_dir(data_dir))?;
+        data_dir::create_private(&tls::authority_dir(data_dir))?;
         ca_files(data_dir)
             .iter()
             .zip(&shared.ca)
             .try_for_each(|(file, pem)| data_dir::write_secret(file, pem.reveal().as_bytes()))?;
-        let is_same = shared.listen.ip().is_loopback() || shared.listen.ip().is_unspecified();
+        let keeps_listen = shared.listen.ip().is_loopback() || shared.listen.ip().is_unspecified();
         let SharedConfig {
             shared_address,
             public_url,
@@ -210,22 +215,28 @@ impl ControlPlaneConfig {
             ..
         } = shared;
         Ok(Config {
-            listen: if is_same { shared.listen } else { (address, shared.listen.port()).into() },
+            listen: if keeps_listen {
+                shared.listen
+            } else {
+                (address, shared.listen.port()).into()
+            },
             endpoint_address: shared.has_endpoint_address.then_some(address),
             shared_address,
             public_url,
-            acme: shared.acme.filter(|_| own.tls.is_none()),
+            acme: shared.acme.filter(|_| config.tls.is_none()),
             log_spool_bytes,
             copy_again_after,
             storage_roots,
             etcd,
-            ..own
+            ..config
         })
     }
 }
 
-fn url(file: &Path) -> Result<Secret> {
-    let invalid = |why: String| Error::invalid("store_file", format!("{} {why}", file.display()));
+/// Reads the database's URL from `--store-file`.
+fn read_url(file: &Path) -> Result<Secret> {
+    let invalid =
+        |reason: String| Error::invalid("store_file", format!("{} {reason}", file.display()));
     let read = std::fs::read(file).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
     let text = read.map_err(|e| invalid(format!("cannot be read: {e}")))?;
     let url = text.trim().trim_matches(['"', '\'']);
@@ -235,30 +246,36 @@ fn url(file: &Path) -> Result<Secret> {
     })
 }
 
-async fn require(url: &Secret, wanted: DatabaseStatus) -> Result<()> {
-    let why = match lease::inspect(url.reveal()).await {
-        Ok(found) if found == wanted => return Ok(()),
-        Err(why) => format!("cannot be used: {why}"),
+/// Fails unless the database has this status.
+async fn require_status(url: &Secret, expected: DatabaseStatus) -> Result<()> {
+    let reason = match lease::inspect(url.reveal()).await {
+        Ok(status) if status == expected => return Ok(()),
+        Err(reason) => format!("cannot be used: {reason}"),
         Ok(DatabaseStatus::Foreign(table)) => format!("has the table {table}; Mainstay needs a database of its own"),
         Ok(DatabaseStatus::InUse) => "belongs to another control plane; use an empty one, or join that installation as a standby".into(),
         Ok(DatabaseStatus::Free) => "is empty; to change the server, copy Mainstay's database there first".into(),
     };
     // No part of the URL is shown: a password can be in two places of it.
-    Err(Error::conflict(ErrorCode::StoreUnusable, format!("the database in --store-file {why}")))
+    Err(Error::conflict(ErrorCode::StoreUnusable, format!("the database in --store-file {reason}")))
 }
 
-/// Can be repeated until the seat is saved.
-async fn share(config: &Config, data_dir: &Path, url: Secret) -> Result<ControlPlaneConfig> {
-    require(&url, DatabaseStatus::Free).await?;
+/// Copies Mainstay's database to PostgreSQL. It can be repeated until the configuration is saved.
+async fn move_to_postgres(
+    config: &Config,
+    data_dir: &Path,
+    url: Secret,
+) -> Result<ControlPlaneConfig> {
+    require_status(&url, DatabaseStatus::Free).await?;
     let sealer = data_dir::sealer(data_dir)?;
     let key = Secret::new(hex::encode(sealer.reveal_key()));
-    let shared = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
-    let file = Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE))?, sealer).await?;
-    let first = become_first::share(&file, &shared, config.host_address, now()).await;
-    tokio::join!(file.close(), shared.close());
+    let postgres = Store::open(url.reveal(), data_dir::sealer(data_dir)?).await?;
+    let sqlite =
+        Store::open(&mainstay_store::sqlite_url(&data_dir.join(DATABASE))?, sealer).await?;
+    let first = become_first::share(&sqlite, &postgres, config.host_address, now()).await;
+    tokio::join!(sqlite.close(), postgres.close());
     let first = first?;
     Authority::open(&tls::authority_dir(data_dir), now())?;
-    let [certificate, private] =
+    let [certificate, private_key] =
         ca_files(data_dir).map(|file| std::fs::read_to_string(file).map(Secret::new));
     let name = if first.name.is_empty() {
         rustix::system::uname().nodename().to_string_lossy().into_owned()
@@ -267,17 +284,17 @@ async fn share(config: &Config, data_dir: &Path, url: Secret) -> Result<ControlP
     };
     let address = first.address.ok_or_else(|| Error::internal("the first host has no address"))?;
     tracing::info!("Mainstay's database was copied to PostgreSQL");
-    ControlPlaneConfig::of(
+    ControlPlaneConfig::from_flags(
         config,
         StandbyConfig { host: first.id, name, address, shared: Secret::new("") },
         url,
         key,
-        [certificate?, private?],
+        [certificate?, private_key?],
     )
 }
 
-/// An agent's own key for its files, and the store's for the tickets that the control plane gives
-/// other hosts.
+/// Uses the agent's own key for its files, and the store's key for the tickets that the control
+/// plane gives to other hosts.
 pub struct DualSealer {
     pub own: Sealer,
     pub store: Sealer,

@@ -15,17 +15,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Created if necessary. Engine users can pass through the top directory, but only Mainstay's user
-/// can list it.
+/// Creates the directory if necessary, and returns its canonical path. Engine users can pass
+/// through it, but only Mainstay's user can list it.
 pub fn prepare(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path)?;
     let mut builder = std::fs::DirBuilder::new();
-    let made = builder
+    let created = builder
         .recursive(true)
         .mode(0o755)
         .create(&absolute)
         .and_then(|()| set_mode(&absolute, 0o711));
-    made.map_err(|e| {
+    created.map_err(|e| {
         Error::failed(
             ErrorCode::DataDir,
             format!("cannot create or open the data directory {}: {e}", absolute.display()),
@@ -34,7 +34,7 @@ pub fn prepare(path: &Path) -> Result<PathBuf> {
     Ok(absolute.canonicalize()?)
 }
 
-/// The path without links, also if the directory does not exist any more.
+/// Returns the path without symbolic links, even if the directory no longer exists.
 pub fn resolve(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path)?;
     if let Ok(real) = absolute.canonicalize() {
@@ -46,8 +46,8 @@ pub fn resolve(path: &Path) -> Result<PathBuf> {
     }
 }
 
-/// A directory that only Mainstay's user can enter.
-pub fn private(path: &Path) -> Result<()> {
+/// Creates a directory that only Mainstay's user can enter.
+pub fn create_private(path: &Path) -> Result<()> {
     Ok(std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?)
 }
 
@@ -55,84 +55,86 @@ fn set_mode(path: &Path, mode: u32) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
-/// Held for as long as the process lives; the kernel gives it back however the process ends.
+/// The exclusive lock on a data directory. The kernel releases it however the process ends.
 pub struct Lock(File);
 
 pub fn lock_path(data_dir: &Path) -> PathBuf {
     data_dir.join("lock")
 }
 
-/// Written behind the pid of a process that holds the lock only until somebody else wants it.
-const MEANWHILE: &str = "meanwhile";
-/// How long such a process may take to leave.
-const LEAVES_WITHIN: Duration = Duration::from_secs(20);
-/// Somebody who asks who holds the lock is in its way for an instant.
-const LOOKS_WITHIN: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How often it is checked that the data directory is still there.
-const LOST_EVERY: Duration = Duration::from_secs(1);
+/// Follows the pid in the lock file if the holder exits as soon as another process wants the lock.
+const TEMPORARY: &str = "meanwhile";
+/// How long such a temporary holder may take to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long to retry if there is no holder. A process that checks for one blocks the lock for an
+/// instant.
+const CONTENTION_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// How often to check that the data directory still exists.
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Lock {
+    /// Takes the lock. A temporary holder is asked to exit first.
     pub fn take(data_dir: &Path) -> Result<Lock> {
-        let begun = Instant::now();
-        let mut asked = false;
+        let started = Instant::now();
+        let mut has_signalled = false;
         loop {
             if let Some(lock) = Lock::try_take(data_dir, "")? {
                 return Ok(lock);
             }
-            let held = held_by(data_dir);
-            let patience = match &held {
-                Some(held) if held.meanwhile => {
-                    if !std::mem::replace(&mut asked, true) {
-                        held.ask_to_leave();
+            let owner = lock_owner(data_dir);
+            let timeout = match &owner {
+                Some(owner) if owner.is_temporary => {
+                    if !std::mem::replace(&mut has_signalled, true) {
+                        owner.terminate();
                     }
-                    LEAVES_WITHIN
+                    EXIT_TIMEOUT
                 }
                 Some(_) => Duration::ZERO,
-                None => LOOKS_WITHIN,
+                None => CONTENTION_TIMEOUT,
             };
-            if begun.elapsed() >= patience {
-                let by =
-                    held.map_or("another process".into(), |held| format!("process {}", held.pid));
-                let why = format!(
-                    "the data directory {} is in use by {by}; stop that process with `mainstay down`, or use another --data-dir",
+            if started.elapsed() >= timeout {
+                let holder = owner
+                    .map_or("another process".into(), |owner| format!("process {}", owner.pid));
+                let message = format!(
+                    "the data directory {} is in use by {holder}; stop that process with `mainstay down`, or use another --data-dir",
                     data_dir.display()
                 );
-                return Err(Error::conflict(ErrorCode::DataDirLocked, why));
+                return Err(Error::conflict(ErrorCode::DataDirLocked, message));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    /// Ends when the data directory was deleted or replaced: another process may have locked the
-    /// new one.
+    /// Resolves when the data directory was deleted or replaced, as another process may have locked
+    /// the new one.
     pub fn lost(&self, data_dir: &Path) -> impl Future<Output = Error> + use<> {
-        let inode = |m: &Metadata| (m.dev(), m.ino());
-        let ours = self.0.metadata().ok().map(|m| inode(&m));
+        let inode = |metadata: &Metadata| (metadata.dev(), metadata.ino());
+        let locked = self.0.metadata().ok().map(|metadata| inode(&metadata));
         let path = lock_path(data_dir);
-        let why = format!(
+        let message = format!(
             "the data directory {} was deleted or replaced, so Mainstay stops. Its databases keep running until they are stopped: copy \
              data that you need from them now",
             data_dir.display()
         );
         async move {
             loop {
-                tokio::time::sleep(LOST_EVERY).await;
+                tokio::time::sleep(LOSS_CHECK_INTERVAL).await;
                 match std::fs::metadata(&path) {
-                    Ok(there) if ours.is_none_or(|ours| ours == inode(&there)) => {}
+                    Ok(current) if locked.is_none_or(|locked| locked == inode(&current)) => {}
                     Err(e) if e.kind() != io::ErrorKind::NotFound => {}
-                    _ => return Error::failed(ErrorCode::DataDirLost, why),
+                    _ => return Error::failed(ErrorCode::DataDirLost, message),
                 }
             }
         }
     }
 
-    /// Until somebody wants it who stays; `None` where one is there.
-    pub fn take_meanwhile(data_dir: &Path) -> Result<Option<Lock>> {
-        Lock::try_take(data_dir, MEANWHILE)
+    /// Takes the lock until another process wants it. Returns `None` if it is held already.
+    pub fn take_temporarily(data_dir: &Path) -> Result<Option<Lock>> {
+        Lock::try_take(data_dir, TEMPORARY)
     }
 
-    fn try_take(data_dir: &Path, how: &str) -> Result<Option<Lock>> {
+    fn try_take(data_dir: &Path, mode: &str) -> Result<Option<Lock>> {
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -144,7 +146,7 @@ impl Lock {
             return Ok(None);
         }
         file.set_len(0)?;
-        write!(file, "{}", format!("{} {how}", std::process::id()).trim_end())?;
+        write!(file, "{}", format!("{} {mode}", std::process::id()).trim_end())?;
         file.sync_all()?;
         Ok(Some(Lock(file)))
     }
@@ -152,24 +154,24 @@ impl Lock {
 
 struct LockOwner {
     pid: i32,
-    meanwhile: bool,
+    is_temporary: bool,
 }
 
 impl LockOwner {
-    fn ask_to_leave(&self) {
+    fn terminate(&self) {
         if let Some(pid) = Pid::from_raw(self.pid) {
-            // Who is gone by now has left.
+            // The process may have exited already.
             let _ = kill_process(pid, Signal::TERM);
         }
     }
 }
 
-/// The pid that holds the lock, if one does.
-pub fn holder(data_dir: &Path) -> Option<i32> {
-    held_by(data_dir).map(|held| held.pid)
+/// Returns the pid of the process that holds the lock, if any.
+pub fn lock_holder(data_dir: &Path) -> Option<i32> {
+    lock_owner(data_dir).map(|owner| owner.pid)
 }
 
-fn held_by(data_dir: &Path) -> Option<LockOwner> {
+fn lock_owner(data_dir: &Path) -> Option<LockOwner> {
     let mut file = File::open(lock_path(data_dir)).ok()?;
     if flock(&file, FlockOperation::NonBlockingLockShared).is_ok() {
         return None;
@@ -177,25 +179,25 @@ fn held_by(data_dir: &Path) -> Option<LockOwner> {
     let mut text = String::new();
     file.read_to_string(&mut text).ok()?;
     let mut words = text.split_whitespace();
-    let pid = words.next()?.parse().ok().filter(|p| *p > 1)?;
-    Some(LockOwner { pid, meanwhile: words.next() == Some(MEANWHILE) })
+    let pid = words.next()?.parse().ok().filter(|pid| *pid > 1)?;
+    Some(LockOwner { pid, is_temporary: words.next() == Some(TEMPORARY) })
 }
 
-/// The key that encrypts secrets: 32 random bytes that only Mainstay's user can read. If it is
-/// missing or damaged next to an existing store, that is an error: without it the secrets are lost,
-/// and a new key would hide that.
+/// Loads or creates the key that encrypts secrets: 32 random bytes that only Mainstay's user can
+/// read. A missing or damaged key next to an existing store is an error, because the secrets are
+/// lost without it and a new key would hide that.
 pub fn sealer(data_dir: &Path) -> Result<Sealer> {
     let path = data_dir.join("key");
     match std::fs::read(&path) {
         Ok(bytes) => {
             let mode = std::fs::metadata(&path)?.mode() & 0o777;
             if mode & 0o077 != 0 {
-                let why = format!(
+                let message = format!(
                     "other users can read {} (mode {mode:o}); to fix this: chmod 600 {}",
                     path.display(),
                     path.display()
                 );
-                return Err(Error::failed(ErrorCode::KeyExposed, why));
+                return Err(Error::failed(ErrorCode::KeyExposed, message));
             }
             let key: [u8; 32] = bytes.try_into().map_err(|_| {
                 Error::failed(
@@ -215,23 +217,24 @@ pub fn sealer(data_dir: &Path) -> Result<Sealer> {
 
 fn new_key(data_dir: &Path, path: &Path) -> Result<Sealer> {
     if data_dir.join("mainstay.db").exists() || data_dir.join(mainstay_agent::STANDBY).exists() {
-        let why = format!(
+        let message = format!(
             "{} is missing; without this key, the stored secrets cannot be read; restore the file from your backup",
             path.display()
         );
-        return Err(Error::failed(ErrorCode::KeyMissing, why));
+        return Err(Error::failed(ErrorCode::KeyMissing, message));
     }
     let sealer = Sealer::generate()?;
     write_secret(path, sealer.reveal_key())?;
     Ok(sealer)
 }
 
-/// Short, private to this installation's user, and empty after a reboot.
+/// Returns the directory for sockets. Its path is short, it is private to this user, and it is
+/// empty after a reboot.
 pub fn sockets_root() -> Result<PathBuf> {
     if rustix::process::geteuid().is_root() {
         return Ok("/run/mainstay".into());
     }
-    match std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|p| p.is_absolute()) {
+    match std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_absolute()) {
         Some(dir) => Ok(dir.join("mainstay")),
         None => {
             Ok(std::env::temp_dir()
@@ -240,23 +243,23 @@ pub fn sockets_root() -> Result<PathBuf> {
     }
 }
 
-/// A Unix socket's path fits in 107 bytes: where the one in the data directory does not, a short
-/// one below the sockets' root takes its place.
+/// Returns the path of a socket. A Unix socket's path must fit in 107 bytes, so one below
+/// [`sockets_root`] is used if the data directory's path is too long.
 pub fn socket(data_dir: &Path, name: &str) -> Result<PathBuf> {
-    let wanted = data_dir.join("agent").join(name);
-    if wanted.as_os_str().len() <= 90 {
-        return Ok(wanted);
+    let preferred = data_dir.join("agent").join(name);
+    if preferred.as_os_str().len() <= 90 {
+        return Ok(preferred);
     }
     use std::hash::{DefaultHasher, Hash, Hasher};
-    let mut h = DefaultHasher::new();
-    data_dir.hash(&mut h);
-    let dir = sockets_root()?.join(format!("{:016x}", h.finish()));
+    let mut hasher = DefaultHasher::new();
+    data_dir.hash(&mut hasher);
+    let dir = sockets_root()?.join(format!("{:016x}", hasher.finish()));
     std::fs::DirBuilder::new().recursive(true).mode(0o711).create(&dir)?;
     set_mode(&dir, 0o711)?;
     Ok(dir.join(name))
 }
 
-/// Where the storage `local` of a data directory lies.
+/// Returns the directory of the storage `local`.
 pub fn local_storage(data_dir: &Path) -> PathBuf {
     data_dir.join("storages/local")
 }
@@ -266,16 +269,17 @@ pub fn token_path(data_dir: &Path) -> PathBuf {
 }
 
 pub fn gateway_socket(data_dir: &Path) -> Result<PathBuf> {
-    // A folder of its own: the gateway makes it 0700.
-    let wanted = data_dir.join("agent/gateway/control.sock");
-    if wanted.as_os_str().len() <= 90 {
-        Ok(wanted)
+    // The socket needs its own directory, because the gateway sets its mode to 0700.
+    let preferred = data_dir.join("agent/gateway/control.sock");
+    if preferred.as_os_str().len() <= 90 {
+        Ok(preferred)
     } else {
         Ok(socket(data_dir, "x")?.with_file_name("gateway").join("control.sock"))
     }
 }
 
-/// The agent starts before Mainstay's own database is open, and has to know at once.
+/// The file that says that this control plane was replaced. The agent needs to know that before
+/// Mainstay's database is open.
 pub(super) fn replaced_marker(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/replaced")
 }
@@ -300,12 +304,12 @@ mod tests {
     fn a_lock_is_taken_once_and_names_its_holder() {
         let dir = scratch("lock");
         let lock = Lock::take(&dir).unwrap();
-        assert_eq!(holder(&dir), Some(std::process::id() as i32));
+        assert_eq!(lock_holder(&dir), Some(std::process::id() as i32));
         let e = Lock::take(&dir).err().unwrap();
         assert!(e.kind == ErrorKind::Conflict, "{e}");
         assert!(e.message.contains(&std::process::id().to_string()), "{e}");
         drop(lock);
-        assert_eq!(holder(&dir), None);
+        assert_eq!(lock_holder(&dir), None);
         std::fs::remove_dir_all(dir).unwrap();
     }
 

@@ -17,17 +17,18 @@ use std::{
     time::Duration,
 };
 
-/// What the packages look for in the log.
-const WAITS: &str = "Mainstay waits for its data:";
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The packages look for this text in the log.
+const WAITING_LINE: &str = "Mainstay waits for its data:";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// True also for a directory that cannot be read: opening it says why.
+/// Whether the directory has an installation. An unreadable one counts, so that opening it reports
+/// the real error.
 pub fn has_installation(dir: &Path) -> bool {
     [DATABASE, STANDBY].iter().any(|file| dir.join(file).try_exists().unwrap_or(true))
         || membership::has_joined(dir)
 }
 
-/// The second column of /etc/fstab or /proc/self/mounts.
+/// Parses the second column of /etc/fstab or /proc/self/mounts.
 fn mount_points(table: &str) -> Vec<PathBuf> {
     let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     let unescape =
@@ -48,7 +49,7 @@ struct DataDiskFacts {
     marked: Option<PathBuf>,
     /// The mount points in /etc/fstab that the directory is on or below.
     expected: Vec<PathBuf>,
-    /// `None` if that is not known.
+    /// The mount points that are mounted now, or `None` if they cannot be read.
     mounted: Option<Vec<PathBuf>>,
 }
 
@@ -59,9 +60,9 @@ enum MissingData {
     Installation,
 }
 
-/// An installation below a mount point that is not mounted is an old copy, or the empty one that
-/// the package started with.
-fn judge(facts: &DataDiskFacts) -> Option<MissingData> {
+/// Decides what is missing. An installation below a mount point that is not mounted does not count:
+/// it is an old copy, or the empty one that the package started with.
+fn find_missing(facts: &DataDiskFacts) -> Option<MissingData> {
     let is_missing = |point: &&PathBuf| {
         point.parent().is_some()
             && facts.mounted.as_ref().is_some_and(|mounted| !mounted.contains(point))
@@ -75,13 +76,13 @@ fn judge(facts: &DataDiskFacts) -> Option<MissingData> {
     (facts.marked.is_some() && !facts.has_installation).then_some(MissingData::Installation)
 }
 
-/// Why Mainstay must not start in this directory, and what to do.
-pub fn why_missing(dir: &Path) -> Option<String> {
+/// Returns why Mainstay must not start in this directory, and what to do.
+pub fn explain_missing(dir: &Path) -> Option<String> {
     let given = std::path::absolute(dir).ok()?;
     let real = data_dir::resolve(dir).ok()?;
     let has_installation = has_installation(&real);
     let marker = read_marker().filter(|marker| marker.data_dir == given || marker.data_dir == real);
-    // A person who starts an installation that is there is not held to /etc/fstab.
+    // /etc/fstab is ignored if a person starts an existing installation by hand.
     let uses_fstab = !has_installation || marker.is_some() || marker_of_service().is_some();
     let fstab = read_mount_points("/etc/fstab").filter(|_| uses_fstab).unwrap_or_default();
     let above = fstab.into_iter().filter(|point| {
@@ -93,7 +94,7 @@ pub fn why_missing(dir: &Path) -> Option<String> {
         expected: above.filter_map(|point| data_dir::resolve(&point).ok()).collect(),
         mounted: read_mount_points("/proc/self/mounts"),
     };
-    judge(&facts).map(|missing| describe(&missing, &given))
+    find_missing(&facts).map(|missing| describe(&missing, &given))
 }
 
 fn describe(missing: &MissingData, dir: &Path) -> String {
@@ -118,26 +119,26 @@ fn describe(missing: &MissingData, dir: &Path) -> String {
     }
 }
 
-/// The service waits until the data is there, and holds no lock meanwhile, so that `recover` can
-/// bring it. Other starts fail at once.
+/// Waits until the data is there if this is the service; other starts fail at once. It holds no
+/// lock meanwhile, so that `mainstay recover` can restore the data.
 pub(crate) async fn wait(dir: &Path) -> Result<()> {
-    let mut told = None;
-    while let Some(why) = why_missing(dir) {
+    let mut printed = None;
+    while let Some(reason) = explain_missing(dir) {
         if marker_of_service().is_none() {
-            return Err(Error::conflict(ErrorCode::DataDirLost, why));
+            return Err(Error::conflict(ErrorCode::DataDirLost, reason));
         }
-        if told.as_ref() != Some(&why) {
-            let _ = output::write(&format!("{WAITS} {why}"));
-            told = Some(why);
+        if printed.as_ref() != Some(&reason) {
+            let _ = output::write(&format!("{WAITING_LINE} {reason}"));
+            printed = Some(reason);
         }
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// Writes the marker, if this is the service and the directory has an installation. A failure keeps
-/// no database down.
-pub fn remember(dir: &Path) {
+/// Writes the marker if this is the service and the directory has an installation. A failure is
+/// only logged, so that it keeps no database from starting.
+pub fn update_marker(dir: &Path) {
     let Some(file) = marker_of_service().filter(|_| has_installation(dir)) else { return };
     if let Err(e) = write_marker(&file, dir) {
         tracing::warn!(
@@ -202,7 +203,7 @@ mod tests {
                 mounted: Some(paths(&mounted)),
             };
             assert_eq!(
-                judge(&facts),
+                find_missing(&facts),
                 missing,
                 "{has_installation} {marked:?} {expected:?} {mounted:?}"
             );
@@ -223,6 +224,6 @@ mod tests {
         );
         assert!(include_str!("../../../../packaging/deb/postrm").contains(DEFAULT_MARKER));
         assert!(include_str!("../../../../packaging/install.sh").contains(DEFAULT_MARKER));
-        assert!(include_str!("../../../../packaging/started.sh").contains(WAITS));
+        assert!(include_str!("../../../../packaging/started.sh").contains(WAITING_LINE));
     }
 }

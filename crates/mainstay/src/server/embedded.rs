@@ -1,4 +1,4 @@
-//! A Mainstay that runs inside a command, for as long as that needs it.
+//! A Mainstay server that runs inside a command, for as long as the command needs it.
 
 use super::{config::Config, data_dir::token_path, runtime::open_runtime, up};
 use mainstay_control::App;
@@ -23,12 +23,12 @@ impl Server {
     pub async fn start(config: Config) -> Result<Server> {
         let dir = &config.data_dir.clone();
         let shutdown = CancellationToken::new();
-        let (tell, told) = oneshot::channel();
+        let (ready_sender, ready_receiver) = oneshot::channel();
         let serving = up::serve(config, shutdown.clone(), move |ready| {
-            let _ = tell.send((ready.address, ready.app.clone()));
+            let _ = ready_sender.send((ready.address, ready.app.clone()));
         });
         let task = tokio::spawn(serving);
-        let Ok((address, app)) = told.await else {
+        let Ok((address, app)) = ready_receiver.await else {
             return Err(task
                 .await
                 .map_err(Error::internal)?
@@ -39,23 +39,25 @@ impl Server {
         Ok(Server { address: format!("http://{address}"), token, app, shutdown, task })
     }
 
-    /// Databases and their endpoints go on.
+    /// Stops the server. Databases and their endpoints keep running.
     pub async fn stop(self) -> Result<()> {
         self.shutdown.cancel();
-        let ended = tokio::time::timeout(STOP_TIMEOUT, self.task).await;
-        ended
+        let result = tokio::time::timeout(STOP_TIMEOUT, self.task).await;
+        result
             .map_err(|_| Error::timed_out("the server did not stop in time"))?
             .map_err(Error::internal)?
     }
 }
 
-/// Ends the gateway of a data directory that has no database.
-pub(crate) async fn end_idle_gateway(dir: &Path) -> Result<()> {
+/// Stops the gateway of a data directory that has no database.
+pub(crate) async fn stop_idle_gateway(dir: &Path) -> Result<()> {
     if !dir.join("agent").exists() {
         return Ok(());
     }
-    let all = open_runtime(dir)?.list().await?;
-    if all.is_empty() || all.iter().any(|i| !mainstay_agent::is_gateway(&i.id)) {
+    let instances = open_runtime(dir)?.list().await?;
+    if instances.is_empty()
+        || instances.iter().any(|instance| !mainstay_agent::is_gateway(&instance.id))
+    {
         return Ok(());
     }
     super::down::stop_engines(&dir.canonicalize()?).await.map(drop)

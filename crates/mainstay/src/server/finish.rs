@@ -24,16 +24,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The service manager may have started Mainstay again by then.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait before the first attempt, as the service manager may start Mainstay again.
 const GRACE: Duration = Duration::from_millis(1500);
-/// After a try that did not help the next one is due after this, doubled with each further one.
+/// The pause after the first attempt that did not help. It doubles with each further attempt.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
-/// What of our environment says where things are.
-const PLACES: [&str; 4] = ["HOME", "PATH", "TMPDIR", "XDG_RUNTIME_DIR"];
+/// The environment variables that locate files, which the new process needs too.
+const PATH_VARIABLES: [&str; 4] = ["HOME", "PATH", "TMPDIR", "XDG_RUNTIME_DIR"];
 
-/// How `mainstay up` was started last, as far as it matters here.
+/// The options of the last `mainstay up` that `mainstay finish` needs.
 #[derive(Debug, Serialize, Deserialize)]
 struct LastStartOptions {
     program: PathBuf,
@@ -51,15 +51,16 @@ struct LastStartOptions {
     copy_again_after: u32,
 }
 
-fn file(data_dir: &Path) -> PathBuf {
+fn options_file(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/started.json")
 }
 
-/// Noted by `up`: the gateway may have been started by an older program.
-pub fn note(config: &Config, data_dir: &Path) -> Result<()> {
-    let started = LastStartOptions {
+/// Saves the program and the options of `mainstay up`. The gateway cannot know them, as an older
+/// program may have started it.
+pub fn save_start_options(config: &Config, data_dir: &Path) -> Result<()> {
+    let last_start = LastStartOptions {
         program: std::env::current_exe()?,
-        env: PLACES
+        env: PATH_VARIABLES
             .iter()
             .filter_map(|name| Some((name.to_string(), std::env::var(name).ok()?)))
             .collect(),
@@ -72,32 +73,35 @@ pub fn note(config: &Config, data_dir: &Path) -> Result<()> {
         engine_dirs: config.engine_dirs.clone(),
         copy_again_after: config.copy_again_after,
     };
-    data_dir::write_secret(&file(data_dir), &serde_json::to_vec(&started).map_err(Error::internal)?)
+    data_dir::write_secret(
+        &options_file(data_dir),
+        &serde_json::to_vec(&last_start).map_err(Error::internal)?,
+    )
 }
 
 /// Whether the last start had the same addresses for other hosts.
 pub fn had_host_address(config: &Config, data_dir: &Path) -> bool {
-    started(data_dir).is_ok_and(|last| {
+    read_last_start(data_dir).is_ok_and(|last| {
         last.host_address == config.host_address
             && last.host_listen_address == config.host_listen_address
     })
 }
 
-fn started(data_dir: &Path) -> Result<LastStartOptions> {
-    serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)
+fn read_last_start(data_dir: &Path) -> Result<LastStartOptions> {
+    serde_json::from_slice(&std::fs::read(options_file(data_dir))?).map_err(Error::internal)
 }
 
 pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let data_dir = data_dir.canonicalize()?;
-    let Some(_lock) = data_dir::Lock::take_meanwhile(&data_dir)? else { return Ok(()) };
-    let started = started(&data_dir)?;
+    let Some(_lock) = data_dir::Lock::take_temporarily(&data_dir)? else { return Ok(()) };
+    let last_start = read_last_start(&data_dir)?;
     let config = Config {
-        endpoint_address: started.endpoint_address,
-        shared_address: started.shared_address,
-        log_spool_bytes: started.log_spool_bytes,
-        engine_user: started.engine_user,
-        copy_again_after: started.copy_again_after,
-        ..Config::local(data_dir.clone(), started.engine_dirs)
+        endpoint_address: last_start.endpoint_address,
+        shared_address: last_start.shared_address,
+        log_spool_bytes: last_start.log_spool_bytes,
+        engine_user: last_start.engine_user,
+        copy_again_after: last_start.copy_again_after,
+        ..Config::local(data_dir.clone(), last_start.engine_dirs)
     };
     let shutdown = shutdown_on_signals()?;
     let agent = super::serving::serve_agent(&config, &data_dir, None).await?;
@@ -115,27 +119,27 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
         "clients are waiting and Mainstay is not running; finishing the operation that holds them"
     );
     let finished = keep_running::until_let_in(&app, &shutdown).await;
-    agent.end().await;
+    agent.shut_down().await;
     store.close().await;
     finished
 }
 
-/// When the next try is due. Only tries after which clients still wait count: once they are let in,
-/// all starts anew.
+/// Decides when the next attempt is due. The pause grows only while clients keep waiting, and is
+/// reset when they are let in.
 #[derive(Default)]
 struct RetrySchedule {
-    /// Since when clients wait and nobody leads.
+    /// The time since which clients have waited while Mainstay was not running.
     since: Option<Instant>,
-    /// The last try, and the pause after it.
+    /// The time of the last attempt, and the pause after it.
     last: Option<(Instant, Duration)>,
 }
 
 impl RetrySchedule {
-    fn is_due(&mut self, now: Instant, is_led: bool, is_held: bool) -> bool {
-        if !is_held {
+    fn is_due(&mut self, now: Instant, is_running: bool, has_waiting_clients: bool) -> bool {
+        if !has_waiting_clients {
             self.last = None;
         }
-        if is_led || !is_held {
+        if is_running || !has_waiting_clients {
             self.since = None;
             return false;
         }
@@ -150,23 +154,23 @@ impl RetrySchedule {
     }
 }
 
-/// The gateway's part: starts the process if clients wait and Mainstay does not run. A draining
-/// gateway leaves that to the serving one.
+/// Runs in the gateway, and starts `mainstay finish` if clients wait and Mainstay is not running. A
+/// draining gateway leaves that to the serving one.
 pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
     let client = Client::new(&socket);
     let is_serving =
         || mainstay_gateway::serving_pid(&socket) == Some(std::process::id().cast_signed());
-    let mut tries = RetrySchedule::default();
-    // Kept, so that what it started is noticed when it ends.
+    let mut schedule = RetrySchedule::default();
+    // The runtime is kept, so that it notices when the started process exits.
     let mut runtime = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let is_led = data_dir::holder(&data_dir).is_some();
-        let matters = !is_led || tries.last.is_some();
-        let is_held = matters
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_running = data_dir::lock_holder(&data_dir).is_some();
+        let needs_status = !is_running || schedule.last.is_some();
+        let has_waiting_clients = needs_status
             && is_serving()
-            && client.status().await.is_ok_and(|all| all.values().any(|route| route.held));
-        if tries.is_due(Instant::now(), is_led, is_held)
+            && client.status().await.is_ok_and(|routes| routes.values().any(|route| route.held));
+        if schedule.is_due(Instant::now(), is_running, has_waiting_clients)
             && let Err(e) = start(&data_dir, &mut runtime).await
         {
             tracing::error!(
@@ -177,22 +181,23 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
     }
 }
 
-/// In a runtime of the gateway's own: the agent's is only for whoever holds the data directory.
+/// Starts the process in the gateway's own runtime. Only the holder of the data directory's lock
+/// may use the agent's runtime.
 async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Result<()> {
-    // The control plane is elsewhere, or may be by now.
+    // The control plane is on another host, or may have moved there.
     if super::membership::has_joined(data_dir) || data_dir.join(mainstay_agent::STANDBY).exists() {
         return Ok(());
     }
-    let started = started(data_dir)?;
+    let last_start = read_last_start(data_dir)?;
     let runtime = match runtime {
         Some(runtime) => runtime,
         None => runtime.insert(open_runtime_in(&data_dir.join("agent/gateway/processes"))?),
     };
     let id = InstanceId("finish".into());
     let spec = InstanceSpec {
-        program: started.program,
+        program: last_start.program,
         args: vec!["finish".into(), "--data-dir".into(), data_dir.to_string_lossy().into_owned()],
-        env: started.env,
+        env: last_start.env,
         working_dir: data_dir.into(),
         user: None,
         log_file: data_dir.join("agent/finish.log"),
@@ -215,31 +220,37 @@ async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Resul
 mod tests {
     use super::*;
 
-    /// The seconds at which it tries, if it looks each second and sees whether Mainstay runs and
-    /// clients wait.
-    fn tried(seconds: u64, sees: impl Fn(u64) -> (bool, bool)) -> Vec<u64> {
-        let begun = Instant::now();
-        let mut tries = RetrySchedule::default();
+    /// Returns the seconds at which an attempt is due. `state_at` says for each second whether
+    /// Mainstay runs, and whether clients wait.
+    fn attempts(seconds: u64, state_at: impl Fn(u64) -> (bool, bool)) -> Vec<u64> {
+        let start = Instant::now();
+        let mut schedule = RetrySchedule::default();
         (0..seconds)
-            .filter(|&s| tries.is_due(begun + Duration::from_secs(s), sees(s).0, sees(s).1))
+            .filter(|&second| {
+                schedule.is_due(
+                    start + Duration::from_secs(second),
+                    state_at(second).0,
+                    state_at(second).1,
+                )
+            })
             .collect()
     }
 
     #[test]
     fn tries_that_do_not_help_become_rarer() {
-        assert_eq!(tried(1000, |_| (false, true)), [2, 12, 32, 72, 152, 312, 612, 912]);
-        // The process that was started leads for a second each time.
-        assert_eq!(tried(40, |s| ([3, 13, 33].contains(&s), true)), [2, 12, 32]);
+        assert_eq!(attempts(1000, |_| (false, true)), [2, 12, 32, 72, 152, 312, 612, 912]);
+        // The started process holds the lock for a second each time.
+        assert_eq!(attempts(40, |session| ([3, 13, 33].contains(&session), true)), [2, 12, 32]);
     }
 
     #[test]
     fn a_try_that_helped_delays_no_later_one() {
-        // Killed every five seconds, and running again when the clients are let in.
-        assert_eq!(tried(20, |s| (s % 5 > 2, s % 5 < 4)), [2, 7, 12, 17]);
+        // Mainstay is killed every five seconds, and runs again when the clients are let in.
+        assert_eq!(attempts(20, |session| (session % 5 > 2, session % 5 < 4)), [2, 7, 12, 17]);
     }
 
     #[test]
     fn nothing_is_tried_while_mainstay_runs_or_nobody_waits() {
-        assert!(tried(20, |s| (s < 10, s < 10)).is_empty());
+        assert!(attempts(20, |session| (session < 10, session < 10)).is_empty());
     }
 }

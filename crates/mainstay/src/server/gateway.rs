@@ -1,16 +1,17 @@
-//! `mainstay gateway`: the client endpoint, a process of its own that outlives the rest.
+//! `mainstay gateway`: the process that serves the clusters' endpoints. It keeps running when
+//! Mainstay stops.
 
-use super::{data_dir, finish, now, outlive_hangups, shutdown_on_signals, tls};
+use super::{data_dir, finish, ignore_hangups, now, shutdown_on_signals, tls};
 use mainstay_gateway::{Identity, Options, TlsOptions, TunnelOptions};
 use mainstay_model::Result;
 use std::path::Path;
 
-/// Most sessions of all clusters together; lowered to what the descriptor limit allows.
+/// The most sessions of all clusters together. The limit on open files may lower it.
 const MAX_SESSIONS: usize = 20_000;
 
 pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     let socket = data_dir::gateway_socket(data_dir)?;
-    outlive_hangups()?;
+    ignore_hangups()?;
     let watching = tokio::spawn(finish::watch(data_dir.into(), socket.clone()));
     let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: now };
     let tunnels = Some(TunnelOptions {

@@ -17,46 +17,47 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const SOCKET: &str = "control.sock";
-const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Says what happened. The host goes down in any case, so nothing is an error.
+/// Asks for the hand-over and prints the result. The host shuts down in any case, so a failure is
+/// only a warning.
 pub(super) async fn run(data_dir: &Path) {
-    match ask(data_dir).await {
+    match request_hand_over(data_dir).await {
         Ok(sentences) => sentences.into_iter().for_each(note),
         Err(e) => note(format!("warning: the primaries on this host were not handed over: {e}")),
     }
 }
 
-async fn ask(data_dir: &Path) -> Result<Vec<String>> {
-    if data_dir::holder(data_dir).is_none() {
+async fn request_hand_over(data_dir: &Path) -> Result<Vec<String>> {
+    if data_dir::lock_holder(data_dir).is_none() {
         return Err(Error::unavailable(
             ErrorCode::AgentUnreachable,
             "Mainstay is not running here",
         ));
     }
-    let silent = "the control plane does not answer";
+    let unreachable = "the control plane does not answer";
     // A standby that leads has joined too.
     let is_agent = membership::has_joined(data_dir) && !data_dir.join("server.json").exists();
     let control = if is_agent {
-        membership::first_host(data_dir, silent)?
+        membership::connect_to_first_host(data_dir, unreachable)?
     } else {
         AgentClient::local(data_dir::socket(data_dir, SOCKET)?)?
     };
     // Any reply will do, a refusal too.
-    let reply = timeout(ANSWERS_WITHIN, control.call(&IsFirstHostAlertHandled {})).await;
+    let reply = timeout(ANSWER_TIMEOUT, control.call(&IsFirstHostAlertHandled {})).await;
     if reply.ok().is_none_or(|reply| reply.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)) {
-        return Err(Error::unavailable(ErrorCode::AgentUnreachable, silent));
+        return Err(Error::unavailable(ErrorCode::AgentUnreachable, unreachable));
     }
-    let late = |_| {
+    let timed_out = |_| {
         Error::timed_out(format!(
             "the control plane has not finished within {} s",
             shutdown::LONGEST.as_secs()
         ))
     };
-    timeout(shutdown::LONGEST, control.call(&HandOverPrimaries {})).await.map_err(late)?
+    timeout(shutdown::LONGEST, control.call(&HandOverPrimaries {})).await.map_err(timed_out)?
 }
 
-/// The reply to [`HandOverPrimaries`] from this host. `None` is the first host.
+/// Handles [`HandOverPrimaries`] from `host`, where `None` is the first host.
 pub(super) async fn perform(app: &App, host: Option<HostId>) -> Result<String> {
     let sentences = Box::pin(shutdown::hand_over(app, host)).await?;
     serde_json::to_string(&sentences).map_err(Error::internal)
@@ -67,17 +68,18 @@ pub(super) fn serve(app: Arc<App>, data_dir: &Path, stop: &CancellationToken) ->
     let socket = data_dir::socket(data_dir, SOCKET)?;
     let stopped = stop.clone().cancelled_owned();
     tokio::spawn(async move {
-        if let Err(e) = mainstay_rpc::serve(&socket, Arc::new(ForFirstHost(app)), stopped).await {
+        if let Err(e) = mainstay_rpc::serve(&socket, Arc::new(FirstHostHandler(app)), stopped).await
+        {
             tracing::error!("this host cannot hand its primaries over when it shuts down: {e}");
         }
     });
     Ok(())
 }
 
-struct ForFirstHost(Arc<App>);
+struct FirstHostHandler(Arc<App>);
 
 #[async_trait]
-impl VerbHandler for ForFirstHost {
+impl VerbHandler for FirstHostHandler {
     fn allows(&self, verb: &str) -> bool {
         verb == HandOverPrimaries::NAME
     }

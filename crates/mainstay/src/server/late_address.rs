@@ -1,5 +1,5 @@
-//! Addresses that are on no interface when Mainstay starts, as that of a VPN may be after a boot.
-//! The databases do not wait for them.
+//! Listens on addresses that are on no interface when Mainstay starts, such as that of a VPN after
+//! a boot. The databases do not wait for them.
 
 use rustix::net::sockopt;
 use std::{
@@ -14,7 +14,7 @@ pub fn is_missing(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_err_and(|e| e.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
-/// Connections arrive as soon as the machine has the address.
+/// Listens on an address that the machine does not have yet. Connections arrive as soon as it does.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

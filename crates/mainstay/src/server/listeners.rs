@@ -1,11 +1,12 @@
-//! The addresses that `mainstay up` is told to listen on.
+//! Binds and checks the addresses on which `mainstay up` listens.
 
 use super::{config::Config, data_disk, late_address, network};
 use mainstay_model::{Error, ErrorCode, Result, fleet};
 use std::{net::SocketAddr, path::Path};
 use tokio::net::TcpListener;
 
-/// A new address is stored and told to all hosts, so only one that has worked may be missing.
+/// Checks that `--host-address` can be bound. A new address is stored and sent to all hosts, so
+/// only one that has worked before may be missing.
 pub(crate) async fn check_host_address(config: &Config, may_be_missing: bool) -> Result<()> {
     let Some(address) = config.host_address else { return Ok(()) };
     let local =
@@ -14,12 +15,12 @@ pub(crate) async fn check_host_address(config: &Config, may_be_missing: bool) ->
     if may_be_missing && late_address::is_missing(local) {
         return Ok(());
     }
-    let way_out = "use another address with --host-address, or add --host-listen-address if that one is forwarded to this machine";
-    network::listen(local, way_out).await.map(drop)
+    let hint = "use another address with --host-address, or add --host-listen-address if that one is forwarded to this machine";
+    network::listen(local, hint).await.map(drop)
 }
 
-/// At the first start, a missing address is taken for a mistake.
-pub(crate) async fn for_api(address: SocketAddr, data_dir: &Path) -> Result<TcpListener> {
+/// Binds the API's address. A missing address counts as a mistake only at the first start.
+pub(crate) async fn bind_api(address: SocketAddr, data_dir: &Path) -> Result<TcpListener> {
     let comes_later =
         late_address::is_missing(address.ip()) && data_disk::has_installation(data_dir);
     let bound =

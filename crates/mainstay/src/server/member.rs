@@ -31,25 +31,25 @@ use std::{
     time::Duration,
 };
 
-pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
-    let token = JoinToken::parse(&asked.token)?;
-    let server = resolve(&asked.server).await?;
+pub(crate) async fn join(args: Join, data_dir: &Path) -> Result<()> {
+    let token = JoinToken::parse(&args.token)?;
+    let server = resolve(&args.server).await?;
     let data_dir = data_dir::prepare(data_dir)?;
     refuse_installation(&data_dir).await?;
-    let (dial, own) = connect(server, &token).await?;
-    let address = fleet::check_reachable("address", asked.address.unwrap_or(own))?;
-    let running = data_dir::holder(&data_dir);
-    let is_elsewhere = || {
+    let (dial, local_ip) = connect(server, &token).await?;
+    let address = fleet::check_reachable("address", args.address.unwrap_or(local_ip))?;
+    let running_pid = data_dir::lock_holder(&data_dir);
+    let is_on_no_interface = || {
         std::net::UdpSocket::bind((address, 0))
             .is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
     };
-    let listen_address = (asked.nat && is_elsewhere()).then_some(own);
-    if running.is_none() {
-        let way_out = "use another address with --address, or add --nat if that one is forwarded to this machine";
-        network::listen(listen_address.unwrap_or(address), way_out).await?;
+    let listen_address = (args.nat && is_on_no_interface()).then_some(local_ip);
+    if running_pid.is_none() {
+        let hint = "use another address with --address, or add --nat if that one is forwarded to this machine";
+        network::listen(listen_address.unwrap_or(address), hint).await?;
     }
     let identity = Identity::of(&data_dir);
-    let name = asked
+    let name = args
         .name
         .unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
     let has_nodes = std::fs::read_dir(data_dir.join("agent/nodes"))
@@ -68,7 +68,7 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
             .call(&verb)
             .await?;
     identity.install(&joined.chain)?;
-    // It may be of another installation. A standby gets it again.
+    // These files may belong to another installation. A standby gets them again.
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY));
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::CLAIM));
     let membership = Membership {
@@ -84,7 +84,7 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     )?;
     let _ =
         output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
-    match running {
+    match running_pid {
         Some(pid) => {
             down::stop_up(&data_dir, pid).await?;
             note(
@@ -96,24 +96,24 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A URL of the dashboard is taken for its machine.
+/// Resolves the first host's address. The URL of its dashboard is accepted too.
 async fn resolve(server: &str) -> Result<SocketAddr> {
     let (name, _) = host_name::parse_with_port("server", host_name::url_authority(server.trim()))?;
-    let found = tokio::net::lookup_host((name.as_str(), AGENT_PORT))
+    let address = tokio::net::lookup_host((name.as_str(), AGENT_PORT))
         .await
         .ok()
-        .and_then(|mut all| all.next());
-    let found = found.ok_or_else(|| {
+        .and_then(|mut addresses| addresses.next());
+    let address = address.ok_or_else(|| {
         Error::invalid(
             "server",
             format!("the name {name} is unknown; use the IP address of the first host"),
         )
     })?;
-    fleet::check_reachable("server", found.ip()).map(|_| found)
+    fleet::check_reachable("server", address.ip()).map(|_| address)
 }
 
-/// The package starts an empty installation on every machine. One that was used does not become an
-/// agent.
+/// Fails if this machine has an installation that is in use. An empty one, which the package starts
+/// on every machine, may become an agent.
 async fn refuse_installation(data_dir: &Path) -> Result<()> {
     let database = data_dir.join("mainstay.db");
     let mut is_used = data_dir.join(mainstay_agent::STANDBY).exists();
@@ -126,27 +126,27 @@ async fn refuse_installation(data_dir: &Path) -> Result<()> {
         is_used |= store::hosts::is_installation_used(&mut *store.read().await?).await?;
         store.close().await;
     }
-    let why = format!(
+    let message = format!(
         "{} belongs to a Mainstay installation with clusters or hosts of its own; run this on the new machine, or use --data-dir",
         data_dir.display()
     );
-    if is_used { Err(Error::conflict(ErrorCode::InstallationInUse, why)) } else { Ok(()) }
+    if is_used { Err(Error::conflict(ErrorCode::InstallationInUse, message)) } else { Ok(()) }
 }
 
-/// The connection, and this machine's address in it. The token is not sent to a server that it is
-/// not from.
+/// Connects to the first host, and returns the connection and this machine's address in it. The
+/// server must match the token's fingerprint, so the token goes to no other server.
 async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dialer, IpAddr)> {
     let stream = mainstay_gateway::connect_to_join(server, &token.fingerprint).await.map_err(|e| {
         let hint = "check the address, that Mainstay runs there, that no firewall blocks the port, and that both clocks are right";
         Error::unavailable(ErrorCode::ServerUnreachable, format!("cannot connect to {server}: {e}; {hint}"))
     })?;
-    let own = stream.get_ref().0.local_addr()?.ip();
-    let once = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn PeerStream>));
-    let take = move || once.lock().take().ok_or_else(|| std::io::Error::other("closed"));
-    Ok((Arc::new(move || Box::pin(std::future::ready(take()))), own))
+    let local_ip = stream.get_ref().0.local_addr()?.ip();
+    let unused_stream = parking_lot::Mutex::new(Some(Box::new(stream) as Box<dyn PeerStream>));
+    let take = move || unused_stream.lock().take().ok_or_else(|| std::io::Error::other("closed"));
+    Ok((Arc::new(move || Box::pin(std::future::ready(take()))), local_ip))
 }
 
-/// Serves until `shutdown`. Engines and the gateway go on after it.
+/// Runs the agent until `shutdown`. Engines and the gateway keep running afterwards.
 pub(super) async fn run(
     data_dir: &Path,
     config: &Config,
@@ -160,65 +160,66 @@ pub(super) async fn run(
     };
     let Membership { name, address, listen_address, first_host, .. } =
         serde_json::from_slice(&std::fs::read(membership_file(&data_dir))?).map_err(damaged)?;
-    // The package's empty installation may have left it.
+    // The package's empty installation may have left this file.
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     let local = listen_address.unwrap_or(address);
-    let way_out = "if this machine has another address now, join again";
+    let hint = "if this machine has another address now, join again";
     let listener = if mainstay_agent::lacks_address(local) {
         tracing::warn!(
-            "this machine lacks the address {local} of host {name}, so it takes no part in failover; {way_out}"
+            "this machine lacks the address {local} of host {name}, so it takes no part in failover; {hint}"
         );
         late_address::listen((local, AGENT_PORT).into())?
     } else {
-        network::listen(local, way_out).await?
+        network::listen(local, hint).await?
     };
     let [chain, key, _] = Identity::of(&data_dir).files();
-    TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }
+    TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::client_tls() }
         .write(&tls::authority_dir(&data_dir))?;
-    let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
+    let unreachable = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
     let first = mainstay_rpc::AgentClient::remote(
         mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()),
-        &silent,
+        &unreachable,
     );
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_member(
         first.clone(),
         name.clone(),
         local,
     )));
-    let serving = super::serving::serve_agent_of(Some(first), &data_dir, config, None).await?;
-    let agent = serving.agent.clone();
+    let served_agent =
+        super::serving::serve_agent_with(Some(first), &data_dir, config, None).await?;
+    let agent = served_agent.agent.clone();
     let admit = move |peer: &Peer, _| {
-        let other = || {
+        let host_handler = || {
             agent
                 .peers()
                 .into_iter()
                 .find(|id| peer.is(Role::Host(id)))
-                .map(|host| Arc::new(ForHost(agent.clone(), host)) as _)
+                .map(|host| Arc::new(HostHandler(agent.clone(), host)) as _)
         };
-        let performer: Option<Arc<dyn VerbHandler>> = if peer.is(Role::ControlPlane) {
-            Some(Arc::new(ForControlPlane(agent.clone())))
+        let handler: Option<Arc<dyn VerbHandler>> = if peer.is(Role::ControlPlane) {
+            Some(Arc::new(ControlPlaneHandler(agent.clone())))
         } else {
-            other()
+            host_handler()
         };
-        performer.map(|performer| (performer, None::<Duration>))
+        handler.map(|handler| (handler, None::<Duration>))
     };
     let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}."));
     let served = tokio::select! {
         served = network::serve(listener, &data_dir, admit) => served,
         lost = lock.lost(&data_dir) => Err(lost),
-        never = serving.agent.watch_first_host(Arc::new(mainstay_notifiers::OpenNotifiers)) => match never {},
+        never = served_agent.agent.watch_first_host(Arc::new(mainstay_notifiers::OpenNotifiers)) => match never {},
         () = shutdown.cancelled() => Ok(()),
     };
-    serving.end().await;
+    served_agent.shut_down().await;
     served
 }
 
-/// A control plane, and the agent beside it, may ask for everything unless that control plane was
-/// replaced.
-struct ForControlPlane(Arc<mainstay_agent::Agent>);
+/// Handles the calls of a control plane and of the agent beside it. All verbs are allowed, unless
+/// that control plane was replaced.
+struct ControlPlaneHandler(Arc<mainstay_agent::Agent>);
 
 #[async_trait]
-impl VerbHandler for ForControlPlane {
+impl VerbHandler for ControlPlaneHandler {
     async fn perform(
         &self,
         call: IncomingCall,
@@ -230,11 +231,11 @@ impl VerbHandler for ForControlPlane {
     }
 }
 
-/// What the agent of another host may ask for.
-struct ForHost(Arc<mainstay_agent::Agent>, HostId);
+/// Handles the calls of another host's agent, which may use only some verbs.
+struct HostHandler(Arc<mainstay_agent::Agent>, HostId);
 
 #[async_trait]
-impl VerbHandler for ForHost {
+impl VerbHandler for HostHandler {
     fn allows(&self, verb: &str) -> bool {
         peers::HOST_TO_HOST.contains(&verb) && self.0.peers().contains(&self.1)
     }

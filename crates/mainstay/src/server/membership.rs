@@ -10,7 +10,8 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, path::Path};
 
-/// Written last when a machine joins. A data directory that has it is that of an agent.
+/// The file that is written last when a machine joins. A data directory that has it belongs to an
+/// agent.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Membership {
     pub host: HostId,
@@ -22,43 +23,48 @@ pub(super) struct Membership {
 }
 
 pub fn require_joined(data_dir: &Path) -> Result<()> {
-    let why = format!(
+    let message = format!(
         "{} has not joined yet; `mainstay host token` on the first host prints the command",
         data_dir.display()
     );
-    if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict(ErrorCode::NotJoined, why)) }
+    if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict(ErrorCode::NotJoined, message)) }
 }
 
-/// A connection to the control plane. `silent` is the error if it cannot be reached.
-pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::AgentClient> {
+/// Returns a client of the control plane. `unreachable` is the error's message if it cannot be
+/// reached.
+pub(super) fn connect_to_first_host(
+    data_dir: &Path,
+    unreachable: &str,
+) -> Result<mainstay_rpc::AgentClient> {
     let membership: Membership = serde_json::from_slice(&std::fs::read(membership_file(data_dir))?)
         .map_err(Error::internal)?;
     let address = membership.listen_address.unwrap_or(membership.address);
     if mainstay_agent::lacks_address(address) {
-        let why = format!(
+        let message = format!(
             "this machine lacks the address {address} of host {}, and may be a clone of it",
             membership.name
         );
-        return Err(Error::conflict(ErrorCode::OtherHost, why));
+        return Err(Error::conflict(ErrorCode::OtherHost, message));
     }
     Ok(mainstay_rpc::AgentClient::remote(
         mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()),
-        silent,
+        unreachable,
     ))
 }
 
-/// For a host that may have been the first one. It is told where the first host is now.
-pub(super) fn step_back(data_dir: &Path, own: &StandbyConfig) -> Result<()> {
+/// Turns a host that may have been the first one into a member. The control plane tells it later
+/// where the first host is now.
+pub(super) fn become_member(data_dir: &Path, standby: &StandbyConfig) -> Result<()> {
     let _ = std::fs::remove_file(data_dir.join("server.json"));
     if has_joined(data_dir) {
         return Ok(());
     }
     let membership = Membership {
-        host: own.host.clone(),
-        name: own.name.clone(),
-        address: own.address,
+        host: standby.host.clone(),
+        name: standby.name.clone(),
+        address: standby.address,
         listen_address: None,
-        first_host: own.address,
+        first_host: standby.address,
     };
     data_dir::write_secret(
         &membership_file(data_dir),

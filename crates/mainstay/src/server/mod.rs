@@ -1,5 +1,5 @@
-//! The processes: `up` (control plane and agent in one), `agent run` on other hosts, `gateway`, and
-//! `down`, which ends them.
+//! Mainstay's processes: `up` (control plane and agent in one), `agent run` on other hosts,
+//! `gateway`, and `down`, which stops them.
 
 pub mod acme;
 mod app;
@@ -35,16 +35,17 @@ use std::{io::IsTerminal, sync::Arc, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Cancelled by the first SIGTERM or SIGINT. The second ends the process at once.
+/// Returns a token that the first SIGTERM or SIGINT cancels. The second signal ends the process at
+/// once.
 pub fn shutdown_on_signals() -> Result<CancellationToken> {
     let token = CancellationToken::new();
     let mut term = signal(SignalKind::terminate())?;
     let mut int = signal(SignalKind::interrupt())?;
     let stop = token.clone();
     tokio::spawn(async move {
-        for again in [false, true] {
+        for is_second in [false, true] {
             tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
-            if again {
+            if is_second {
                 std::process::exit(130);
             }
             stop.cancel();
@@ -53,8 +54,8 @@ pub fn shutdown_on_signals() -> Result<CancellationToken> {
     Ok(token)
 }
 
-/// A terminal that is closed, or a tool that turns logs, ends nothing.
-pub fn outlive_hangups() -> Result<()> {
+/// Ignores SIGHUP, so that a closed terminal or a log rotation does not stop the process.
+pub fn ignore_hangups() -> Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
@@ -64,33 +65,33 @@ pub fn outlive_hangups() -> Result<()> {
     Ok(())
 }
 
-/// Logs go to standard error, for people; `filter` as in `RUST_LOG`.
+/// Sends the log to standard error. `filter` has the syntax of `RUST_LOG`.
 pub fn log_to_stderr(filter: &str) -> Result<()> {
     let format = tracing_subscriber::fmt()
-        .with_env_filter(parsed(filter)?)
+        .with_env_filter(parse_filter(filter)?)
         .with_writer(std::io::stderr)
         .with_target(false);
-    // That a line could not be written, as on a full disk, would be said on stderr, and panic the
-    // task that logs.
+    // A failed write, as on a full disk, would otherwise be reported on standard error, which
+    // panics the task that logs.
     let _ = format.log_internal_errors(false).with_ansi(std::io::stderr().is_terminal()).try_init();
     Ok(())
 }
 
 pub fn log_to_file(filter: &str, file: std::fs::File) -> Result<()> {
     let format = tracing_subscriber::fmt()
-        .with_env_filter(parsed(filter)?)
+        .with_env_filter(parse_filter(filter)?)
         .with_writer(Arc::new(file))
         .with_target(false);
     let _ = format.log_internal_errors(false).with_ansi(false).try_init();
     Ok(())
 }
 
-/// The repository library warns of entries that we give it without content on purpose, and calls
-/// errors ignored that our own guards have already made the backup's end.
-const QUIET: &str = "rustic_core=error";
+/// Silences rustic's warnings. It warns of entries that Mainstay passes without content on purpose,
+/// and calls errors ignored although they fail the backup.
+const BASE_FILTER: &str = "rustic_core=error";
 
-fn parsed(filter: &str) -> Result<tracing_subscriber::EnvFilter> {
-    tracing_subscriber::EnvFilter::try_new(format!("{QUIET},{filter}")).map_err(|e| {
+fn parse_filter(filter: &str) -> Result<tracing_subscriber::EnvFilter> {
+    tracing_subscriber::EnvFilter::try_new(format!("{BASE_FILTER},{filter}")).map_err(|e| {
         Error::invalid("log", format!("\"{}\" is not a valid log filter: {e}", sanitize(filter)))
     })
 }
@@ -99,6 +100,5 @@ pub fn now() -> mainstay_model::Time {
     jiff::Timestamp::now().into()
 }
 
-/// How long after a signal the process waits for what it is doing before it leaves it to be
-/// adopted.
-pub const LINGER: Duration = Duration::from_secs(5);
+/// How long the process waits for running work after a signal. The next start adopts what is left.
+pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! The first host's side of several hosts: it calls their agents, signs their certificates, and
+//! The first host's network: it calls the agents of other hosts, signs their certificates, and
 //! answers them on its own port.
 
 use super::{hand_over, now, tls};
@@ -32,35 +32,31 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Callers that have not said yet who they are.
-const MOST_STRANGERS: usize = 256;
+/// The most connections whose caller is not authenticated yet.
+const MAX_UNAUTHENTICATED: usize = 256;
 /// How long a machine without a certificate may stay connected.
-const TO_JOIN: Duration = Duration::from_secs(30);
-const LISTEN_AGAIN: Duration = Duration::from_secs(15);
-const RENEW_EVERY: Duration = Duration::from_secs(86_400);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+const LISTEN_RETRY_INTERVAL: Duration = Duration::from_secs(15);
+const RENEW_INTERVAL: Duration = Duration::from_secs(86_400);
 
-/// The data directory, and the names that clients use for the endpoints of all hosts.
-pub struct Hosts(pub PathBuf, pub Vec<String>);
+/// Connects to other hosts and signs their certificates.
+pub struct Hosts {
+    pub data_dir: PathBuf,
+    /// The names that clients use for the endpoints of all hosts.
+    pub endpoint_names: Vec<String>,
+}
 
 impl Hosts {
     fn authority(&self) -> Result<Authority> {
-        Authority::read(&tls::authority_dir(&self.0), now())
+        Authority::read(&tls::authority_dir(&self.data_dir), now())
     }
 
     fn sign_own(&self, first: &HostId, address: IpAddr) -> Result<()> {
-        let identity = Identity::of(&self.0);
-        identity.install(
-            &self
-                .authority()?
-                .sign_host(
-                    &identity.public_key()?,
-                    address,
-                    &[Role::ControlPlane, Role::Host(first)],
-                    &[],
-                    now(),
-                )?
-                .0,
-        )
+        let identity = Identity::of(&self.data_dir);
+        let roles = [Role::ControlPlane, Role::Host(first)];
+        let (chain, _) =
+            self.authority()?.sign_host(&identity.public_key()?, address, &roles, &[], now())?;
+        identity.install(&chain)
     }
 }
 
@@ -68,7 +64,7 @@ impl HostNetwork for Hosts {
     fn agent_client(&self, host: &Host) -> AgentClient {
         let address = host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         AgentClient::remote(
-            dial(&self.0, (address, AGENT_PORT).into(), Some(&host.id)),
+            dial(&self.data_dir, (address, AGENT_PORT).into(), Some(&host.id)),
             &unreachable_message(host),
         )
     }
@@ -82,38 +78,39 @@ impl HostNetwork for Hosts {
             public_key,
             host.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
             &[Role::Host(&host.id)],
-            &self.1,
+            &self.endpoint_names,
             now(),
         )
     }
 
-    /// Clients reach an endpoint that listens on all addresses at the one that this machine has
-    /// towards others.
+    /// Signs a node's certificate. If the endpoint listens on all addresses, clients use this
+    /// machine's outward address, so that name is added.
     fn sign_node(&self, names: &[String]) -> Result<(Secret, Time)> {
         let is_everywhere = names
             .iter()
             .any(|name| name.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()));
-        let outward = is_everywhere.then(tls::outward).flatten().map(|address| address.to_string());
-        let all: Vec<String> = names.iter().cloned().chain(outward).collect();
-        self.authority()?.sign_node(&all, now())
+        let outward =
+            is_everywhere.then(tls::outward_address).flatten().map(|address| address.to_string());
+        let all_names: Vec<String> = names.iter().cloned().chain(outward).collect();
+        self.authority()?.sign_node(&all_names, now())
     }
 }
 
-pub(crate) async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
+pub(crate) async fn listen(address: IpAddr, hint: &str) -> Result<TcpListener> {
     let address = SocketAddr::new(address, AGENT_PORT);
     TcpListener::bind(address).await.map_err(|e| {
-        let by = mainstay_gateway::holder_of(address)
+        let holder = mainstay_gateway::holder_of(address)
             .map(|(pid, name)| format!(", in use by {name} (process {pid})"))
             .unwrap_or_default();
         Error::conflict(
             ErrorCode::AddressInUse,
-            format!("cannot listen for other hosts on {address}{by}: {e}; {way_out}"),
+            format!("cannot listen for other hosts on {address}{holder}: {e}; {hint}"),
         )
     })
 }
 
-/// Serves each caller with the performer that `admit` has for it, and for at most the time that it
-/// says.
+/// Serves each caller with the handler that `admit` returns for it, and for at most the time that
+/// it returns.
 pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
 where
     F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn VerbHandler>, Option<Duration>)>
@@ -122,7 +119,7 @@ where
         + 'static,
 {
     let identity = Identity::of(data_dir);
-    let strangers = Arc::new(Semaphore::new(MOST_STRANGERS));
+    let unauthenticated = Arc::new(Semaphore::new(MAX_UNAUTHENTICATED));
     let (admitted, connections) = mpsc::channel(16);
     let accept = async {
         loop {
@@ -130,7 +127,7 @@ where
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            let Ok(stranger) = strangers.clone().try_acquire_owned() else { continue };
+            let Ok(permit) = unauthenticated.clone().try_acquire_owned() else { continue };
             let identity = identity.clone();
             let admit = admit.clone();
             let admitted = admitted.clone();
@@ -140,21 +137,21 @@ where
                     .await
                     .inspect_err(|e| tracing::debug!("{from} could not connect: {e}"));
                 let (mut stream, peer) = accepted.ok()?;
-                let (performer, limit) = admit(&peer, from.ip())?;
+                let (handler, limit) = admit(&peer, from.ip())?;
                 let Some(limit) = limit else {
                     return admitted
-                        .send((Box::new(stream) as Box<dyn PeerStream>, performer))
+                        .send((Box::new(stream) as Box<dyn PeerStream>, handler))
                         .await
                         .ok();
                 };
                 let (served, mut inner) = tokio::io::duplex(16 << 10);
-                admitted.send((Box::new(served), performer)).await.ok()?;
+                admitted.send((Box::new(served), handler)).await.ok()?;
                 let _ = tokio::time::timeout(
                     limit,
                     tokio::io::copy_bidirectional(&mut stream, &mut inner),
                 )
                 .await;
-                drop(stranger);
+                drop(permit);
                 Some(())
             });
         }
@@ -162,8 +159,8 @@ where
     tokio::select! { served = mainstay_rpc::serve_connections(connections) => served, never = accept => never }
 }
 
-/// Opens the first host's port, as soon as it has an address. Where that fails, the nodes on this
-/// host are still looked after.
+/// Opens the first host's port as soon as the host has an address. If that fails, the nodes on this
+/// host are still managed.
 pub(crate) async fn open(
     app: Arc<App>,
     agent: Arc<mainstay_agent::Agent>,
@@ -189,7 +186,8 @@ pub(crate) async fn open(
 /// failure is only logged.
 pub(super) fn renew_certificate(data_dir: &Path, first: &Host) {
     let Some(address) = first.address else { return };
-    if let Err(e) = Hosts(data_dir.into(), vec![]).sign_own(&first.id, address) {
+    let hosts = Hosts { data_dir: data_dir.into(), endpoint_names: vec![] };
+    if let Err(e) = hosts.sign_own(&first.id, address) {
         tracing::error!(
             inside = e.internal_detail,
             "the certificate of this host could not be renewed: {e}"
@@ -205,8 +203,8 @@ fn open_at(
     shutdown: CancellationToken,
 ) {
     let Some(local) = first.local_address() else { return };
-    let own_dir = data_dir.clone();
-    let renew = move || renew_certificate(&own_dir, &first);
+    let renewal_dir = data_dir.clone();
+    let renew = move || renew_certificate(&renewal_dir, &first);
     renew();
     let admit = move |peer: &Peer, from| {
         let host = app
@@ -215,10 +213,10 @@ fn open_at(
             .into_iter()
             .map(|known| known.host.id)
             .find(|id| peer.is(Role::Host(id)));
-        let limit = host.is_none().then_some(TO_JOIN);
+        let limit = host.is_none().then_some(JOIN_TIMEOUT);
         let is_control_plane = peer.is(Role::ControlPlane);
         Some((
-            Arc::new(ForPeer {
+            Arc::new(PeerHandler {
                 app: app.clone(),
                 agent: agent.clone(),
                 host,
@@ -244,30 +242,30 @@ fn open_at(
                     "other hosts cannot reach this one: {e}"
                 );
             }
-            tokio::time::sleep(LISTEN_AGAIN).await;
+            tokio::time::sleep(LISTEN_RETRY_INTERVAL).await;
         }
     }));
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
         loop {
-            tokio::time::sleep(RENEW_EVERY).await;
+            tokio::time::sleep(RENEW_INTERVAL).await;
             renew();
         }
     }));
 }
 
-/// What one caller of the first host may ask for.
-struct ForPeer {
+/// Handles the calls of one peer of the first host.
+struct PeerHandler {
     app: Arc<App>,
     agent: Arc<mainstay_agent::Agent>,
     host: Option<HostId>,
-    /// Another machine with the certificate of a first host.
+    /// Whether the caller has the certificate of a first host.
     is_control_plane: bool,
     from: IpAddr,
 }
 
 #[async_trait]
-impl VerbHandler for ForPeer {
-    /// Asked for each call, as a connection outlasts the removal of its host.
+impl VerbHandler for PeerHandler {
+    /// This is checked for each call, because a connection outlasts the removal of its host.
     fn allows(&self, verb: &str) -> bool {
         verb == JoinInstallation::NAME
             || verb == ReportMissingAddress::NAME && self.is_control_plane

@@ -3,8 +3,8 @@
 //! in the other role as after a crash, and databases and endpoints keep running.
 
 use super::{
-    config::Config, control_plane_config::ControlPlaneConfig, data_dir, data_disk, member,
-    membership, outlive_hangups, shutdown_on_signals, up,
+    config::Config, control_plane_config::ControlPlaneConfig, data_dir, data_disk, ignore_hangups,
+    member, membership, shutdown_on_signals, up,
 };
 use mainstay_gateway::boot_time;
 use mainstay_model::{Error, Result};
@@ -16,155 +16,161 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-const EVERY: Duration = Duration::from_secs(1);
-const ATTEMPT: Duration = Duration::from_secs(2);
-/// Passes a term, and when it was begun, to the same process after it has started anew.
-const BEGUN: &str = "MAINSTAY_TERM_BEGUN";
-/// The leader stops so many milliseconds after it sent the last renewal that succeeded.
-const LEADS_FOR: u64 = 8_000;
-/// A standby takes over when it has seen no renewal for so long.
-const STALE_AFTER: u64 = 12_000;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The variable that passes a term and its start time to this process across its restart.
+const TERM_VARIABLE: &str = "MAINSTAY_TERM_BEGUN";
+/// The leader steps down this many milliseconds after it sent the last renewal that succeeded.
+const LEASE_MS: u64 = 8_000;
+/// A standby takes over when it has seen no renewal for this many milliseconds.
+const TAKEOVER_AFTER_MS: u64 = 12_000;
 
-/// Serves until a signal. Engines and the gateway go on after it.
+/// Serves in the right role until a signal arrives. Engines and the gateway keep running
+/// afterwards.
 pub(crate) async fn run(config: Config) -> Result<()> {
-    outlive_hangups()?;
+    ignore_hangups()?;
     let program = std::env::current_exe()?;
     let shutdown = shutdown_on_signals()?;
     let Some(waited) = shutdown.run_until_cancelled(data_disk::wait(&config.data_dir)).await else {
         return Ok(());
     };
     waited?;
-    data_disk::remember(&config.data_dir);
-    let (seat, term) = match config.store_file.is_some()
+    data_disk::update_marker(&config.data_dir);
+    let (control_plane, term) = match config.store_file.is_some()
         || ControlPlaneConfig::read(&config.data_dir)?.is_some()
     {
         true => resume(&config).await?,
         false => (None, None),
     };
     let dir = data_dir::resolve(&config.data_dir)?;
-    let (why, begun) = match (seat, term) {
+    let (reason, term_start) = match (control_plane, term) {
         (None, _) if !membership::has_joined(&dir) => {
             match up::run(config, None, shutdown).await? {
                 up::UpOutcome::Stopped => return Ok(()),
-                up::UpOutcome::ToRestart(why) => (why, String::new()),
+                up::UpOutcome::ToRestart(reason) => (reason, String::new()),
             }
         }
-        (Some(seat), Some(TermStart { term, at })) => {
-            let lost = tokio::spawn(keep(Lease::at(seat.shared.url.reveal())?, term, at));
+        (Some(control_plane), Some(TermStart { term, at })) => {
+            let lost =
+                tokio::spawn(renew_lease(Lease::at(control_plane.shared.url.reveal())?, term, at));
             tokio::select! {
-                // After an error another host gets its turn.
-                served = up::run(seat.lead(config, &dir)?, Some((seat, term)), shutdown) => {
+                // After an error the term is forgotten, so that another host gets its turn.
+                served = up::run(control_plane.lead(config, &dir)?, Some((control_plane, term)), shutdown) => {
                     match served.inspect_err(|_| drop(std::fs::remove_file(term_file(&dir))))? {
                         up::UpOutcome::Stopped => return Ok(()),
-                        up::UpOutcome::ToRestart(why) => (why, String::new()),
+                        up::UpOutcome::ToRestart(reason) => (reason, String::new()),
                     }
                 }
                 lost = lost => (lost.map_err(Error::internal)?, String::new()),
             }
         }
-        (seat, _) => {
-            seat.map_or(Ok(()), |seat| membership::step_back(&dir, &seat.own))?;
+        (control_plane, _) => {
+            control_plane.map_or(Ok(()), |control_plane| {
+                membership::become_member(&dir, &control_plane.own)
+            })?;
             tokio::select! {
                 served = member::run(&dir, &config, shutdown) => return served,
                 TermStart { term, at } = stand_by(&dir) => ("no control plane leads; this host takes over", format!("{term} {at}")),
             }
         }
     };
-    tracing::warn!("{why}");
+    tracing::warn!("{reason}");
     #[allow(clippy::disallowed_methods, reason = "it replaces this process, and starts no child")]
     Err(std::process::Command::new(program)
         .args(std::env::args_os().skip(1))
-        .env(BEGUN, begun)
+        .env(TERM_VARIABLE, term_start)
         .exec()
         .into())
 }
 
-/// The term that this host began last. A copy of the machine has it too, so every start begins
-/// another.
+/// The file with the term that this host began last. A clone of the machine has it too, so every
+/// start begins a new term.
 fn term_file(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/term")
 }
 
-/// A term of this host, and when it was asked for.
+/// A term of this host, and the boot time in milliseconds at which it was requested.
 struct TermStart {
     term: i64,
     at: u64,
 }
 
-async fn take(lease: &Lease, seen: &LeaseHeartbeat, data_dir: &Path) -> Option<TermStart> {
+/// Tries to take the lease, if it is unchanged since `seen`.
+async fn take_lease(lease: &Lease, seen: &LeaseHeartbeat, data_dir: &Path) -> Option<TermStart> {
     let at = boot_time();
-    let term = timeout(ATTEMPT, lease.take(seen)).await.ok()?.ok()??;
+    let term = timeout(CALL_TIMEOUT, lease.take(seen)).await.ok()?.ok()??;
     data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes())
         .ok()
         .map(|()| TermStart { term, at })
 }
 
-fn begun_before_restart() -> Option<TermStart> {
-    let passed = std::env::var(BEGUN).ok()?;
+fn term_before_restart() -> Option<TermStart> {
+    let passed = std::env::var(TERM_VARIABLE).ok()?;
     let (term, at) = passed.split_once(' ')?;
     Some(TermStart { term: term.parse().ok()?, at: at.parse().ok()? })
 }
 
-/// An attempt that has to log in first gets more time: one that is cut short would have to begin
-/// with the login again.
-fn attempt(is_connected: bool) -> Duration {
-    if is_connected { ATTEMPT } else { Duration::from_millis(LEADS_FOR) }
+/// Returns the timeout of one call to the database. A call that has to log in first gets more time,
+/// because one that is cut short would have to log in again.
+fn call_timeout(is_connected: bool) -> Duration {
+    if is_connected { CALL_TIMEOUT } else { Duration::from_millis(LEASE_MS) }
 }
 
-/// A host goes on leading if no other has taken over since. It does not wait for the store: its
-/// nodes need their agent.
+/// Begins a new term if no other host has taken over since this host's last one. It does not wait
+/// for the store, because the host's nodes need their agent.
 async fn resume(config: &Config) -> Result<(Option<ControlPlaneConfig>, Option<TermStart>)> {
     let dir = data_dir::prepare(&config.data_dir)?;
     let _lock = data_dir::Lock::take(&dir)?;
-    data_dir::private(&dir.join("agent"))?;
-    let Some(seat) = ControlPlaneConfig::prepare(config, &dir).await? else {
+    data_dir::create_private(&dir.join("agent"))?;
+    let Some(control_plane) = ControlPlaneConfig::prepare(config, &dir).await? else {
         return Ok((None, None));
     };
-    let lease = Lease::at(seat.shared.url.reveal())?;
+    let lease = Lease::at(control_plane.shared.url.reveal())?;
     let last = std::fs::read_to_string(term_file(&dir))
         .ok()
         .and_then(|term| term.parse().ok())
         .unwrap_or(0);
-    if let Some(begun) = begun_before_restart()
-        .filter(|begun| begun.term == last && boot_time() < begun.at + LEADS_FOR)
+    if let Some(passed) = term_before_restart()
+        .filter(|passed| passed.term == last && boot_time() < passed.at + LEASE_MS)
     {
-        return Ok((Some(seat), Some(begun)));
+        return Ok((Some(control_plane), Some(passed)));
     }
-    let term = match timeout(ATTEMPT, lease.look()).await {
-        Ok(Ok(seen)) if seen.term() == last => take(&lease, &seen, &dir).await,
+    let term = match timeout(CALL_TIMEOUT, lease.look()).await {
+        Ok(Ok(seen)) if seen.term() == last => take_lease(&lease, &seen, &dir).await,
         _ => None,
     };
-    Ok((Some(seat), term))
+    Ok((Some(control_plane), term))
 }
 
-/// Returns why this host does not lead any more.
-async fn keep(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
+/// Renews the lease until that fails, and returns why this host no longer leads.
+async fn renew_lease(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
     let mut is_connected = false;
     loop {
         let sent = boot_time();
-        if sent > confirmed + LEADS_FOR {
+        if sent > confirmed + LEASE_MS {
             return "Mainstay's database does not answer; this host goes on as an agent until it does";
         }
-        let left = Duration::from_millis(confirmed + LEADS_FOR - sent);
-        let renewed = timeout(attempt(is_connected).min(left), lease.renew(term, sent)).await;
+        let remaining = Duration::from_millis(confirmed + LEASE_MS - sent);
+        let renewed =
+            timeout(call_timeout(is_connected).min(remaining), lease.renew(term, sent)).await;
         is_connected = matches!(renewed, Ok(Ok(_)));
         match renewed {
             Ok(Ok(true)) => confirmed = sent,
             Ok(Ok(false)) => return "another control plane leads; this host goes on as its standby",
             _ => {}
         }
-        sleep(EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it
-/// runs.
+/// Watches the lease as a standby, and returns when this host has begun a term. The configuration
+/// is read each time, as a running host can become a standby or stop being one.
 async fn stand_by(data_dir: &Path) -> TermStart {
     let mut connected = None;
     let mut seen = None::<(LeaseHeartbeat, u64)>;
-    let mut trouble = None;
+    let mut last_error = None;
     loop {
-        sleep(EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let Ok(Some(ControlPlaneConfig { own, shared })) = ControlPlaneConfig::read(data_dir)
         else {
             continue;
@@ -173,30 +179,32 @@ async fn stand_by(data_dir: &Path) -> TermStart {
         connected =
             known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
-        let looked = timeout(attempt(seen.is_some()), async {
+        let heartbeat = timeout(call_timeout(seen.is_some()), async {
             lease.watch(&own.host).await.and(lease.look().await)
         })
         .await;
-        let looked = looked
+        let heartbeat = heartbeat
             .unwrap_or_else(|_| Err(Error::timed_out("no answer")))
             .map_err(|e| e.internal_detail.unwrap_or(e.message));
-        if std::mem::replace(&mut trouble, looked.clone().err()) != trouble {
-            trouble.iter().for_each(|why| {
-                tracing::warn!("this standby does not reach Mainstay's database: {why}")
-            });
+        let error = heartbeat.clone().err();
+        if let Some(reason) = &error
+            && error != last_error
+        {
+            tracing::warn!("this standby does not reach Mainstay's database: {reason}");
         }
-        // After an outage of the store, the last leader gets the whole time to go on.
-        seen = looked.ok().map(|beat| {
+        last_error = error;
+        // After an outage of the store, the last leader gets the full time to renew its lease.
+        seen = heartbeat.ok().map(|beat| {
             seen.take().filter(|(before, _)| *before == beat).unwrap_or((beat, boot_time()))
         });
         let last = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
         if let Some((beat, since)) = &seen
-            && (beat.term().to_string() == last || boot_time() > since + STALE_AFTER)
+            && (beat.term().to_string() == last || boot_time() > since + TAKEOVER_AFTER_MS)
             && !mainstay_agent::lacks_address(own.address)
-            && matches!(timeout(ATTEMPT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
-            && let Some(begun) = take(lease, beat, data_dir).await
+            && matches!(timeout(CALL_TIMEOUT, lease.is_standby(&own.host)).await, Ok(Ok(true)))
+            && let Some(term_start) = take_lease(lease, beat, data_dir).await
         {
-            return begun;
+            return term_start;
         }
     }
 }

@@ -7,17 +7,17 @@ use std::{
     sync::Arc,
 };
 
-/// The runtime of a data directory, also for `down`.
+/// Opens the runtime of a data directory.
 pub fn open_runtime(data_dir: &Path) -> Result<Arc<dyn Runtime>> {
-    open_runtime_in(&instances(data_dir))
+    open_runtime_in(&instances_dir(data_dir))
 }
 
-/// The records of the processes of a data directory.
-pub fn instances(data_dir: &Path) -> PathBuf {
+/// Returns the directory with the records of a data directory's processes.
+pub fn instances_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/instances")
 }
 
-/// One that keeps its records in this directory.
+/// Opens a runtime that keeps its records in this directory.
 pub(super) fn open_runtime_in(records: &Path) -> Result<Arc<dyn Runtime>> {
     let driver = mainstay_runtimes::all()
         .into_iter()

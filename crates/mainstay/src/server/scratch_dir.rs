@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Mainstay's own backup waits here until a recovery moves it into place.
+/// The name of the directory that holds Mainstay's own backup until a recovery moves it into place.
 pub const STAGING: &str = "recovering";
 
 const MARKER: &str = ".mainstay-scratch";
@@ -20,13 +20,13 @@ fn candidates(parent: &Path, name: &str) -> impl Iterator<Item = PathBuf> {
     std::iter::once(name.to_string()).chain(numbered).map(|name| parent.join(name))
 }
 
-fn is_own(dir: &Path) -> bool {
+fn has_marker(dir: &Path) -> bool {
     !dir.is_symlink() && dir.join(MARKER).is_file()
 }
 
 /// Finds the directory that an earlier call of [`ensure`] has made.
 pub fn find(parent: &Path, name: &str) -> Option<PathBuf> {
-    candidates(parent, name).find(|dir| is_own(dir))
+    candidates(parent, name).find(|dir| has_marker(dir))
 }
 
 /// Finds or creates the directory. It gets a number if the user has one with its name.
@@ -41,11 +41,11 @@ pub fn ensure(parent: &Path, name: &str) -> Result<PathBuf> {
             Err(e) => return Err(Error::from(e).context(dir.display())),
         }
     }
-    let why = format!(
+    let message = format!(
         "{} has {MAX_CANDIDATES} directories whose names begin with {name}; use another --data-dir",
         parent.display()
     );
-    Err(Error::conflict(ErrorCode::DataDirUsed, why))
+    Err(Error::conflict(ErrorCode::DataDirUsed, message))
 }
 
 fn create(dir: &Path) -> io::Result<()> {
@@ -55,13 +55,14 @@ fn create(dir: &Path) -> io::Result<()> {
 
 /// Deletes the directory if [`ensure`] has made it.
 pub fn remove(dir: &Path) -> Result<()> {
-    if !is_own(dir) {
+    if !has_marker(dir) {
         return Ok(());
     }
     remove_marker_last(dir).map_err(|e| Error::from(e).context(dir.display()))
 }
 
-/// An interrupted deletion leaves a directory that is still recognised, or an empty one.
+/// Deletes the marker last, so that an interruption leaves a directory that is still recognised, or
+/// an empty one.
 fn remove_marker_last(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

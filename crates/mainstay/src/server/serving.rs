@@ -2,7 +2,7 @@
 //! Unix socket.
 
 use super::{
-    LINGER,
+    SHUTDOWN_GRACE,
     config::Config,
     control_plane_config::{ControlPlaneConfig, DualSealer},
     data_dir, now,
@@ -19,11 +19,11 @@ use std::{
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The agent as it is served.
+/// The running agent of this process, with the task that serves its socket.
 pub(crate) struct ServedAgent {
     pub(crate) socket: PathBuf,
     pub(super) agent: Arc<Agent>,
-    /// `None` on a host that joined, which uses no storage itself.
+    /// The claims on storages, or `None` on a joined host, which uses no storage itself.
     pub(super) claims: Option<Arc<dyn StorageClaims>>,
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -34,10 +34,10 @@ impl ServedAgent {
         start_failover(&self.agent, &self.stop);
     }
 
-    /// Nothing here watches over engines afterwards.
-    pub(crate) async fn end(mut self) {
+    /// Stops the agent. Engines keep running without supervision.
+    pub(crate) async fn shut_down(mut self) {
         self.stop.cancel();
-        if tokio::time::timeout(LINGER, &mut self.task).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_GRACE, &mut self.task).await.is_err() {
             self.task.abort();
         }
     }
@@ -49,21 +49,22 @@ impl Drop for ServedAgent {
     }
 }
 
-/// Opens the agent and serves it; what runs already is found again, never restarted.
+/// Opens and serves the first host's agent. Processes that already run are adopted, never
+/// restarted.
 pub(crate) async fn serve_agent(
     config: &Config,
     data_dir: &Path,
-    seat: Option<&ControlPlaneConfig>,
+    control_plane: Option<&ControlPlaneConfig>,
 ) -> Result<ServedAgent> {
-    serve_agent_of(None, data_dir, config, seat).await
+    serve_agent_with(None, data_dir, config, control_plane).await
 }
 
-/// With `first`, that of a host that joined.
-pub(super) async fn serve_agent_of(
+/// Opens and serves an agent. A joined host passes `first`, its client of the first host.
+pub(super) async fn serve_agent_with(
     first: Option<mainstay_rpc::AgentClient>,
     data_dir: &Path,
     config: &Config,
-    seat: Option<&ControlPlaneConfig>,
+    control_plane: Option<&ControlPlaneConfig>,
 ) -> Result<ServedAgent> {
     let runtime = open_runtime(data_dir)?;
     let gateways = GatewayProcesses::open(
@@ -76,15 +77,17 @@ pub(super) async fn serve_agent_of(
     let stop = CancellationToken::new();
     tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
-    let own = mainstay_storages::OpenStorages::new()
+    let local_storages = mainstay_storages::OpenStorages::new()
         .with_read_only(config.read_only.clone())
         .with_borg(borg)
         .with_nodes(data_dir.join("nodes"));
-    let own = own.with_elsewhere(seat.and_then(ControlPlaneConfig::elsewhere));
+    let local_storages =
+        local_storages.with_elsewhere(control_plane.and_then(ControlPlaneConfig::remote_origin));
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {
             let guard = Arc::new(ClaimGuard::new(
-                own.with_uploads(data_dir.join("agent/uploads"))
+                local_storages
+                    .with_uploads(data_dir.join("agent/uploads"))
                     .with_scratch(data_dir.join("agent")),
             ));
             (guard.clone(), Some(guard))
@@ -99,7 +102,8 @@ pub(super) async fn serve_agent_of(
         endpoint: Arc::new(Gateway(gateways)),
         sealer: Arc::new(DualSealer {
             own: data_dir::sealer(data_dir)?,
-            store: seat.map_or_else(|| data_dir::sealer(data_dir), ControlPlaneConfig::sealer)?,
+            store: control_plane
+                .map_or_else(|| data_dir::sealer(data_dir), ControlPlaneConfig::sealer)?,
         }),
         sockets_root: data_dir::sockets_root()?,
         engine_dirs: config.engine_dirs.clone(),
@@ -115,8 +119,8 @@ pub(super) async fn serve_agent_of(
     if claims.is_none() || !data_dir::is_marked_replaced(data_dir) {
         start_failover(&agent, &stop);
     }
-    for found in agent.adopt().await? {
-        tracing::info!("found node {} ({:?}, wanted {:?})", found.name, found.state, found.wanted);
+    for node in agent.adopt().await? {
+        tracing::info!("found node {} ({:?}, wanted {:?})", node.name, node.state, node.wanted);
     }
     let socket = data_dir::socket(data_dir, "agent.sock")?;
     let path = socket.clone();

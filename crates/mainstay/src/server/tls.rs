@@ -22,28 +22,28 @@ use std::{
 };
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// No longer than browsers take.
-const DAYS: i64 = 397;
+/// The longest validity that browsers accept.
+const VALIDITY_DAYS: i64 = 397;
 
 pub struct HttpsConfig {
     pub config: Arc<ServerConfig>,
-    /// When the first certificate of its chain ends.
+    /// The earliest expiry of a certificate in the chain.
     pub until: Time,
-    /// The own CA, where it is one of those: its file and its fingerprint.
-    pub own: Option<(PathBuf, String)>,
-    /// Takes the public certificate, with `--acme`.
+    /// The file and the fingerprint of Mainstay's own CA, if that has signed the certificate.
+    pub own_ca: Option<(PathBuf, String)>,
+    /// Receives the public certificate if `--acme` is given.
     pub acme: Option<Arc<Certificates>>,
 }
 
-/// `None` where plain HTTP is served: on loopback, and only where no certificate was given or is
-/// ordered.
+/// Prepares HTTPS for the API. Returns `None` for plain HTTP, which is served only on a loopback
+/// address and if no certificate is given or ordered.
 pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Option<HttpsConfig>> {
     if let Some((cert, key)) = &config.tls {
         let (chain, key) = mainstay_gateway::read_certificate(cert, key)?;
         return Ok(Some(HttpsConfig {
-            until: first_end(&chain)?,
-            config: Arc::new(server(chain, key)?),
-            own: None,
+            until: earliest_expiry(&chain)?,
+            config: Arc::new(server_config(chain, key)?),
+            own_ca: None,
             acme: None,
         }));
     }
@@ -52,12 +52,12 @@ pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Opti
     }
     let dir = authority_dir(data_dir);
     let ca = Authority::open(&dir, now())?;
-    let signed = ca.sign(names(config, host_name), DAYS, now())?;
-    let own = Some((Authority::certificate_file(&dir), fingerprint(ca.certificate())));
-    let until = first_end(&signed.chain)?;
-    let mut https = server(signed.chain, signed.key)?;
+    let signed = ca.sign(server_names(config, host_name), VALIDITY_DAYS, now())?;
+    let own_ca = Some((Authority::certificate_file(&dir), fingerprint(ca.certificate())));
+    let until = earliest_expiry(&signed.chain)?;
+    let mut https = server_config(signed.chain, signed.key)?;
     let acme = config.acme.as_ref().map(|settings| add_public_name(&mut https, &settings.name));
-    Ok(Some(HttpsConfig { until, config: Arc::new(https), own, acme }))
+    Ok(Some(HttpsConfig { until, config: Arc::new(https), own_ca, acme }))
 }
 
 fn add_public_name(https: &mut ServerConfig, name: &str) -> Arc<Certificates> {
@@ -67,14 +67,14 @@ fn add_public_name(https: &mut ServerConfig, name: &str) -> Arc<Certificates> {
     certificates
 }
 
-/// Where the CA is.
+/// Returns the directory of the CA.
 pub fn authority_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("tls")
 }
 
-/// What the gateway needs to speak TLS with clients: the CA, and the notes that it reads again
-/// while it runs. Where the CA is damaged the endpoints go on without new certificates.
-pub fn note_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Result<()> {
+/// Creates what the gateway needs for TLS with clients: the CA, and the settings that it rereads
+/// while it runs. If the CA is damaged, the endpoints continue without new certificates.
+pub fn prepare_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Result<()> {
     if let Err(e) = Authority::open(&authority_dir(data_dir), now()) {
         tracing::error!("endpoints of clusters get no new certificates: {e}");
     }
@@ -84,35 +84,37 @@ pub fn note_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Re
         .as_ref()
         .map(|(cert, key)| Ok::<_, Error>((absolute(cert)?, absolute(key)?)))
         .transpose()?;
-    let names = names(config, host_name).into_iter().filter(|name| name.is_ascii()).collect();
-    TlsNotes { names, given, clients: of_clients() }.write(&authority_dir(data_dir))
+    let names =
+        server_names(config, host_name).into_iter().filter(|name| name.is_ascii()).collect();
+    TlsNotes { names, given, clients: client_tls() }.write(&authority_dir(data_dir))
 }
 
-/// How the clients of all engines ask for TLS.
-pub fn of_clients() -> ClientTls {
+/// Returns the ways in which the clients of all engines ask for TLS.
+pub fn client_tls() -> ClientTls {
     let mut clients = ClientTls::default();
     for engine in mainstay_engines::all() {
-        let of_engine = (engine.info().wire.client_tls)();
-        clients.requests.extend(of_engine.requests);
-        clients.protocols.extend(of_engine.protocols);
-        clients.flag = clients.flag.or(of_engine.flag);
+        let engine_tls = (engine.info().wire.client_tls)();
+        clients.requests.extend(engine_tls.requests);
+        clients.protocols.extend(engine_tls.protocols);
+        clients.flag = clients.flag.or(engine_tls.flag);
     }
     clients
 }
 
-fn first_end(chain: &[CertificateDer<'_>]) -> Result<Time> {
-    let end = |certificate: &CertificateDer<'_>| {
-        let (_, read) = X509Certificate::from_der(certificate)
+fn earliest_expiry(chain: &[CertificateDer<'_>]) -> Result<Time> {
+    let expiry = |certificate: &CertificateDer<'_>| {
+        let (_, parsed) = X509Certificate::from_der(certificate)
             .map_err(|e| Error::invalid("tls_cert", format!("a certificate does not read: {e}")))?;
-        Ok(Time::from_micros(read.validity().not_after.timestamp().saturating_mul(1_000_000)))
+        Ok(Time::from_micros(parsed.validity().not_after.timestamp().saturating_mul(1_000_000)))
     };
-    let ends = chain.iter().map(end).collect::<Result<Vec<_>>>()?;
-    ends.into_iter()
+    let expiries = chain.iter().map(expiry).collect::<Result<Vec<_>>>()?;
+    expiries
+        .into_iter()
         .min()
         .ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))
 }
 
-fn server(
+fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig> {
@@ -121,15 +123,15 @@ fn server(
     Ok(config)
 }
 
-/// Pairs of hexadecimal digits, as browsers show it.
+/// Formats a certificate's SHA-256 fingerprint as browsers show it.
 fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     let pairs: Vec<String> =
         Sha256::digest(certificate).iter().map(|byte| format!("{byte:02X}")).collect();
     pairs.join(":")
 }
 
-/// What browsers and the command line may call this server.
-fn names(config: &Config, host_name: &str) -> Vec<String> {
+/// Returns the names and addresses under which clients may reach this server.
+fn server_names(config: &Config, host_name: &str) -> Vec<String> {
     let public = config
         .public_url
         .as_deref()
@@ -143,14 +145,17 @@ fn names(config: &Config, host_name: &str) -> Vec<String> {
             .to_string()
     });
     let listen = config.listen.ip();
-    let address = if listen.is_unspecified() { outward() } else { Some(listen) };
+    let address = if listen.is_unspecified() { outward_address() } else { Some(listen) };
     let is_name = |host: &&str| {
         !host.is_empty()
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.')
     };
     let host_name = Some(host_name).filter(is_name).map(String::from);
-    let mut names: Vec<String> =
-        public.into_iter().chain(address.map(|a| a.to_string())).chain(host_name).collect();
+    let mut names: Vec<String> = public
+        .into_iter()
+        .chain(address.map(|address| address.to_string()))
+        .chain(host_name)
+        .collect();
     names.extend(config.shared_address.names());
     names.extend([
         "localhost".into(),
@@ -160,9 +165,9 @@ fn names(config: &Config, host_name: &str) -> Vec<String> {
     names
 }
 
-/// The address this machine has towards others. Nothing is sent.
-pub(super) fn outward() -> Option<IpAddr> {
+/// Returns this machine's address on its default route. No packet is sent.
+pub(super) fn outward_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).ok()?;
     socket.connect(SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 9))).ok()?;
-    socket.local_addr().ok().map(|a| a.ip())
+    socket.local_addr().ok().map(|address| address.ip())
 }

@@ -2,8 +2,8 @@
 //! reached through it, as one on another host would be.
 
 use super::{
-    LINGER, acme,
-    app::{open_app, url_here},
+    SHUTDOWN_GRACE, acme,
+    app::{local_url, open_app},
     claim::{self, ClaimStatus},
     config::Config,
     control_plane_config::ControlPlaneConfig,
@@ -45,7 +45,7 @@ const RESTARTS: UpOutcome = UpOutcome::ToRestart(
     "Mainstay restarts, because it was replaced or takes over again; databases keep their data",
 );
 
-/// Serves until a signal. Engines and the gateway go on after it.
+/// Serves until a signal arrives. Engines and the gateway keep running afterwards.
 pub(super) async fn run(
     config: Config,
     leading: Option<(ControlPlaneConfig, i64)>,
@@ -53,12 +53,12 @@ pub(super) async fn run(
 ) -> Result<UpOutcome> {
     let data_dir = config.data_dir.clone();
     let on_ready = |ready: ReadyBanner<'_>| {
-        data_disk::remember(&data_dir);
+        data_disk::update_marker(&data_dir);
         announce(ready);
     };
-    let ended = serve_as(config, leading, shutdown.child_token(), on_ready).await?;
-    if ended != UpOutcome::Stopped && !shutdown.is_cancelled() {
-        return Ok(ended);
+    let outcome = run_server(config, leading, shutdown.child_token(), on_ready).await?;
+    if outcome != UpOutcome::Stopped && !shutdown.is_cancelled() {
+        return Ok(outcome);
     }
     note(format!(
         "Mainstay stopped. Databases and their endpoints keep running; to stop them: mainstay down --engines --data-dir {}",
@@ -67,50 +67,56 @@ pub(super) async fn run(
     Ok(UpOutcome::Stopped)
 }
 
-/// What is told once it serves.
+/// The facts that are announced when the server is ready.
 pub struct ReadyBanner<'a> {
     pub app: &'a Arc<App>,
     pub address: SocketAddr,
     pub url: String,
     pub data_dir: &'a Path,
-    /// Of the CA that has signed its certificate, where that is its own.
+    /// The fingerprint of Mainstay's own CA, if that has signed the certificate.
     pub fingerprint: Option<&'a str>,
     pub has_acme: bool,
     /// The link for the first administrator, if there is no user yet.
     pub first_link: Option<Secret>,
 }
 
-/// Serves until `shutdown`; says once where.
+/// Serves until `shutdown`, and calls `ready` once the API listens.
 pub(crate) async fn serve(
     config: Config,
     shutdown: CancellationToken,
     ready: impl FnOnce(ReadyBanner<'_>) + Send,
 ) -> Result<()> {
     let replaced = "another Mainstay has replaced this one; run `mainstay up`, and `mainstay status` then says what to do";
-    match serve_as(config, None, shutdown, ready).await? {
+    match run_server(config, None, shutdown, ready).await? {
         UpOutcome::Stopped => Ok(()),
         UpOutcome::ToRestart(_) => Err(Error::conflict(ErrorCode::ControlPlaneReplaced, replaced)),
     }
 }
 
 async fn open_store(data_dir: &Path, leading: Option<&(ControlPlaneConfig, i64)>) -> Result<Store> {
-    let Some((seat, term)) = leading else {
+    let Some((control_plane, term)) = leading else {
         return Store::open(
             &mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?,
             data_dir::sealer(data_dir)?,
         )
         .await;
     };
-    let store = Store::open(seat.shared.url.reveal(), seat.sealer()?).await?;
+    let store = Store::open(control_plane.shared.url.reveal(), control_plane.sealer()?).await?;
     store.lead_in(*term);
     let public_key = mainstay_gateway::Identity::of(data_dir).public_key()?;
-    hosts::become_first::become_first(&store, &seat.own.host, (&seat.own.name, &public_key), now())
-        .await
-        .map(|()| store)
+    hosts::become_first::become_first(
+        &store,
+        &control_plane.own.host,
+        (&control_plane.own.name, &public_key),
+        now(),
+    )
+    .await
+    .map(|()| store)
 }
 
-/// `leading` is set if the store is in PostgreSQL: this host's seat, and its term.
-async fn serve_as(
+/// Runs the server. If the store is in PostgreSQL, `leading` has this host's configuration and its
+/// term.
+async fn run_server(
     config: Config,
     leading: Option<(ControlPlaneConfig, i64)>,
     shutdown: CancellationToken,
@@ -124,22 +130,22 @@ async fn serve_as(
         scratch_dir::remove(&staging)?;
     }
     data_dir::sealer(&data_dir)?;
-    let seat = leading.as_ref().map(|(seat, _)| seat);
+    let control_plane = leading.as_ref().map(|(control_plane, _)| control_plane);
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let tls = tls::prepare(&config, &data_dir, &host_name)?;
-    tls::note_for_gateway(&config, &data_dir, &host_name)?;
-    let listener = listeners::for_api(config.listen, &data_dir).await?;
-    // With a standby, a host that others cannot reach leaves the lead to that one.
+    tls::prepare_for_gateway(&config, &data_dir, &host_name)?;
+    let listener = listeners::bind_api(config.listen, &data_dir).await?;
+    // With a standby the address must exist, so that a host that others cannot reach does not lead.
     listeners::check_host_address(
         &config,
-        seat.is_none() && finish::had_host_address(&config, &data_dir),
+        control_plane.is_none() && finish::had_host_address(&config, &data_dir),
     )
     .await?;
-    let agent = serve_agent(&config, &data_dir, seat).await?;
-    finish::note(&config, &data_dir)?;
+    let agent = serve_agent(&config, &data_dir, control_plane).await?;
+    finish::save_start_options(&config, &data_dir)?;
     let store = open_store(&data_dir, leading.as_ref()).await?;
-    let certificate = tls.as_ref().map(|t| Certificate {
-        until: t.until,
+    let certificate = tls.as_ref().map(|https| Certificate {
+        until: https.until,
         file: config.tls.as_ref().map(|(file, _)| file.clone()),
     });
     let app = open_app(
@@ -149,7 +155,7 @@ async fn serve_as(
         certificate,
         store.clone(),
         &agent,
-        seat,
+        control_plane,
     )
     .await?;
     let runner = match claim::settle(&app, &agent, &data_dir, &shutdown).await? {
@@ -160,7 +166,7 @@ async fn serve_as(
     if runner.is_some() && !config.is_recovering {
         own_history::note_started(&app).await?;
     }
-    let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
+    let fatal = stop_on_fatal_error(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
     let rehearsals = start_tasks(
         &app,
@@ -170,11 +176,11 @@ async fn serve_as(
     )?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
-    let url = url_here(address, tls.is_some());
+    let url = local_url(address, tls.is_some());
     let (authority, fingerprint) = tls
         .as_ref()
-        .and_then(|t| t.own.as_ref())
-        .map(|(file, print)| (file, print.as_str()))
+        .and_then(|https| https.own_ca.as_ref())
+        .map(|(file, fingerprint)| (file, fingerprint.as_str()))
         .unzip();
     record_address(&data_dir, &url, authority.map(PathBuf::as_path))?;
     let first_link = people::ensure_first_link(&app).await?;
@@ -191,17 +197,19 @@ async fn serve_as(
     if config.endpoint_address.is_some() {
         note_endpoints_elsewhere(&app).await?;
     }
-    let options =
-        mainstay_api::Options { public_url: config.public_url.clone(), tls: tls.map(|t| t.config) };
+    let options = mainstay_api::Options {
+        public_url: config.public_url.clone(),
+        tls: tls.map(|https| https.config),
+    };
     let served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()).await;
     shutdown.cancel();
     let _ = tokio::time::timeout(
-        LINGER,
+        SHUTDOWN_GRACE,
         futures::future::join_all(runner.into_iter().chain(rehearsals)),
     )
     .await;
-    // Steps that are ended by the shutdown still speak to the agent, so it outlives them.
-    agent.end().await;
+    // Steps that the shutdown interrupts still call the agent, so it stops after them.
+    agent.shut_down().await;
     store.close().await;
     match fatal.await {
         Ok(Some(fatal)) => Err(fatal),
@@ -210,7 +218,8 @@ async fn serve_as(
     }
 }
 
-/// Returns the task that runs rehearsals, which has to clean up after the shutdown.
+/// Starts the background tasks. Returns the task that runs rehearsals, which has to clean up after
+/// the shutdown.
 fn start_tasks(
     app: &Arc<App>,
     mut config: Config,
@@ -227,7 +236,7 @@ fn start_tasks(
     Ok(start.map(|start| start(app.clone(), config, shutdown.clone())))
 }
 
-/// Starts what only a leading control plane does. Returns the runner of operations.
+/// Starts the parts that only a leading control plane runs. Returns the runner of operations.
 async fn lead(
     app: &Arc<App>,
     agent: &ServedAgent,
@@ -256,9 +265,10 @@ async fn note_endpoints_elsewhere(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Without a journal nothing may be acknowledged: when its disk fails or the data directory is
-/// `lost`, the process ends. Databases and their endpoints go on. A restart ends it too.
-fn stop_without_data(
+/// Shuts the server down if the journal's disk fails or the data directory is `lost`, as nothing
+/// may be acknowledged without a journal. A requested restart shuts it down too. Databases and
+/// their endpoints keep running.
+fn stop_on_fatal_error(
     app: &Arc<App>,
     lost: impl Future<Output = Error> + Send + 'static,
     shutdown: &CancellationToken,
@@ -280,7 +290,8 @@ fn stop_without_data(
     })
 }
 
-/// The administrator's token, for the command line on this machine.
+/// Writes the administrator's token for the command line on this machine, unless a valid one is
+/// there.
 async fn write_token(app: &App, data_dir: &Path) -> Result<()> {
     let path = token_path(data_dir);
     let existing = std::fs::read_to_string(&path).ok();
@@ -292,19 +303,19 @@ async fn write_token(app: &App, data_dir: &Path) -> Result<()> {
     }
 }
 
-/// For command lines that are given nothing but the machine they run on.
+/// Records the server's address for the command line on this machine.
 fn record_address(data_dir: &Path, url: &str, authority: Option<&Path>) -> Result<()> {
     let text = serde_json::json!({ "server": url, "pid": std::process::id(), "ca": authority });
     data_dir::write_secret(&data_dir.join("server.json"), text.to_string().as_bytes())
 }
 
-/// What the packages wait for.
-const RUNNING: &str = "Mainstay is running at";
+/// The packages wait for this text in the log.
+const RUNNING_LINE: &str = "Mainstay is running at";
 
 fn announce(ready: ReadyBanner<'_>) {
     let ReadyBanner { url, data_dir, fingerprint, has_acme, first_link, .. } = ready;
     let mut lines = vec![format!(
-        "{RUNNING} {url} (data directory: {0}, administrator token: {0}/admin.token)",
+        "{RUNNING_LINE} {url} (data directory: {0}, administrator token: {0}/admin.token)",
         data_dir.display()
     )];
     let certificate = if has_acme {
@@ -312,9 +323,9 @@ fn announce(ready: ReadyBanner<'_>) {
     } else {
         "The certificate"
     };
-    lines.extend(fingerprint.map(|print| {
+    lines.extend(fingerprint.map(|fingerprint| {
         format!(
-            "{certificate} is signed by Mainstay's own CA, {}/tls/ca.pem. Before you trust it, compare the SHA-256 fingerprint: {print}",
+            "{certificate} is signed by Mainstay's own CA, {}/tls/ca.pem. Before you trust it, compare the SHA-256 fingerprint: {fingerprint}",
             data_dir.display()
         )
     }));
@@ -330,6 +341,6 @@ mod tests {
     #[test]
     fn packages_know_the_line_that_says_it_runs() {
         let script = include_str!("../../../../packaging/started.sh");
-        assert_eq!(script.matches(super::RUNNING).count(), 2);
+        assert_eq!(script.matches(super::RUNNING_LINE).count(), 2);
     }
 }

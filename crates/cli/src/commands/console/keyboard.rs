@@ -11,37 +11,37 @@ pub enum KeyboardInput {
     Line(String),
     /// Ctrl-C.
     Interrupted,
-    /// Ctrl-D on an empty line, or no terminal any more.
+    /// Ctrl-D on an empty line, or the terminal was closed.
     Ended,
 }
 
 pub struct Keyboard {
-    ask: std::sync::mpsc::Sender<String>,
-    typed: mpsc::UnboundedReceiver<KeyboardInput>,
-    /// How the terminal was set before.
-    before: Option<Termios>,
+    prompts: std::sync::mpsc::Sender<String>,
+    inputs: mpsc::UnboundedReceiver<KeyboardInput>,
+    /// The terminal's settings before the line editor changed them.
+    saved_termios: Option<Termios>,
 }
 
-const REMEMBERED: usize = 500;
+const HISTORY_LINES: usize = 500;
 
 impl Keyboard {
     pub fn open() -> Outcome<Keyboard> {
-        let before = tcgetattr(std::io::stdin()).ok();
-        let (ask, asked) = std::sync::mpsc::channel::<String>();
-        let (say, typed) = mpsc::unbounded_channel();
+        let saved_termios = tcgetattr(std::io::stdin()).ok();
+        let (prompts, prompt_receiver) = std::sync::mpsc::channel::<String>();
+        let (input_sender, inputs) = mpsc::unbounded_channel();
         let unusable = |e: ReadlineError| {
             Error::failed(ErrorCode::Terminal, format!("cannot read from this terminal: {e}"))
         };
         let config = Config::builder()
-            .max_history_size(REMEMBERED)
+            .max_history_size(HISTORY_LINES)
             .map_err(unusable)?
             .auto_add_history(false)
             .build();
         let mut editor =
             Editor::<(), MemHistory>::with_history(config, MemHistory::new()).map_err(unusable)?;
         std::thread::spawn(move || {
-            for prompt in asked {
-                let typed = match editor.readline(&prompt) {
+            for prompt in prompt_receiver {
+                let input = match editor.readline(&prompt) {
                     Ok(line) => {
                         let _ = editor.add_history_entry(&line);
                         KeyboardInput::Line(line)
@@ -49,28 +49,28 @@ impl Keyboard {
                     Err(ReadlineError::Interrupted) => KeyboardInput::Interrupted,
                     Err(_) => KeyboardInput::Ended,
                 };
-                if say.send(typed).is_err() {
+                if input_sender.send(input).is_err() {
                     return;
                 }
             }
         });
-        Ok(Keyboard { ask, typed, before })
+        Ok(Keyboard { prompts, inputs, saved_termios })
     }
 
-    pub fn ask(&self, prompt: String) {
-        let _ = self.ask.send(prompt);
+    pub fn prompt(&self, prompt: String) {
+        let _ = self.prompts.send(prompt);
     }
 
-    /// The answer to what was asked. May be dropped while it waits.
-    pub async fn typed(&mut self) -> KeyboardInput {
-        self.typed.recv().await.unwrap_or(KeyboardInput::Ended)
+    /// Waits for the answer to the last prompt. The future may be dropped without losing input.
+    pub async fn next_input(&mut self) -> KeyboardInput {
+        self.inputs.recv().await.unwrap_or(KeyboardInput::Ended)
     }
 
-    /// The thread may still wait for keys, with the terminal set for it: set back as it was.
-    pub fn leave(&self, types: bool) {
-        if types {
-            if let Some(before) = &self.before {
-                let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
+    /// Restores the terminal's settings if the editor's thread is still waiting for keys.
+    pub fn restore_terminal(&self, is_typing: bool) {
+        if is_typing {
+            if let Some(saved_termios) = &self.saved_termios {
+                let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, saved_termios);
             }
             eprintln!();
         }

@@ -5,39 +5,40 @@ use crate::output::{self, escaped, nullable};
 use mainstay_api_types::{ConsoleColumn, ConsoleError, ConsoleOutput, ConsoleValue};
 use unicode_width::UnicodeWidthStr;
 
-/// Columns are not made wider than this by what is in them.
-const WIDEST: usize = 60;
+/// A value widens its column up to this width.
+const MAX_COLUMN_WIDTH: usize = 60;
 
-/// Remembers the table that is being drawn: rows come in parts.
+/// Keeps the layout of the current table, because its rows arrive in parts.
 #[derive(Default)]
 pub struct ConsoleRenderer {
     columns: Vec<ConsoleColumn>,
-    /// Of each column, once the head is drawn.
+    /// The width of each column. It is empty until the header is printed.
     widths: Vec<usize>,
 }
 
 impl ConsoleRenderer {
-    /// With its line end; empty where there is nothing to show.
-    pub fn of(&mut self, said: &ConsoleOutput) -> String {
-        match said {
+    /// Returns the text with its line break, or an empty string if there is nothing to show.
+    pub fn render(&mut self, event: &ConsoleOutput) -> String {
+        match event {
             ConsoleOutput::Columns { columns } => {
-                (self.columns, self.widths) = (columns.clone(), vec![]);
+                self.columns = columns.clone();
+                self.widths = vec![];
                 String::new()
             }
-            ConsoleOutput::Rows { rows } => self.rows(rows),
-            ConsoleOutput::Reply { value } => format!("{}\n", reply(value, "")),
-            ConsoleOutput::Text { text } => format!("{}\n", with_tabs(text)),
-            ConsoleOutput::Data { bytes } => with_tabs(&String::from_utf8_lossy(bytes)),
+            ConsoleOutput::Rows { rows } => self.render_rows(rows),
+            ConsoleOutput::Reply { value } => format!("{}\n", format_reply(value, "")),
+            ConsoleOutput::Text { text } => format!("{}\n", clean_keeping_tabs(text)),
+            ConsoleOutput::Data { bytes } => clean_keeping_tabs(&String::from_utf8_lossy(bytes)),
             ConsoleOutput::Notice { text } => format!("{}\n", output::clean(text)),
             ConsoleOutput::Error(e) => {
                 *self = ConsoleRenderer::default();
-                error(e)
+                format_error(e)
             }
             ConsoleOutput::Done(done) => {
-                let head = if self.columns.is_empty() || !self.widths.is_empty() {
+                let header = if self.columns.is_empty() || !self.widths.is_empty() {
                     String::new()
                 } else {
-                    self.rows(&[])
+                    self.render_rows(&[])
                 };
                 let count =
                     done.rows.map(|n| format!("({n} {})", if n == 1 { "row" } else { "rows" }));
@@ -46,9 +47,12 @@ impl ConsoleRenderer {
                     .or(done.tag.clone())
                     .unwrap_or_default();
                 *self = ConsoleRenderer::default();
-                let lines =
-                    [Some(last), done.cut.clone()].into_iter().flatten().filter(|l| !l.is_empty());
-                head + &lines.map(|l| format!("{}\n", output::clean(&l))).collect::<String>()
+                let lines = [Some(last), done.cut.clone()]
+                    .into_iter()
+                    .flatten()
+                    .filter(|line| !line.is_empty());
+                header
+                    + &lines.map(|line| format!("{}\n", output::clean(&line))).collect::<String>()
             }
             ConsoleOutput::Opened(_) | ConsoleOutput::Prompt(_) | ConsoleOutput::Ended(_) => {
                 String::new()
@@ -56,94 +60,103 @@ impl ConsoleRenderer {
         }
     }
 
-    /// The first ones say how wide a column is, and come after its head.
-    fn rows(&mut self, rows: &[Vec<Option<String>>]) -> String {
+    /// Renders rows. The first rows set the widths of the columns, and follow the header.
+    fn render_rows(&mut self, rows: &[Vec<Option<String>>]) -> String {
         let shown: Vec<Vec<String>> = rows
             .iter()
-            .map(|row| row.iter().map(|v| escaped(&nullable(v.as_deref()))).collect())
+            .map(|row| row.iter().map(|value| escaped(&nullable(value.as_deref()))).collect())
             .collect();
         let mut out = String::new();
         if self.widths.is_empty() {
-            let names: Vec<String> = self.columns.iter().map(|c| escaped(&c.name)).collect();
-            let widest = |at: usize| {
+            let names: Vec<String> =
+                self.columns.iter().map(|column| escaped(&column.name)).collect();
+            let widest = |index: usize| {
                 shown
                     .iter()
-                    .filter_map(|r| r.get(at))
-                    .map(|v| v.width().min(WIDEST))
+                    .filter_map(|row| row.get(index))
+                    .map(|value| value.width().min(MAX_COLUMN_WIDTH))
                     .max()
                     .unwrap_or(0)
             };
-            self.widths =
-                names.iter().enumerate().map(|(at, name)| name.width().max(widest(at))).collect();
-            out = format!("{}\n{}\n", self.line(&names, false), rule(&self.widths));
+            self.widths = names
+                .iter()
+                .enumerate()
+                .map(|(index, name)| name.width().max(widest(index)))
+                .collect();
+            out = format!("{}\n{}\n", self.render_line(&names, false), header_rule(&self.widths));
         }
-        shown.iter().fold(out, |out, row| format!("{out}{}\n", self.line(row, true)))
+        shown.iter().fold(out, |out, row| format!("{out}{}\n", self.render_line(row, true)))
     }
 
-    fn line(&self, cells: &[String], values: bool) -> String {
-        let one = |(at, text): (usize, &String)| {
-            let room =
-                " ".repeat(self.widths.get(at).copied().unwrap_or(0).saturating_sub(text.width()));
-            let right = values && self.columns.get(at).is_some_and(|c| c.numeric);
-            if right { format!(" {room}{text} ") } else { format!(" {text}{room} ") }
+    fn render_line(&self, cells: &[String], is_data: bool) -> String {
+        let pad = |(index, text): (usize, &String)| {
+            let padding = " "
+                .repeat(self.widths.get(index).copied().unwrap_or(0).saturating_sub(text.width()));
+            let aligns_right =
+                is_data && self.columns.get(index).is_some_and(|column| column.numeric);
+            if aligns_right { format!(" {padding}{text} ") } else { format!(" {text}{padding} ") }
         };
-        cells.iter().enumerate().map(one).collect::<Vec<_>>().join("|").trim_end().to_string()
+        cells.iter().enumerate().map(pad).collect::<Vec<_>>().join("|").trim_end().to_string()
     }
 }
 
-fn rule(widths: &[usize]) -> String {
-    widths.iter().map(|w| "-".repeat(w + 2)).collect::<Vec<_>>().join("+")
+fn header_rule(widths: &[usize]) -> String {
+    widths.iter().map(|width| "-".repeat(width + 2)).collect::<Vec<_>>().join("+")
 }
 
-/// Tabs separate the columns of a copy.
-fn with_tabs(text: &str) -> String {
+/// Cleans the text but keeps its tabs, which separate the columns of `COPY`.
+fn clean_keeping_tabs(text: &str) -> String {
     text.split('\t').map(output::clean).collect::<Vec<_>>().join("\t")
 }
 
-fn error(e: &ConsoleError) -> String {
+fn format_error(e: &ConsoleError) -> String {
     let code = e
         .code
         .as_deref()
-        .filter(|c| !e.message.starts_with(c))
-        .map(|c| format!(" ({c})"))
+        .filter(|code| !e.message.starts_with(code))
+        .map(|code| format!(" ({code})"))
         .unwrap_or_default();
     let mut out = format!("error: {}{code}\n", e.message);
     if let Some(place) = &e.place {
         let head = format!("line {}: ", place.line);
         let before: String =
             place.text.chars().take(place.column.saturating_sub(1) as usize).collect();
-        let room = " ".repeat(head.width() + escaped(&before).width());
-        out.push_str(&format!("{head}{}\n{room}^\n", escaped(&place.text)));
+        let padding = " ".repeat(head.width() + escaped(&before).width());
+        out.push_str(&format!("{head}{}\n{padding}^\n", escaped(&place.text)));
     }
-    out.extend(e.detail.iter().map(|d| format!("detail: {d}\n")));
-    out.extend(e.hint.iter().map(|h| format!("hint: {h}\n")));
+    out.extend(e.detail.iter().map(|detail| format!("detail: {detail}\n")));
+    out.extend(e.hint.iter().map(|hint| format!("hint: {hint}\n")));
     output::clean(&out)
 }
 
-/// As `redis-cli` shows it. `indent` stands before every line but the first.
-fn reply(value: &ConsoleValue, indent: &str) -> String {
+/// Formats a reply as `redis-cli` does. `indent` precedes every line but the first.
+fn format_reply(value: &ConsoleValue, indent: &str) -> String {
     match value {
         ConsoleValue::Nil => "(nil)".into(),
         ConsoleValue::Status(text) => output::clean(text),
         ConsoleValue::Integer(n) => format!("(integer) {n}"),
-        ConsoleValue::Text(text) => format!("\"{}\"", quoted(text)),
+        ConsoleValue::Text(text) => format!("\"{}\"", escape_text(text)),
         ConsoleValue::Bytes(text) => format!("\"{}\"", output::clean(text)),
         ConsoleValue::Error(text) => format!("(error) {}", output::clean(text)),
         ConsoleValue::List(items) if items.is_empty() => "(empty array)".into(),
         ConsoleValue::List(items) => {
             let width = items.len().to_string().len();
-            let line = |(at, item): (usize, &ConsoleValue)| {
-                let number = format!("{:>width$}) ", at + 1);
+            let line = |(index, item): (usize, &ConsoleValue)| {
+                let number = format!("{:>width$}) ", index + 1);
                 let inner = format!("{indent}{}", " ".repeat(number.len()));
-                format!("{}{number}{}", if at == 0 { "" } else { indent }, reply(item, &inner))
+                format!(
+                    "{}{number}{}",
+                    if index == 0 { "" } else { indent },
+                    format_reply(item, &inner)
+                )
             };
             items.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
         }
     }
 }
 
-fn quoted(text: &str) -> String {
-    let one = |c: char| match c {
+fn escape_text(text: &str) -> String {
+    let escape = |c: char| match c {
         '\\' | '"' => format!("\\{c}"),
         '\n' => "\\n".into(),
         '\r' => "\\r".into(),
@@ -151,7 +164,7 @@ fn quoted(text: &str) -> String {
         c if c.is_control() => format!("\\x{:02x}", c as u32),
         c => c.into(),
     };
-    output::clean(&text.chars().map(one).collect::<String>())
+    output::clean(&text.chars().map(escape).collect::<String>())
 }
 
 #[cfg(test)]
@@ -174,32 +187,33 @@ mod tests {
 
     #[test]
     fn rows_stand_in_columns_also_when_they_come_in_parts() {
-        let mut paper = ConsoleRenderer::default();
+        let mut renderer = ConsoleRenderer::default();
         let row = |a: &str, b: Option<&str>| vec![Some(a.to_string()), b.map(String::from)];
-        let mut text = paper.of(&ConsoleOutput::Columns {
+        let mut text = renderer.render(&ConsoleOutput::Columns {
             columns: vec![column("id", true), column("näme", false)],
         });
-        text +=
-            &paper.of(&ConsoleOutput::Rows { rows: vec![row("7", Some("ada")), row("123", None)] });
-        text += &paper
-            .of(&ConsoleOutput::Rows { rows: vec![row("8", Some("a longer one\nthan before"))] });
-        text += &paper.of(&done(Some(3), Some("cut off: x")));
-        let wanted = " id  | näme\n-----+------\n   7 | ada\n 123 | NULL\n   8 | a longer one\\nthan before\n(3 rows)\ncut off: x\n";
-        assert_eq!(text, wanted);
-        paper.of(&ConsoleOutput::Columns { columns: vec![column("a", false)] });
-        assert_eq!(paper.of(&done(Some(0), None)), " a\n---\n(0 rows)\n");
-        assert_eq!(paper.of(&done(None, None)), "SELECT\n");
+        text += &renderer
+            .render(&ConsoleOutput::Rows { rows: vec![row("7", Some("ada")), row("123", None)] });
+        text += &renderer.render(&ConsoleOutput::Rows {
+            rows: vec![row("8", Some("a longer one\nthan before"))],
+        });
+        text += &renderer.render(&done(Some(3), Some("cut off: x")));
+        let expected = " id  | näme\n-----+------\n   7 | ada\n 123 | NULL\n   8 | a longer one\\nthan before\n(3 rows)\ncut off: x\n";
+        assert_eq!(text, expected);
+        renderer.render(&ConsoleOutput::Columns { columns: vec![column("a", false)] });
+        assert_eq!(renderer.render(&done(Some(0), None)), " a\n---\n(0 rows)\n");
+        assert_eq!(renderer.render(&done(None, None)), "SELECT\n");
     }
 
     #[test]
     fn a_missing_value_is_told_from_a_text() {
-        let mut paper = ConsoleRenderer::default();
-        paper.of(&ConsoleOutput::Columns { columns: vec![column("a", false)] });
+        let mut renderer = ConsoleRenderer::default();
+        renderer.render(&ConsoleOutput::Columns { columns: vec![column("a", false)] });
         let rows = [None, Some("NULL"), Some("'NULL'")]
             .map(|value| vec![value.map(String::from)])
             .to_vec();
         assert_eq!(
-            paper.of(&ConsoleOutput::Rows { rows }),
+            renderer.render(&ConsoleOutput::Rows { rows }),
             " a\n----------\n NULL\n 'NULL'\n ''NULL''\n"
         );
     }
@@ -214,10 +228,14 @@ mod tests {
             List(vec![]),
             Error("E".into()),
         ]);
-        let wanted = "1) \"a\\n\\\"\"\n2) 1) (integer) 1\n   2) (nil)\n3) OK\n4) (empty array)\n5) (error) E";
-        assert_eq!(reply(&list, ""), wanted);
+        let expected = "1) \"a\\n\\\"\"\n2) 1) (integer) 1\n   2) (nil)\n3) OK\n4) (empty array)\n5) (error) E";
+        assert_eq!(format_reply(&list, ""), expected);
         let ten = List((0..10).map(Integer).collect());
-        assert!(reply(&ten, "").starts_with(" 1) (integer) 0\n 2) "), "{}", reply(&ten, ""));
+        assert!(
+            format_reply(&ten, "").starts_with(" 1) (integer) 0\n 2) "),
+            "{}",
+            format_reply(&ten, "")
+        );
     }
 
     #[test]
@@ -231,7 +249,7 @@ mod tests {
             ..ConsoleError::default()
         };
         assert_eq!(
-            ConsoleRenderer::default().of(&ConsoleOutput::Error(e)),
+            ConsoleRenderer::default().render(&ConsoleOutput::Error(e)),
             "error: syntax error (42601)\nline 2:   FORM x\n          ^\nhint: try\n"
         );
     }
@@ -239,9 +257,9 @@ mod tests {
     #[test]
     fn nothing_steers_the_terminal() {
         let hostile = "\x1b]52;c;aGk=\x07\u{9b}2J\u{202e}x";
-        let mut paper = ConsoleRenderer::default();
-        paper.of(&ConsoleOutput::Columns { columns: vec![column(hostile, false)] });
-        for said in [
+        let mut renderer = ConsoleRenderer::default();
+        renderer.render(&ConsoleOutput::Columns { columns: vec![column(hostile, false)] });
+        for event in [
             ConsoleOutput::Rows { rows: vec![vec![Some(hostile.into())]] },
             ConsoleOutput::Reply {
                 value: ConsoleValue::List(vec![
@@ -253,12 +271,12 @@ mod tests {
             ConsoleOutput::notice(hostile),
             ConsoleOutput::refused(hostile),
         ] {
-            let text = paper.of(&said);
+            let text = renderer.render(&event);
             assert!(!text.chars().any(|c| c != '\n' && c.is_control()), "{text:?}");
             assert!(!text.contains('\u{202e}'), "{text:?}");
         }
         assert_eq!(
-            paper.of(&ConsoleOutput::Text { text: "1\t\x1bada".into() }),
+            renderer.render(&ConsoleOutput::Text { text: "1\t\x1bada".into() }),
             "1\t\u{fffd}ada\n"
         );
     }

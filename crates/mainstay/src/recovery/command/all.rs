@@ -1,4 +1,5 @@
-//! `mainstay recover --all`: shows the plan, asks, and reports for each cluster.
+//! `mainstay recover --all`: shows the plan, asks for confirmation, and reports the result for each
+//! cluster.
 
 use super::{kit::Key, sources};
 use crate::{
@@ -18,8 +19,8 @@ use mainstay_cli::{
     exit::{Exit, Failure, Outcome},
     input,
     output::{
-        self, Row, Show, bytes, cell, clean, in_local_time, lines, local, note, or_dash,
-        paragraphs, seconds, table, word,
+        self, Row, Show, bytes, cell, clean, in_local_time, lines, local_time, note, or_dash,
+        paragraphs, seconds, table, variant_name,
     },
     progress::Progress,
     session,
@@ -28,7 +29,7 @@ use mainstay_control::requests::restores::{
     disaster::{
         GroupChoice, Options, Watcher,
         plan::{Action, ClusterPlan},
-        restore::{ClusterResult, RecoveryOutcome as Result},
+        restore::{ClusterResult, RecoveryOutcome},
     },
     reconcile::findings::MissingCluster,
 };
@@ -39,9 +40,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::{path::PathBuf, time::Instant};
 
-const CONTINUES: &str = "the same command continues the recovery";
+const CONTINUE_HINT: &str = "the same command continues the recovery";
 
-pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
+pub(super) async fn run(common: Common, mut args: Recover, key: Key) -> Outcome {
     if common.server.is_some() {
         return Err(Failure::usage(
             "--all recovers Mainstay on this machine; use --data-dir instead of --server",
@@ -50,7 +51,8 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     if !control_plane_key::is_key(&key.key) {
         return Err(Failure::usage(advice::for_control_plane(&key.key)));
     }
-    let until = input::moment("--until", a.all.until.take())?.as_deref().and_then(Time::parse);
+    let until =
+        input::parse_time("--until", args.all.until.take())?.as_deref().and_then(Time::parse);
     if until.is_some_and(|until| until > now()) {
         return Err(Failure::usage(
             "--until is in the future; leave it out to get the newest data",
@@ -58,34 +60,34 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     }
     let options = Options {
         until,
-        without_storages: a.all.without_storages.clone(),
+        without_storages: args.all.without_storages.clone(),
         use_installed: common.no_install,
-        allow_data_loss: a
+        allow_data_loss: args
             .all
             .allow_data_loss
             .iter()
             .map(|name| name.trim().to_lowercase())
             .collect(),
-        groups: a.all.groups.map(|groups| match groups {
+        groups: args.all.groups.map(|groups| match groups {
             Groups::Together => GroupChoice::Together,
             Groups::Newest => GroupChoice::Newest,
         }),
     };
     let config = Config {
-        catalogue: load_catalogue(&a.source)?,
-        endpoint_address: a.all.endpoint_address,
-        host_address: a.all.host_address,
-        engine_user: a.all.engine_user.clone(),
-        etcd: external_etcd::read(&a.all.etcd)?,
-        ..Config::local(sources::data_dir_of(&common), non_empty_dirs(&a.engine_dirs))
+        catalogue: load_catalogue(&args.source)?,
+        endpoint_address: args.all.endpoint_address,
+        host_address: args.all.host_address,
+        engine_user: args.all.engine_user.clone(),
+        etcd: external_etcd::read(&args.all.etcd)?,
+        ..Config::local(sources::data_dir_of(&common), non_empty_dirs(&args.engine_dirs))
     };
-    let backup = a.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
-    let is_rehearsal = a.all.rehearse;
-    let report = a.all.report.clone();
-    let keep_hosts = a.all.keep_hosts;
-    let has_new_login = a.place.is_some();
-    report.as_deref().map_or(Ok(()), rehearsal::refuse_file)?;
-    let specs = sources::specs(a, key.storages, &key.key).await?;
+    let backup = args.backup.clone().filter(|backup| !mainstay_model::restore::is_latest(backup));
+    let is_rehearsal = args.all.rehearse;
+    let report = args.all.report.clone();
+    let keep_hosts = args.all.keep_hosts;
+    let has_new_login = args.place.is_some();
+    report.as_deref().map_or(Ok(()), rehearsal::check_report_file)?;
+    let specs = sources::specs(args, key.storages, &key.key).await?;
     let storages = specs
         .into_iter()
         .filter(|(_, is_offsite)| *is_offsite || !is_rehearsal)
@@ -120,10 +122,10 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
 
 async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     let format = common.output.unwrap_or_default();
-    let began = Instant::now();
+    let started = Instant::now();
     let planned = match all::plan(request.clone()).await {
         Err(e) if e.code == ErrorCode::ChooseBackup => {
-            let backup = Some(session::choose(e).await?);
+            let backup = Some(session::ask_for_choice(e).await?);
             all::plan(all::Request { backup, ..request }).await?
         }
         planned => planned?,
@@ -132,29 +134,32 @@ async fn recover_all(common: &Common, request: all::Request) -> Outcome {
     if common.dry_run {
         return output::show(&plan, format).map(|()| Exit::Done);
     }
-    note(format!("{}\n", plan.people()));
-    if !common.yes && !session::is_agreed("Recover as shown?").await? {
+    note(format!("{}\n", plan.to_text()));
+    if !common.yes && !session::ask_yes_no("Recover as shown?").await? {
         return Err(Failure::usage(
             "nothing was changed; to recover as shown without the question, repeat this command with --yes",
         ));
     }
     let data_dir = planned.data_dir.clone();
-    let ended = server::shutdown_on_signals()?
-        .run_until_cancelled_owned(planned.run(&Terminal::default()))
+    let result = server::shutdown_on_signals()?
+        .run_until_cancelled_owned(planned.run(&TerminalWatcher::default()))
         .await;
-    let recovered = ended
-        .ok_or_else(|| Failure::new(Exit::Interrupted, format!("interrupted; {CONTINUES}")))?
-        .map_err(|e| e.with_hint(CONTINUES))?;
-    let report = Report::new(recovered, data_dir, began);
+    let recovered = result
+        .ok_or_else(|| Failure::new(Exit::Interrupted, format!("interrupted; {CONTINUE_HINT}")))?
+        .map_err(|e| e.with_hint(CONTINUE_HINT))?;
+    let report = Report::new(recovered, data_dir, started);
     output::show(&report, format)?;
-    match report.clusters.iter().filter(|cluster| cluster.result == Result::Failed).count() {
+    match report.clusters.iter().filter(|cluster| cluster.result == RecoveryOutcome::Failed).count()
+    {
         0 if report.unread.is_empty() => Ok(Exit::Done),
         0 => Err(Failure::new(Exit::Failed, report.unread.join("; "))),
         failed => {
-            let of = pluralize(report.clusters.len(), "cluster");
+            let total = pluralize(report.clusters.len(), "cluster");
             Err(Failure::new(
                 Exit::Failed,
-                format!("{failed} of {of} did not come back; the report says what to do for each"),
+                format!(
+                    "{failed} of {total} did not come back; the report says what to do for each"
+                ),
             ))
         }
     }
@@ -178,28 +183,31 @@ async fn rehearse(
     if is_new {
         data_dir::prepare(&request.config.data_dir)?;
     }
-    let ended =
-        recovery::rehearsal::run(&request, &Terminal::default(), &server::shutdown_on_signals()?)
-            .await;
+    let result = recovery::rehearsal::run(
+        &request,
+        &TerminalWatcher::default(),
+        &server::shutdown_on_signals()?,
+    )
+    .await;
     if is_new {
         let _ = std::fs::remove_dir(&request.config.data_dir);
     }
-    let report = ended?.ok_or_else(|| {
+    let report = result?.ok_or_else(|| {
         Failure::new(
             Exit::Interrupted,
             "the rehearsal was interrupted, and its directory is deleted",
         )
     })?;
     output::show(&report, common.output.unwrap_or_default())?;
-    file.map_or(Ok(()), |file| rehearsal::save(&report.to_markdown(), &file))?;
-    rehearsal::exit(&report)
+    file.map_or(Ok(()), |file| rehearsal::save_report(&report.to_markdown(), &file))?;
+    rehearsal::to_outcome(&report)
 }
 
-/// Shows each operation as other commands do.
+/// Shows the progress of a recovery as other commands show their operations.
 #[derive(Default)]
-pub(crate) struct Terminal(Mutex<Option<Progress>>);
+pub(crate) struct TerminalWatcher(Mutex<Option<Progress>>);
 
-impl Watcher for Terminal {
+impl Watcher for TerminalWatcher {
     fn note(&self, text: &str) {
         note(in_local_time(&clean(text)));
     }
@@ -268,9 +276,9 @@ impl From<&ClusterPlan> for PlannedCluster {
             Action::Restore(points) => ("restore", points.first().map(|point| point.at), None),
             Action::Done(at) => ("already_restored", Some(*at), None),
             Action::Leave => ("leave_alone", None, None),
-            Action::Skip(why) => ("skip", None, Some(why)),
-            Action::NoBackup(why) | Action::Wait(why) | Action::Refuse(why) => {
-                ("cannot_restore", None, Some(why))
+            Action::Skip(reason) => ("skip", None, Some(reason)),
+            Action::NoBackup(reason) | Action::Wait(reason) | Action::Refuse(reason) => {
+                ("cannot_restore", None, Some(reason))
             }
         };
         PlannedCluster {
@@ -302,13 +310,13 @@ impl From<&MissingCluster> for PlannedCluster {
 }
 
 impl Row for PlannedCluster {
-    const NONE: &'static str = "Mainstay had no clusters";
+    const EMPTY_MESSAGE: &'static str = "Mainstay had no clusters";
     const HEADER: &'static [&'static str] =
         &["project", "cluster", "engine", "action", "data as of", "storage", "size"];
     fn cells(&self) -> Vec<String> {
         let names = [&self.project, &self.cluster, &self.engine].map(|name| cell(name));
         let point = [
-            or_dash(self.data_as_of, local),
+            or_dash(self.data_as_of, local_time),
             or_dash(self.storage.as_deref(), cell),
             or_dash(self.data_bytes, bytes),
         ];
@@ -317,7 +325,7 @@ impl Row for PlannedCluster {
 }
 
 impl Show for RecoverAllPlan {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let notes = self
             .clusters
             .iter()
@@ -343,7 +351,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    fn new(recovered: RecoveryReport, data_dir: PathBuf, began: Instant) -> Report {
+    fn new(recovered: RecoveryReport, data_dir: PathBuf, started: Instant) -> Report {
         let address = recovered
             .endpoint_address
             .map(|address| format!(" --endpoint-address {address}"))
@@ -351,7 +359,7 @@ impl Report {
         let next = format!("mainstay up --data-dir {}{address}", data_dir.display());
         Report {
             data_dir,
-            seconds: began.elapsed().as_secs_f64(),
+            seconds: started.elapsed().as_secs_f64(),
             clusters: recovered.clusters,
             warnings: recovered.warnings,
             unread: recovered.unread,
@@ -366,7 +374,7 @@ impl Report {
 struct ResultRow<'a>(&'a ClusterResult);
 
 impl Row for ResultRow<'_> {
-    const NONE: &'static str = "Mainstay had no clusters";
+    const EMPTY_MESSAGE: &'static str = "Mainstay had no clusters";
     const HEADER: &'static [&'static str] =
         &["project", "cluster", "engine", "result", "data as of", "endpoint"];
     fn cells(&self) -> Vec<String> {
@@ -375,8 +383,8 @@ impl Row for ResultRow<'_> {
         names
             .into_iter()
             .chain([
-                word(&cluster.result).replace('_', " "),
-                or_dash(cluster.data_as_of, local),
+                variant_name(&cluster.result).replace('_', " "),
+                or_dash(cluster.data_as_of, local_time),
                 cluster.endpoint.clone(),
             ])
             .collect()
@@ -384,21 +392,22 @@ impl Row for ResultRow<'_> {
 }
 
 impl Show for Report {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         let sentences = |cluster: &ClusterResult| {
             cluster
                 .reason
                 .iter()
                 .chain(&cluster.notes)
-                .map(|sentence| format!("{}: {sentence}", cluster.cluster))
+                .map(|message| format!("{}: {message}", cluster.cluster))
                 .collect::<Vec<_>>()
         };
         let warnings =
             self.warnings.iter().chain(&self.unread).map(|warning| format!("warning: {warning}"));
-        let state = match self.clusters.iter().any(|cluster| cluster.result == Result::Restored) {
-            true => "The restored databases are running; Mainstay and its backups are not.",
-            false => "No cluster was restored, and Mainstay is not running.",
-        };
+        let state =
+            match self.clusters.iter().any(|cluster| cluster.result == RecoveryOutcome::Restored) {
+                true => "The restored databases are running; Mainstay and its backups are not.",
+                false => "No cluster was restored, and Mainstay is not running.",
+            };
         let end = [
             "For a cluster without recent writes, the time of its data is that of the last write that was archived.".into(),
             format!("The recovery took {}. {state}", seconds(self.seconds)),

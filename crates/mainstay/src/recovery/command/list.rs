@@ -1,4 +1,4 @@
-//! What `mainstay recover` shows of the repositories in a storage.
+//! Lists the repositories that `mainstay recover` has found in the storages.
 
 use mainstay_api_types::FoundRepositoryView;
 use mainstay_cli::{
@@ -8,12 +8,13 @@ use mainstay_cli::{
 use mainstay_model::{Secret, control_plane_key};
 use mainstay_recovery::advice;
 
-pub(super) fn listed(
-    found: &[FoundRepositoryView],
+/// Shows the repositories, and suggests the next command.
+pub(super) fn show_repositories(
+    repositories: &[FoundRepositoryView],
     key: &Secret,
     format: output::Format,
 ) -> Outcome {
-    let mut rows = found.to_vec();
+    let mut rows = repositories.to_vec();
     for row in rows
         .iter_mut()
         .filter(|row| !row.opens && row.holds == "nothing" && format == output::Format::Table)
@@ -26,30 +27,41 @@ pub(super) fn listed(
         .into();
     }
     output::show(&rows, format)?;
-    let closed = found.iter().filter(|f| !f.opens && !f.unchecked).count();
-    if closed > 0 && !(control_plane_key::is_key(key) && found.iter().any(|f| f.opens)) {
-        note(format!("this key does not open {closed} of {} repositories", found.len()));
+    let locked =
+        repositories.iter().filter(|repository| !repository.opens && !repository.unchecked).count();
+    if locked > 0
+        && !(control_plane_key::is_key(key)
+            && repositories.iter().any(|repository| repository.opens))
+    {
+        note(format!("this key does not open {locked} of {} repositories", repositories.len()));
     }
-    let unchecked = found.iter().filter(|f| f.unchecked).count();
+    let unchecked = repositories.iter().filter(|repository| repository.unchecked).count();
     if unchecked > 0 {
         note(format!(
             "warning: {unchecked} of {} repositories could not be checked, so their backups are not listed",
-            found.len()
+            repositories.len()
         ));
     }
-    let own = |opens: bool| {
-        found.iter().any(|f| f.holds == "control_plane" && f.opens == opens && !f.unchecked)
+    let has_control_plane = |opens: bool| {
+        repositories.iter().any(|repository| {
+            repository.holds == "control_plane"
+                && repository.opens == opens
+                && !repository.unchecked
+        })
     };
-    if control_plane_key::is_key(key) && own(true) {
+    if control_plane_key::is_key(key) && has_control_plane(true) {
         note(
             "next: to recover Mainstay and all its clusters, repeat this command with --all --data-dir DIR",
         );
-    } else if own(false) {
+    } else if has_control_plane(false) {
         note(advice::for_control_plane(key));
     }
-    if let Some(name) = found.iter().find(|f| f.holds == "cluster").and_then(|f| f.cluster.as_ref())
+    if let Some(name) = repositories
+        .iter()
+        .find(|repository| repository.holds == "cluster")
+        .and_then(|repository| repository.cluster.as_ref())
     {
-        let or_all = if own(true) { " or --control-plane" } else { "" };
+        let or_all = if has_control_plane(true) { " or --control-plane" } else { "" };
         note(format!("next: repeat this command with --cluster {name}{or_all}"));
     }
     Ok(Exit::Done)

@@ -1,5 +1,5 @@
-//! `mainstay recover`: sent to a server if one is named or runs on the data directory, otherwise
-//! executed in this process.
+//! `mainstay recover`. A server does the recovery if one is named or runs on the data directory.
+//! Otherwise this process does.
 
 pub mod all;
 mod kit;
@@ -7,8 +7,8 @@ mod list;
 mod sources;
 
 use self::{
-    list::listed,
-    sources::{RepositoryFinder, Source, data_dir_of, sources, spec},
+    list::show_repositories,
+    sources::{RepositoryFinder, Source, data_dir_of, resolve_sources, to_spec},
 };
 use crate::{
     recovery::{
@@ -26,10 +26,10 @@ use mainstay_api_types::Plan;
 use mainstay_cli::{
     args::{Common, non_empty_dirs, recover::Recover},
     catalogue::load_catalogue,
-    commands::recover::{READ_ONLY, recover_cluster},
+    commands::recover::{READ_ONLY_NOTE, recover_cluster},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{self, Show, card, local, note},
+    output::{self, Show, card, local_time, note},
     session::Session,
 };
 use mainstay_control::requests::storages::deleted;
@@ -38,50 +38,51 @@ use mainstay_recovery::{Kit, advice};
 use serde::Serialize;
 use std::path::PathBuf;
 
-pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
-    let key = kit::read(&a.key)?;
-    if a.cluster.is_some() && control_plane_key::is_key(&key.key) {
+pub(crate) async fn run(common: Common, args: Recover) -> Outcome {
+    let key = kit::read(&args.key)?;
+    if args.cluster.is_some() && control_plane_key::is_key(&key.key) {
         return Err(Failure::usage(advice::FOR_CLUSTERS));
     }
-    if a.all.is_wanted {
-        return all::run(common, a, key).await;
+    if args.all.is_wanted {
+        return all::run(common, args, key).await;
     }
-    let server = if a.control_plane { None } else { asked(&common)? };
+    let server = if args.control_plane { None } else { open_session(&common)? };
     let config = Config {
-        catalogue: load_catalogue(&a.source)?,
-        ..Config::local(data_dir_of(&common), non_empty_dirs(&a.engine_dirs))
+        catalogue: load_catalogue(&args.source)?,
+        ..Config::local(data_dir_of(&common), non_empty_dirs(&args.engine_dirs))
     };
-    let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
-    let as_of = input::moment("--as-of", a.as_of)?
+    let sources =
+        resolve_sources(args.from.as_deref(), args.place, key.storages, server.is_some())?;
+    let as_of = input::parse_time("--as-of", args.as_of)?
         .map(|time| deleted::past_time(&time, now()))
         .transpose()?;
-    let backup = a.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
-    let wanted = RecoverSelection {
-        cluster: a.cluster,
+    let backup = args.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
+    let selection = RecoverSelection {
+        cluster: args.cluster,
         backup,
-        replay_wal: a.replay_wal,
-        name: a.name,
+        replay_wal: args.replay_wal,
+        name: args.name,
         as_of,
     };
-    let looking = RepositoryFinder { server: server.as_ref(), key: &key.key, as_of };
+    let finder = RepositoryFinder { server: server.as_ref(), key: &key.key, as_of };
     for source in &sources {
-        looking.warn_of_deletions(source, sources.len() > 1).await;
+        finder.warn_of_deletions(source, sources.len() > 1).await;
     }
-    let what = match &wanted.cluster {
-        _ if a.control_plane => kit::KitTarget::ControlPlane,
+    let target = match &selection.cluster {
+        _ if args.control_plane => kit::KitTarget::ControlPlane,
         Some(name) => kit::KitTarget::Cluster(name),
         None => {
-            return listed(
-                &looking.all(&sources).await?,
+            return show_repositories(
+                &finder.list_all(&sources).await?,
                 &key.key,
                 common.output.unwrap_or_default(),
             );
         }
     };
     if server.is_none()
-        && let kit::KitTarget::Cluster(name) = &what
+        && let kit::KitTarget::Cluster(name) = &target
     {
-        // Reading may take minutes, and is in vain without the engine.
+        // Reading the storages may take minutes, and is useless without the engine.
         let known = key.engines.iter().find(|(cluster, ..)| cluster == name);
         engines::refuse_missing_engine(
             known.map(|(_, engine, version)| (engine.as_str(), version.as_str())),
@@ -89,19 +90,19 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
         )
         .await?;
     }
-    let from = looking.choose(sources, &what, wanted.backup.as_deref()).await?;
+    let source = finder.choose(sources, &target, selection.backup.as_deref()).await?;
     match &server {
-        _ if a.control_plane => {
+        _ if args.control_plane => {
             let kit =
-                Kit { key: key.key, made_at: key.made_at, storages: vec![spec(from, as_of)?] };
-            control_plane(&common, kit, wanted.backup.as_deref()).await
+                Kit { key: key.key, made_at: key.made_at, storages: vec![to_spec(source, as_of)?] };
+            recover_control_plane(&common, kit, selection.backup.as_deref()).await
         }
-        Some(s) => at_server(s, from, &wanted, &key.key).await,
-        None => here(common, from, &wanted, &key.key, config).await,
+        Some(session) => recover_at_server(session, source, &selection, &key.key).await,
+        None => recover_locally(common, source, &selection, &key.key, config).await,
     }
 }
 
-/// What is to come back.
+/// The cluster and the backup to recover.
 struct RecoverSelection {
     cluster: Option<String>,
     backup: Option<String>,
@@ -110,24 +111,29 @@ struct RecoverSelection {
     as_of: Option<Time>,
 }
 
-/// The server that is meant: named, or at work on the data directory that is.
-fn asked(common: &Common) -> Outcome<Option<Session>> {
-    let named = common.server.is_some()
+/// Opens a session with the server that is named or runs on the data directory, if there is one.
+fn open_session(common: &Common) -> Outcome<Option<Session>> {
+    let is_named = common.server.is_some()
         || (common.data_dir.is_none() && std::env::var_os("MAINSTAY_SERVER").is_some());
-    let serves = data_dir::holder(&data_dir_of(common)).is_some();
-    if !named && !serves {
+    let is_running = data_dir::lock_holder(&data_dir_of(common)).is_some();
+    if !is_named && !is_running {
         return Ok(None);
     }
     Ok(Some(Session::open(common.clone())?))
 }
 
-async fn at_server(s: &Session, from: Source, wanted: &RecoverSelection, key: &Secret) -> Outcome {
-    let (storage, place) = from.parts();
+async fn recover_at_server(
+    session: &Session,
+    source: Source,
+    selection: &RecoverSelection,
+    key: &Secret,
+) -> Outcome {
+    let (storage, place) = source.parts();
     let key = key.reveal().to_string();
-    let cluster = wanted.cluster.as_deref().unwrap_or_default();
-    let backup = wanted.backup.clone();
-    let name = wanted.name.clone();
-    let as_of = wanted.as_of.map(|time| time.to_string());
+    let cluster = selection.cluster.as_deref().unwrap_or_default();
+    let backup = selection.backup.clone();
+    let name = selection.name.clone();
+    let as_of = selection.as_of.map(|time| time.to_string());
     let body = mainstay_api_types::Recover {
         as_of,
         storage,
@@ -135,19 +141,19 @@ async fn at_server(s: &Session, from: Source, wanted: &RecoverSelection, key: &S
         key,
         cluster: cluster.into(),
         backup,
-        replay_wal: wanted.replay_wal,
+        replay_wal: selection.replay_wal,
         name,
-        use_installed: s.common.no_install,
+        use_installed: session.common.no_install,
     };
-    recover_cluster(s, body).await
+    recover_cluster(session, body).await
 }
 
-/// A Mainstay in this process brings it back and leaves it for the next `up`. Where nothing came
-/// back nothing of it goes on running.
-async fn here(
+/// Recovers the cluster with a server in this process, and leaves it for the next `mainstay up`. If
+/// nothing was recovered, no process keeps running.
+async fn recover_locally(
     common: Common,
-    from: Source,
-    wanted: &RecoverSelection,
+    source: Source,
+    selection: &RecoverSelection,
     key: &Secret,
     mut config: Config,
 ) -> Outcome {
@@ -161,14 +167,14 @@ async fn here(
         config.data_dir = scratch.path().join("data");
     }
     let dir = config.data_dir.clone();
-    let done = served(common, from, wanted, key, config).await;
-    if let Err(e) = embedded::end_idle_gateway(&dir).await {
+    let result = recover_with_embedded_server(common, source, selection, key, config).await;
+    if let Err(e) = embedded::stop_idle_gateway(&dir).await {
         note(format!(
             "could not stop the gateway of {}: {e}; to stop it: mainstay down --engines --data-dir {0}",
             dir.display()
         ));
     }
-    let exit = done?;
+    let exit = result?;
     if !is_dry_run {
         note(format!(
             "the database is running, but Mainstay is not; before any other command, run: mainstay up --data-dir {}",
@@ -178,10 +184,10 @@ async fn here(
     Ok(exit)
 }
 
-async fn served(
+async fn recover_with_embedded_server(
     common: Common,
-    from: Source,
-    wanted: &RecoverSelection,
+    source: Source,
+    selection: &RecoverSelection,
     key: &Secret,
     config: Config,
 ) -> Outcome {
@@ -192,16 +198,16 @@ async fn served(
         data_dir: None,
         ..common
     };
-    let done = match Session::open(common) {
-        Ok(s) => at_server(&s, from, wanted, key).await,
+    let result = match Session::open(common) {
+        Ok(session) => recover_at_server(&session, source, selection, key).await,
         Err(e) => Err(e.into()),
     };
     server.stop().await?;
-    done
+    result
 }
 
-async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outcome {
-    let from = kit.storages.first().ok_or_else(|| Failure::usage("no storage is given"))?;
+async fn recover_control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outcome {
+    let storage = kit.storages.first().ok_or_else(|| Failure::usage("no storage is given"))?;
     if common.server.is_some() {
         return Err(Failure::usage(
             "--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server",
@@ -210,11 +216,11 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
     let dir = data_dir_of(common);
     let rebuilt = control_plane::rebuild(&kit, backup, &dir, common.dry_run).await?;
     if common.dry_run {
-        let found = rebuilt.backup;
+        let own_backup = rebuilt.backup;
         let summary = vec![format!(
             "Mainstay's own backup {}, made {}, is restored to {}",
-            found.backup,
-            found.created_at,
+            own_backup.backup,
+            own_backup.created_at,
             dir.display()
         )];
         let plan = Plan {
@@ -229,21 +235,21 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
     for warning in &rebuilt.warnings {
         note(format!("warning: {warning}"));
     }
-    let hosts = rebuilt.settled.hosts.join(", ");
+    let hosts = rebuilt.reconciled.hosts.join(", ");
     let has_ca = rebuilt.has_ca;
-    let back = ControlPlaneReport::from(rebuilt);
-    output::show(&back, common.output.unwrap_or_default())?;
-    for name in &back.unseen {
+    let report = ControlPlaneReport::from(rebuilt);
+    output::show(&report, common.output.unwrap_or_default())?;
+    for name in &report.unseen {
         note(format!("could not check storage {name}"));
     }
-    for schedule in &back.to_old_folders {
+    for schedule in &report.to_old_folders {
         note(format!(
             "{schedule}, as on the previous machine; to store new backups in the new data directory: mainstay schedule set … --storage local"
         ));
     }
-    note(format!("next: mainstay up --data-dir {}", back.data_dir.display()));
-    if from.place.as_of().is_some() {
-        note(READ_ONLY);
+    note(format!("next: mainstay up --data-dir {}", report.data_dir.display()));
+    if storage.place.as_of().is_some() {
+        note(READ_ONLY_NOTE);
     }
     if !hosts.is_empty() {
         note(
@@ -269,7 +275,7 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
     Ok(Exit::Done)
 }
 
-/// What came back of a control plane.
+/// The result of `--control-plane`.
 #[derive(Serialize)]
 struct ControlPlaneReport {
     data_dir: PathBuf,
@@ -285,27 +291,27 @@ struct ControlPlaneReport {
 }
 
 impl From<RebuiltControlPlane> for ControlPlaneReport {
-    fn from(r: RebuiltControlPlane) -> ControlPlaneReport {
+    fn from(rebuilt: RebuiltControlPlane) -> ControlPlaneReport {
         ControlPlaneReport {
-            data_dir: r.data_dir,
-            backup: r.backup.backup.to_string(),
-            made_at: r.backup.created_at,
-            clusters: r.settled.clusters,
-            interrupted_operations: r.settled.interrupted_operations,
-            lost_copies: r.settled.lost_copies,
-            found_backups: r.settled.found_backups,
-            log_parts: r.settled.log_parts,
-            unseen: r.settled.unseen,
-            to_old_folders: r.settled.to_old_folders,
+            data_dir: rebuilt.data_dir,
+            backup: rebuilt.backup.backup.to_string(),
+            made_at: rebuilt.backup.created_at,
+            clusters: rebuilt.reconciled.clusters,
+            interrupted_operations: rebuilt.reconciled.interrupted_operations,
+            lost_copies: rebuilt.reconciled.lost_copies,
+            found_backups: rebuilt.reconciled.found_backups,
+            log_parts: rebuilt.reconciled.log_parts,
+            unseen: rebuilt.reconciled.unseen,
+            to_old_folders: rebuilt.reconciled.to_old_folders,
         }
     }
 }
 
 impl Show for ControlPlaneReport {
-    fn people(&self) -> String {
+    fn to_text(&self) -> String {
         card(&[
             ("data directory", self.data_dir.display().to_string()),
-            ("data as of", local(self.made_at)),
+            ("data as of", local_time(self.made_at)),
             ("backup", self.backup.clone()),
             ("clusters", self.clusters.join(", ")),
             ("interrupted operations", self.interrupted_operations.to_string()),

@@ -25,7 +25,8 @@ use mainstay_model::{Error, Secret, Time};
 use mainstay_recovery::advice;
 use std::path::{Path, PathBuf};
 
-/// Who looks: the server that is meant, else this process.
+/// Searches storages for repositories, through the server if there is one, and else in this
+/// process.
 pub(super) struct RepositoryFinder<'a> {
     pub server: Option<&'a Session>,
     pub key: &'a Secret,
@@ -33,123 +34,135 @@ pub(super) struct RepositoryFinder<'a> {
 }
 
 impl RepositoryFinder<'_> {
-    async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
-        let Some(s) = self.server else {
-            return Ok(recovery::storages::incidents(&spec(from, None)?).await?);
+    async fn incidents(&self, source: Source) -> Outcome<Vec<Incident>> {
+        let Some(session) = self.server else {
+            return Ok(recovery::storages::find_incidents(&to_spec(source, None)?).await?);
         };
-        let (storage, place) = from.parts();
-        let found =
-            s.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
-        Ok(found
+        let (storage, place) = source.parts();
+        let deleted =
+            session.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
+        Ok(deleted
             .items
             .into_iter()
             .map(|item| Incident { as_of: item.as_of, detail: item.detail })
             .collect())
     }
 
-    /// What is left after a deletion may look like a complete, but older, set of backups.
-    pub async fn warn_of_deletions(&self, from: &Source, is_one_of_several: bool) {
-        if matches!(from, Source::Place(place) if place.kind != "s3") {
+    /// Warns if backups were deleted in a bucket. What is left may look like a complete, but older,
+    /// set of backups.
+    pub async fn warn_of_deletions(&self, source: &Source, is_one_of_several: bool) {
+        if matches!(source, Source::Place(place) if place.kind != "s3") {
             return;
         }
-        let named =
-            if is_one_of_several { format!("--from {} ", from.name()) } else { String::new() };
-        match self.incidents(from.clone()).await {
-            Err(why) => note(format!("could not search for deleted backups: {}", why.message)),
-            Ok(found) => {
-                for Incident { as_of, detail } in found
+        let from_flag =
+            if is_one_of_several { format!("--from {} ", source.name()) } else { String::new() };
+        match self.incidents(source.clone()).await {
+            Err(failure) => {
+                note(format!("could not search for deleted backups: {}", failure.message))
+            }
+            Ok(incidents) => {
+                for Incident { as_of, detail } in incidents
                     .into_iter()
-                    .filter(|i| self.as_of.is_none_or(|time| i.as_of < time))
+                    .filter(|incident| self.as_of.is_none_or(|time| incident.as_of < time))
                     .take(3)
                 {
                     let flag = deletions::flag(as_of);
                     note(format!(
-                        "warning: {detail}. To read the bucket as it was before, repeat this command with {named}{flag}"
+                        "warning: {detail}. To read the bucket as it was before, repeat this command with {from_flag}{flag}"
                     ));
                 }
             }
         }
     }
 
-    async fn at(&self, from: Source) -> Outcome<Vec<FoundRepositoryView>> {
-        let Some(s) = self.server else {
-            return Ok(recovery::storages::look(&spec(from, self.as_of)?, self.key)
-                .await?
-                .into_iter()
-                .map(mainstay_api::found)
-                .collect());
+    async fn list_source(&self, source: Source) -> Outcome<Vec<FoundRepositoryView>> {
+        let Some(session) = self.server else {
+            return Ok(recovery::storages::find_repositories(
+                &to_spec(source, self.as_of)?,
+                self.key,
+            )
+            .await?
+            .into_iter()
+            .map(mainstay_api::found)
+            .collect());
         };
-        let (storage, place) = from.parts();
+        let (storage, place) = source.parts();
         let body = LookForBackups {
             storage,
             place,
             key: self.key.reveal().to_string(),
             as_of: self.as_of.map(|time| time.to_string()),
         };
-        Ok(s.send(&routes::look_for_backups(&body)).await?.items)
+        Ok(session.send(&routes::look_for_backups(&body)).await?.items)
     }
 
-    /// Of several, those that can be looked into; with none of them the last one's trouble.
-    async fn each(&self, sources: &[Source]) -> Outcome<Vec<(usize, Vec<FoundRepositoryView>)>> {
-        let mut all = vec![];
-        let mut trouble = None;
-        for (at, source) in sources.iter().enumerate() {
-            match self.at(source.clone()).await {
-                Ok(found) => all.push((at, found)),
-                Err(why) if sources.len() == 1 => return Err(why),
-                Err(why) => {
-                    kit::left_out(source.name(), &why);
-                    trouble = Some(why);
+    /// Lists the repositories of each readable source, with its index. If no source can be read, it
+    /// returns the last error.
+    async fn list_each(
+        &self,
+        sources: &[Source],
+    ) -> Outcome<Vec<(usize, Vec<FoundRepositoryView>)>> {
+        let mut listings = vec![];
+        let mut last_failure = None;
+        for (index, source) in sources.iter().enumerate() {
+            match self.list_source(source.clone()).await {
+                Ok(repositories) => listings.push((index, repositories)),
+                Err(failure) if sources.len() == 1 => return Err(failure),
+                Err(failure) => {
+                    kit::note_skipped(source.name(), &failure);
+                    last_failure = Some(failure);
                 }
             }
         }
-        match trouble {
-            Some(why) if all.is_empty() => Err(why),
-            _ => Ok(all),
+        match last_failure {
+            Some(failure) if listings.is_empty() => Err(failure),
+            _ => Ok(listings),
         }
     }
 
-    pub async fn all(&self, sources: &[Source]) -> Outcome<Vec<FoundRepositoryView>> {
-        let mut all = vec![];
-        for (at, found) in self.each(sources).await? {
-            let storage = (sources.len() > 1).then(|| sources[at].name().to_string());
-            all.extend(
-                found.into_iter().map(|f| FoundRepositoryView { storage: storage.clone(), ..f }),
+    pub async fn list_all(&self, sources: &[Source]) -> Outcome<Vec<FoundRepositoryView>> {
+        let mut repositories = vec![];
+        for (index, listed) in self.list_each(sources).await? {
+            let storage = (sources.len() > 1).then(|| sources[index].name().to_string());
+            repositories.extend(
+                listed.into_iter().map(|repository| FoundRepositoryView {
+                    storage: storage.clone(),
+                    ..repository
+                }),
             );
         }
-        Ok(all)
+        Ok(repositories)
     }
 
-    /// The one there is, else the one with the newest of what is wanted.
+    /// Returns the only source, or else the one with the target's newest data.
     pub async fn choose(
         &self,
         mut sources: Vec<Source>,
-        what: &kit::KitTarget<'_>,
+        target: &kit::KitTarget<'_>,
         backup: Option<&str>,
     ) -> Outcome<Source> {
         if sources.len() > 1 {
-            let at =
-                kit::newest(&self.each(&sources).await?, what, backup).map_err(
-                    |none| match what {
-                        kit::KitTarget::ControlPlane => Failure::new(
-                            none.exit,
-                            format!("{}; {}", none.message, advice::for_control_plane(self.key)),
-                        ),
-                        kit::KitTarget::Cluster(_) => none,
-                    },
-                )?;
-            sources = vec![sources.swap_remove(at)];
+            let index = kit::choose_newest(&self.list_each(&sources).await?, target, backup)
+                .map_err(|not_found| match target {
+                    kit::KitTarget::ControlPlane => Failure::new(
+                        not_found.exit,
+                        format!("{}; {}", not_found.message, advice::for_control_plane(self.key)),
+                    ),
+                    kit::KitTarget::Cluster(_) => not_found,
+                })?;
+            sources = vec![sources.swap_remove(index)];
             note(format!("restoring from storage {}", sources[0].name()));
         }
         sources.pop().ok_or_else(|| Failure::usage("no storage is given"))
     }
 }
 
-/// Where from.
+/// A storage to recover from.
 #[derive(Clone)]
 pub(super) enum Source {
     /// A storage of the server.
     Storage(String),
+    /// A location with its credentials.
     Place(Box<AddStorage>),
 }
 
@@ -169,37 +182,37 @@ impl Source {
     }
 }
 
-/// What was named; with a kit and nothing named, every storage of it.
-pub(super) fn sources(
+/// Returns the storage that the options name, or else all storages of the kit.
+pub(super) fn resolve_sources(
     from: Option<&str>,
     place: Option<LocationArgs>,
     kit: Vec<AddStorage>,
-    of_a_server: bool,
+    has_server: bool,
 ) -> Outcome<Vec<Source>> {
-    if let Some(named) = kit.iter().find(|s| from == Some(s.name.as_str())) {
+    if let Some(named) = kit.iter().find(|storage| from == Some(storage.name.as_str())) {
         return Ok(vec![Source::Place(Box::new(named.clone()))]);
     }
     if from.is_some() || place.is_some() {
-        return Ok(vec![source(from, place, of_a_server)?]);
+        return Ok(vec![named_source(from, place, has_server)?]);
     }
     if kit.is_empty() {
         return Err(Failure::usage(
             "the location of the backups is missing: use --from or --kind, or a recovery kit as --key",
         ));
     }
-    Ok(kit.into_iter().map(|s| Source::Place(Box::new(s))).collect())
+    Ok(kit.into_iter().map(|storage| Source::Place(Box::new(storage))).collect())
 }
 
-/// For `--all`: each storage to try, and whether it is off-site. One that the user names counts as
-/// such.
+/// Returns each storage that `--all` tries, and whether it is off-site. A storage that the user
+/// names counts as off-site.
 pub(super) async fn specs(
-    a: Recover,
+    args: Recover,
     kit: Vec<AddStorage>,
     key: &Secret,
 ) -> Outcome<Vec<(StorageSpec, bool)>> {
-    let is_named = a.from.is_some() || a.place.is_some();
-    let sources = sources(a.from.as_deref(), a.place, kit, false)?;
-    let as_of = input::moment("--as-of", a.as_of)?
+    let is_named = args.from.is_some() || args.place.is_some();
+    let sources = resolve_sources(args.from.as_deref(), args.place, kit, false)?;
+    let as_of = input::parse_time("--as-of", args.as_of)?
         .map(|time| deleted::past_time(&time, now()))
         .transpose()?;
     let mut specs = vec![];
@@ -208,7 +221,7 @@ pub(super) async fn specs(
         if !is_named && (place.kind == "snapshot" || as_of.is_some() && place.kind != "s3") {
             continue;
         }
-        let spec = spec(source.clone(), as_of)?;
+        let spec = to_spec(source.clone(), as_of)?;
         let is_offsite = is_named
             || place.offsite.unwrap_or_else(|| {
                 mainstay_control::plan::storages::location::is_remote(&spec.place)
@@ -224,14 +237,21 @@ pub(super) async fn specs(
     Ok(specs)
 }
 
-/// A place that is no storage yet gets a name of its own should it become one.
-fn source(from: Option<&str>, place: Option<LocationArgs>, of_a_server: bool) -> Outcome<Source> {
+/// Builds the source that the options name. A location that is not a storage yet gets a random
+/// name, in case it becomes one.
+fn named_source(
+    from: Option<&str>,
+    place: Option<LocationArgs>,
+    has_server: bool,
+) -> Outcome<Source> {
     let name = format!("recovered-{:08x}", rand::random::<u32>());
     if let Some(place) = place {
-        return Ok(Source::Place(Box::new(mainstay_cli::commands::storage::body(name, place)?)));
+        return Ok(Source::Place(Box::new(mainstay_cli::commands::storage::build_body(
+            name, place,
+        )?)));
     }
     let from = from.unwrap_or_default();
-    let path = match of_a_server {
+    let path = match has_server {
         true if !from.starts_with('/') => return Ok(Source::Storage(from.into())),
         true => from.into(),
         false => directory(from)?.to_string_lossy().into_owned(),
@@ -244,8 +264,8 @@ fn source(from: Option<&str>, place: Option<LocationArgs>, of_a_server: bool) ->
     })))
 }
 
-pub(super) fn spec(from: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
-    match from {
+pub(super) fn to_spec(source: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
+    match source {
         Source::Place(place) => {
             let spec = storages::unlisted(&mainstay_api::new_storage(*place)?)?;
             Ok(StorageSpec { place: spec.place.with_as_of(as_of)?, ..spec })
