@@ -127,7 +127,7 @@ class Assignment(unittest.TestCase):
         for words, wanted in [
             (["mainstay/e2e::basics::tls::one"], "-p mainstay --test e2e"),
             (["control/unit::ops", "control/loops"], "-p mainstay -p mainstay-control --lib --test loops"),
-            (["crates/mainstay/src/output.rs"], "-p mainstay --bins"),
+            (["crates/mainstay/src/server/up.rs"], "-p mainstay --bins"),
             (["support/unit"], "-p mainstay -p mainstay-engine-support --lib"),
             (["web/e2e::story"], "-p mainstay --test cli"),
         ]:

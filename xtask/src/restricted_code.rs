@@ -23,8 +23,8 @@ const RULES: &[Rule] = &[
     },
     Rule {
         word: "std::env::",
-        home: &["mainstay", "testkit", "world", "api/build.rs"],
-        why: "only the binary reads arguments and environment",
+        home: &["mainstay", "cli/src/", "testkit", "world", "api/build.rs"],
+        why: "only the binary and the command line read arguments and environment",
     },
     Rule {
         word: "Command::new(",
@@ -45,6 +45,7 @@ const RULES: &[Rule] = &[
         word: "Timestamp::now",
         home: &[
             "mainstay",
+            "cli/src/",
             "operations/src/clock.rs",
             "storages",
             "providers",
@@ -81,7 +82,7 @@ const IMPURE: &[&str] = &["async fn", ".await", "std::fs", "std::net::Tcp", "tok
 
 /// rustc compiles each free `pub async fn` and all that it calls into the unit tests too. In these
 /// crates that would be everything.
-const NO_PUBLIC_ASYNC: &[&str] = &["api/src/", "mainstay/src/"];
+const NO_PUBLIC_ASYNC: &[&str] = &["api/src/", "cli/src/", "mainstay/src/"];
 
 /// Engines are named in their own room alone, so that forms, help and tests enumerate the list.
 const ENGINES: &[&str] = &[
