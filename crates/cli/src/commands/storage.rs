@@ -135,7 +135,8 @@ async fn set(session: &Session, args: SetStorage) -> Outcome<()> {
         || body.ca.is_some()
         || body.host_key.is_some()
         || body.secret_key.is_some()
-        || body.ssh_key.is_some();
+        || body.ssh_key.is_some()
+        || body.password.is_some();
     if let Some(storage) = session
         .send_or_plan(
             routes::set_storage(&args.storage, &body),

@@ -337,11 +337,12 @@ impl PlannedRecovery {
             prepare::move_endpoints(&self.store, *from, *to).await?;
         }
         self.store.close().await;
+        let mut warnings = vec![];
         if let Some(staging) = self.staging.take()
             && !staging::publish(staging)?
             && !self.silent_hosts.is_empty()
         {
-            self.warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
+            warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
         }
         drop(self.lock.take());
         let mut config = Config {
@@ -360,7 +361,6 @@ impl PlannedRecovery {
             watcher,
         )
         .await;
-        let mut warnings = vec![];
         let backed_up =
             self_backup::check(&server.app, &self.data_dir.join(COPIES), &mut None, true).await;
         let failed = self_backup::list(&server.app)
