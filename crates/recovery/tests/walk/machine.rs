@@ -197,7 +197,7 @@ impl Machine {
         self.world.store().close().await;
     }
 
-    async fn back_itself_up(&mut self, is_asked: bool) -> Result<()> {
+    pub async fn back_itself_up(&mut self, is_asked: bool) -> Result<()> {
         let dir = self.world.outside.data_dir().join(COPIES);
         self_backup::check(&self.app().clone(), &dir, &mut self.seen, is_asked).await
     }

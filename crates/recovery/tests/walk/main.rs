@@ -6,6 +6,7 @@ mod machine;
 mod site;
 mod storages;
 mod trials;
+mod unfinished;
 
 use mainstay_testkit::{
     machine_loss::{Step, Walk},

@@ -15,7 +15,10 @@ use mainstay_control::{
         clusters::topology::{self, Topology},
     },
 };
-use mainstay_model::{Error, OperationId, Result, cluster::DesiredState};
+use mainstay_model::{
+    Error, OperationId, Result,
+    cluster::{ClusterStatus, DesiredState},
+};
 use mainstay_recovery::Kit;
 use mainstay_store as store;
 use mainstay_testkit::machine_loss::{
@@ -71,6 +74,25 @@ impl FakeSite {
             .iter()
             .map(|row| row.parse().unwrap())
             .collect()
+    }
+
+    /// Gives Mainstay's own backup the rows that the cluster had when its creation began.
+    pub fn back_itself_up_as_creating(&mut self, target: &Target) {
+        let Topology { mut cluster, nodes, .. } = self.topology(target);
+        let machine = self.machine.as_mut().unwrap();
+        let back_up = async {
+            let mut tx = machine.app().store.begin_write().await?;
+            cluster.phase = Some(ClusterStatus::Creating);
+            cluster.read_write.host.clear();
+            store::clusters::update(&mut tx, &cluster).await?;
+            for mut node in nodes {
+                node.address.host.clear();
+                store::nodes::update(&mut tx, &node).await?;
+            }
+            store::commit(tx).await?;
+            machine.back_itself_up(true).await
+        };
+        self.runtime.block_on(back_up).unwrap();
     }
 
     fn finish(&self, operation: &OperationId) -> Result<(), Failure> {

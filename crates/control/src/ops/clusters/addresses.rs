@@ -3,7 +3,6 @@
 
 use crate::{
     App,
-    app::call_agent_on,
     services::{
         clusters::{
             routes,
@@ -19,7 +18,7 @@ use mainstay_model::{
     node::Node,
     pooling::PooledRoute,
 };
-use mainstay_operations::{StepContext, Tx};
+use mainstay_operations::Tx;
 use mainstay_rpc::verbs::FindPort;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -59,13 +58,13 @@ impl AddressAssignment {
     /// Assigns an address to every node, and to these endpoints.
     pub async fn take(
         &mut self,
-        cx: &StepContext<App>,
+        app: &App,
         tx: &mut Tx,
         cluster: &ClusterId,
         port: u16,
         endpoints: &[&str],
     ) -> Result<()> {
-        let description = cx.app.first_host_description().await?;
+        let description = app.first_host_description().await?;
         for (node, address) in &mut self.nodes {
             let n = number(tx, node.as_str()).await?;
             *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
@@ -78,7 +77,7 @@ impl AddressAssignment {
                 .is_none_or(|facts| facts.clients == ClientRouting::ByRole);
         for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
             let n = number(tx, &endpoint_owner(cluster, which)).await?;
-            let host = match cx.app.options.endpoint_address {
+            let host = match app.options.endpoint_address {
                 Some(a) => a.to_string(),
                 None => in_block(description.block, n)?,
             };
@@ -92,12 +91,12 @@ impl AddressAssignment {
     /// their previous addresses if these are free.
     pub async fn take_again(
         &mut self,
-        cx: &StepContext<App>,
+        app: &App,
         tx: &mut Tx,
         was: &Cluster,
         port: u16,
     ) -> Result<()> {
-        let block = cx.app.first_host_description().await?.block;
+        let block = app.first_host_description().await?.block;
         let had = [("rw", Some(&was.read_write)), ("ro", was.read_only.as_ref())];
         for (which, address) in &had {
             if let Some(n) = address.and_then(|a| number_in(block, &a.host)) {
@@ -105,7 +104,7 @@ impl AddressAssignment {
             }
         }
         let endpoints: &[&str] = if self.nodes.len() > 1 { &["rw", "ro"] } else { &["rw"] };
-        self.take(cx, tx, &was.id, port, endpoints).await?;
+        self.take(app, tx, &was.id, port, endpoints).await?;
         for ((_, before), now) in had.iter().zip([&mut self.read_write, &mut self.read_only]) {
             if let (Some(before), Some(now)) = (before, now)
                 && before.host == now.host
@@ -118,18 +117,18 @@ impl AddressAssignment {
 
     /// Replaces ports that are in use by the next free ones. The addresses of clusters in the
     /// recycle bin stay reserved, and so do those of clusters that are being created.
-    pub async fn find_ports(&mut self, cx: &StepContext<App>) -> Result<()> {
-        let mut claims = cx.app.reserved_addresses.lock().await;
-        let alive = store::clusters::all_alive(&mut *cx.app.store.read().await?).await?;
+    pub async fn find_ports(&mut self, app: &App) -> Result<()> {
+        let mut claims = app.reserved_addresses.lock().await;
+        let alive = store::clusters::all_alive(&mut *app.store.read().await?).await?;
         claims.retain(|_, holder| alive.iter().any(|cluster| cluster.id == *holder));
-        let bin = store::clusters::in_bin(&mut *cx.app.store.read().await?).await?;
+        let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
         let mut taken: Vec<SocketAddress> = bin
             .into_iter()
             .flat_map(|c| std::iter::once(c.read_write).chain(c.read_only))
             .collect();
         let cluster = match self.nodes.first() {
             Some((node, _)) => {
-                Some(store::nodes::get(&mut *cx.app.store.read().await?, node).await?.cluster)
+                Some(store::nodes::get(&mut *app.store.read().await?, node).await?.cluster)
             }
             None => None,
         };
@@ -156,7 +155,7 @@ impl AddressAssignment {
         let all: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> =
             nodes.chain(endpoints).collect();
         for (node, cluster, address) in all {
-            find_port(cx, address, node, cluster.clone().filter(|_| may_reuse), &taken).await?;
+            find_port(app, address, node, cluster.clone().filter(|_| may_reuse), &taken).await?;
             claims.extend(cluster.map(|cluster| (address.clone(), cluster)));
             taken.push(address.clone());
         }
@@ -171,24 +170,24 @@ impl AddressAssignment {
 
 /// The ports behind the pooled one are at the loopback address that the read-write endpoint has, or
 /// would have.
-pub async fn pooled_route(cx: &StepContext<App>, cluster: &Cluster) -> Result<PooledRoute> {
-    let numbers = store::addresses::all(&mut *cx.app.store.read().await?).await?;
+pub async fn pooled_route(app: &App, cluster: &Cluster) -> Result<PooledRoute> {
+    let numbers = store::addresses::all(&mut *app.store.read().await?).await?;
     let own = numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
     let inner = in_block(
-        cx.app.first_host_description().await?.block,
+        app.first_host_description().await?.block,
         own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1,
     )?;
     let mut all =
         [(&cluster.read_write.host, POOLED_PORT), (&inner, POOLER_PORTS), (&inner, POOLER_PORTS)]
             .map(|(host, port)| SocketAddress { host: host.clone(), port });
-    let mut claims = cx.app.reserved_addresses.lock().await;
+    let mut claims = app.reserved_addresses.lock().await;
     let mut taken: Vec<_> = claims
         .iter()
         .filter(|(_, holder)| **holder != cluster.id)
         .map(|(address, _)| address.clone())
         .collect();
     for address in &mut all {
-        find_port(cx, address, None, None, &taken).await?;
+        find_port(app, address, None, None, &taken).await?;
         claims.insert(address.clone(), cluster.id.clone());
         taken.push(address.clone());
     }
@@ -198,7 +197,7 @@ pub async fn pooled_route(cx: &StepContext<App>, cluster: &Cluster) -> Result<Po
 
 /// A port for the extra endpoint, at the address of `read_write`: `wished`, or the next free one.
 pub async fn extra_port(
-    cx: &StepContext<App>,
+    app: &App,
     cluster: &ClusterId,
     read_write: &SocketAddress,
     wished: u16,
@@ -206,7 +205,7 @@ pub async fn extra_port(
     let is_wildcard = read_write.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     let port = if is_wildcard { WILDCARD_EXTRA_PORTS } else { wished };
     let mut address = SocketAddress { host: read_write.host.clone(), port };
-    let mut claims = cx.app.reserved_addresses.lock().await;
+    let mut claims = app.reserved_addresses.lock().await;
     let taken: Vec<_> = claims
         .iter()
         .filter(|(_, holder)| *holder != cluster)
@@ -214,7 +213,7 @@ pub async fn extra_port(
         .chain([read_write])
         .cloned()
         .collect();
-    find_port(cx, &mut address, None, None, &taken).await?;
+    find_port(app, &mut address, None, None, &taken).await?;
     claims.insert(address.clone(), cluster.clone());
     Ok(address.port)
 }
@@ -222,14 +221,14 @@ pub async fn extra_port(
 /// Where clients connect to every node: gives each one a port at the address of the cluster's
 /// endpoint, unless it has one there. The node of a shard listens at the same port, and keeps it.
 /// Returns whether any is new.
-pub async fn node_endpoints(cx: &StepContext<App>, cluster: &ClusterId) -> Result<bool> {
-    let Topology { cluster, nodes, .. } = topology::load(&cx.app, cluster).await?;
+pub async fn node_endpoints(app: &App, cluster: &ClusterId) -> Result<bool> {
+    let Topology { cluster, nodes, .. } = topology::load(app, cluster).await?;
     if !cluster.is_sharded()
-        && engines::clients(&cx.app, &cluster.engine).await? != ClientRouting::EveryNode
+        && engines::clients(app, &cluster.engine).await? != ClientRouting::EveryNode
     {
         return Ok(false);
     }
-    let mut claims = cx.app.reserved_addresses.lock().await;
+    let mut claims = app.reserved_addresses.lock().await;
     let mut all = cluster.setup.node_endpoints.clone();
     let host = &cluster.read_write.host;
     all.retain(|name, at| {
@@ -237,7 +236,7 @@ pub async fn node_endpoints(cx: &StepContext<App>, cluster: &ClusterId) -> Resul
     });
     all.values_mut().for_each(|at| at.host.clone_from(host));
     // Ports that cannot change must be free at every address that the endpoint may move to.
-    let others = cached_clusters(&cx.app).await?;
+    let others = cached_clusters(app).await?;
     let others = others
         .clusters()
         .filter(|other| other.id != cluster.id && other.is_sharded() && cluster.is_sharded());
@@ -255,12 +254,12 @@ pub async fn node_endpoints(cx: &StepContext<App>, cluster: &ClusterId) -> Resul
                 .find(|port| !fixed.contains(port) && all.values().all(|at| at.port != *port));
             let mut address =
                 SocketAddress { host: host.clone(), port: port.unwrap_or(NODE_PORTS) };
-            find_port(cx, &mut address, None, None, &taken).await?;
+            find_port(app, &mut address, None, None, &taken).await?;
             claims.insert(address.clone(), cluster.id.clone());
             all.insert(node.name.clone(), address);
         }
     }
-    let mut tx = cx.app.store.begin_write().await?;
+    let mut tx = app.store.begin_write().await?;
     for mut node in nodes.into_iter().filter(|_| cluster.is_sharded()) {
         if std::mem::replace(&mut node.address.port, all[&node.name].port) != node.address.port {
             store::nodes::update(&mut tx, &node).await?;
@@ -287,7 +286,7 @@ pub async fn forget_node(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Res
 }
 
 async fn find_port(
-    cx: &StepContext<App>,
+    app: &App,
     address: &mut SocketAddress,
     node: Option<NodeId>,
     cluster: Option<ClusterId>,
@@ -297,11 +296,11 @@ async fn find_port(
         address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
     // Every host listens on the addresses of nodes and endpoints, and on its own in place of the
     // first host's.
-    let hosts = cx.app.agent.reachable_hosts();
+    let hosts = app.agent.reachable_hosts();
     loop {
         let wished = address.port;
         for host in &hosts {
-            let known = host.as_ref().and_then(|host| cx.app.agent.joined_host(host));
+            let known = host.as_ref().and_then(|host| app.agent.joined_host(host));
             let there =
                 known.and_then(|known| routes::listen_on(address, &known.host).host.parse().ok());
             let verb = FindPort {
@@ -310,7 +309,7 @@ async fn find_port(
                 node: node.clone(),
                 cluster: cluster.clone(),
             };
-            let found = call_agent_on(cx, host.as_ref(), verb).await?;
+            let found = app.agent.on(host.as_ref()).call(&verb).await?;
             if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
                 tracing::warn!(
                     "{address} is in use by {holder}; port {} is used instead",

@@ -54,7 +54,7 @@ impl Operation for CreateCluster {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::FindPorts => s.placing.find_ports(&cx.app).await,
             Effect::PrepareNodes => prepare(cx, &s.cluster).await,
             Effect::StartPrimary => start_primary(cx, &s.cluster).await,
             Effect::SeedReplicas => seed_replicas(cx, &s.cluster).await,
@@ -64,7 +64,7 @@ impl Operation for CreateCluster {
 
     async fn db(&self, step: Db, cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::TakeAddresses => take(cx, tx, s).await,
+            Db::TakeAddresses => take(&cx.app, tx, s).await,
             Db::RecordAddresses => record(tx, s).await,
             Db::Ready => ready(tx, s).await,
         }
@@ -97,11 +97,11 @@ impl Operation for CreateCluster {
     }
 }
 
-pub(crate) async fn take(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+pub(crate) async fn take(app: &App, tx: &mut Tx, s: &mut State) -> Result<()> {
     let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
     s.placing.nodes = nodes.into_iter().map(|n| (n.id, None)).collect();
     let endpoints: &[&str] = if s.with_read_only { &["rw", "ro"] } else { &["rw"] };
-    s.placing.take(cx, tx, &s.cluster, s.default_port, endpoints).await
+    s.placing.take(app, tx, &s.cluster, s.default_port, endpoints).await
 }
 
 pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
@@ -118,7 +118,7 @@ pub(crate) async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 }
 
 pub(crate) async fn prepare(cx: &StepContext<App>, cluster: &ClusterId) -> Result<()> {
-    addresses::node_endpoints(cx, cluster).await?;
+    addresses::node_endpoints(&cx.app, cluster).await?;
     tunnels::connect(&cx.app, cluster).await?;
     let topology = topology::load(&cx.app, cluster).await?;
     for plan in topology.plans()? {

@@ -65,7 +65,7 @@ impl Operation for MoveEndpoint {
         match step {
             Effect::FindPorts => find_ports(cx, s).await,
             Effect::Apply => {
-                addresses::node_endpoints(cx, &s.cluster).await?;
+                addresses::node_endpoints(&cx.app, &s.cluster).await?;
                 let topology = topology::load(&cx.app, &s.cluster).await?;
                 certificates::install(&cx.app, &topology.cluster, &topology.nodes).await?;
                 routes::route_as_desired(cx, &topology).await
@@ -79,7 +79,7 @@ impl Operation for MoveEndpoint {
             Db::TakeAddresses => {
                 let endpoints: &[&str] =
                     if cluster.read_only.is_some() { &["rw", "ro"] } else { &["rw"] };
-                s.placing.take(cx, tx, &s.cluster, cluster.read_write.port, endpoints).await
+                s.placing.take(&cx.app, tx, &s.cluster, cluster.read_write.port, endpoints).await
             }
             Db::Record => {
                 s.nodes_before = cluster.setup.node_endpoints.clone();
@@ -130,10 +130,10 @@ impl Operation for MoveEndpoint {
 }
 
 async fn find_ports(cx: &StepContext<App>, s: &mut State) -> Result<()> {
-    s.placing.find_ports(cx).await?;
+    s.placing.find_ports(&cx.app).await?;
     let cluster = store::clusters::get(&mut *cx.app.store.read().await?, &s.cluster).await?;
     if let (Some(port), Some(read_write)) = (cluster.setup.extra_port, &s.placing.read_write) {
-        s.extra_port = Some(addresses::extra_port(cx, &s.cluster, read_write, port).await?);
+        s.extra_port = Some(addresses::extra_port(&cx.app, &s.cluster, read_write, port).await?);
     }
     Ok(())
 }

@@ -99,7 +99,7 @@ async fn choose_port(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         (None, _) => None,
         (Some(_), Some(port)) => Some(port),
         (Some(wished), None) => {
-            Some(addresses::extra_port(cx, &cluster.id, &cluster.read_write, wished).await?)
+            Some(addresses::extra_port(&cx.app, &cluster.id, &cluster.read_write, wished).await?)
         }
     };
     Ok(())

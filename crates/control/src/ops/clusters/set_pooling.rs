@@ -95,7 +95,7 @@ async fn choose(cx: &StepContext<App>, s: &mut State) -> Result<()> {
         (None, _) => None,
         (Some((mode, size)), Some(before)) => Some(Pooling { mode, size, ..before }),
         (Some((mode, size)), None) => {
-            Some(Pooling { mode, size, route: addresses::pooled_route(cx, &cluster).await? })
+            Some(Pooling { mode, size, route: addresses::pooled_route(&cx.app, &cluster).await? })
         }
     };
     Ok(())

@@ -67,7 +67,7 @@ impl Operation for AddNode {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => s.placing.find_ports(cx).await,
+            Effect::FindPorts => s.placing.find_ports(&cx.app).await,
             Effect::PrepareNode => prepare(cx, s).await,
             Effect::Seed => seed(cx, s).await,
             Effect::OpenEndpoint => open(cx, s).await,
@@ -125,7 +125,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
     (s.mode_before, s.had_read_only) = (cluster.mode, cluster.read_only.is_some());
     s.placing.nodes = vec![(s.node.clone(), None)];
     let endpoints: &[&str] = if s.had_read_only { &[] } else { &["ro"] };
-    s.placing.take(cx, tx, &s.cluster, s.default_port, endpoints).await?;
+    s.placing.take(&cx.app, tx, &s.cluster, s.default_port, endpoints).await?;
     let number = cluster.next_node;
     cluster.next_node += 1;
     cluster.setup.node_sizes.extend(s.size.clone().map(|size| (s.node.clone(), size)));
@@ -174,7 +174,7 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 
 async fn prepare(cx: &StepContext<App>, s: &State) -> Result<()> {
     // Clients hear of the node as soon as it joins.
-    if addresses::node_endpoints(cx, &s.cluster).await? {
+    if addresses::node_endpoints(&cx.app, &s.cluster).await? {
         routes::route_by_role(cx, &s.cluster).await?;
     }
     let topology = topology::load(&cx.app, &s.cluster).await?;

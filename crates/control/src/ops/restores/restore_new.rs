@@ -102,7 +102,7 @@ impl Operation for RestoreNew {
 
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::FindPorts => s.create.placing.find_ports(cx).await,
+            Effect::FindPorts => s.create.placing.find_ports(&cx.app).await,
             Effect::PrepareNode => create_cluster::prepare(cx, &s.create.cluster).await,
             Effect::Restore => restore(cx, s).await,
             Effect::SwapIn => swap_in(cx, s).await,
@@ -116,7 +116,7 @@ impl Operation for RestoreNew {
         match step {
             Db::TakeAddresses => {
                 s.is_copy = store::clusters::get(tx, &s.create.cluster).await?.setup.copy.is_some();
-                create_cluster::take(cx, tx, &mut s.create).await
+                create_cluster::take(&cx.app, tx, &mut s.create).await
             }
             Db::RecordAddresses => {
                 inherit_users(&cx.app, tx, s).await?;

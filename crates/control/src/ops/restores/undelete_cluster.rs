@@ -51,7 +51,7 @@ impl Operation for UndeleteCluster {
     async fn effect(&self, step: Effect, cx: &StepContext<App>, s: &mut State) -> Result<()> {
         let create = &mut s.restore.create;
         match step {
-            Effect::FindPorts => create.placing.find_ports(cx).await,
+            Effect::FindPorts => create.placing.find_ports(&cx.app).await,
             Effect::PrepareNodes => create_cluster::prepare(cx, &create.cluster).await,
             Effect::Restore => restore_new::restore(cx, &mut s.restore).await,
             Effect::SwapIn => restore_new::swap_in(cx, &s.restore).await,
@@ -70,7 +70,7 @@ impl Operation for UndeleteCluster {
                     .into_iter()
                     .map(|n| (n.id, None))
                     .collect();
-                create.placing.take_again(cx, tx, &s.was, create.default_port).await
+                create.placing.take_again(&cx.app, tx, &s.was, create.default_port).await
             }
             Db::RecordAddresses => create_cluster::record(tx, &s.restore.create).await,
             Db::Ready => ready(cx, tx, s).await,

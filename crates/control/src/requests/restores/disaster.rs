@@ -14,6 +14,7 @@ pub mod rehearse;
 pub mod restore;
 mod side_by_side;
 mod survivors;
+mod unfinished;
 
 use crate::App;
 use mainstay_model::{ClusterId, Error, ErrorCode, OperationId, Result, Time};

@@ -105,7 +105,7 @@ impl Operation for ConvertToShards {
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
             }
             Effect::Start => {
-                addresses::node_endpoints(cx, &id).await?;
+                addresses::node_endpoints(&cx.app, &id).await?;
                 tunnels::connect(&cx.app, &id).await?;
                 let topology = topology::load(&cx.app, &id).await?;
                 shard_steps::form(

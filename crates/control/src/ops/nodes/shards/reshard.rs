@@ -215,7 +215,7 @@ pub(super) async fn safety_backup(cx: &StepContext<App>, cluster: &ClusterId) ->
 
 async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.placing.nodes = s.new.values().flatten().map(|(node, _)| (node.clone(), None)).collect();
-    s.placing.take(cx, tx, &s.cluster, s.default_port, &[]).await?;
+    s.placing.take(&cx.app, tx, &s.cluster, s.default_port, &[]).await?;
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     for (shard, nodes) in &s.new {
         for (id, host) in nodes.iter().cloned() {
@@ -248,7 +248,7 @@ async fn reserve(cx: &StepContext<App>, tx: &mut Tx, s: &mut State) -> Result<()
 }
 
 async fn add_nodes(cx: &StepContext<App>, s: &State) -> Result<()> {
-    addresses::node_endpoints(cx, &s.cluster).await?;
+    addresses::node_endpoints(&cx.app, &s.cluster).await?;
     tunnels::connect(&cx.app, &s.cluster).await?;
     let topology = topology::load(&cx.app, &s.cluster).await?;
     for node in topology.nodes.iter().filter(|node| s.is_new(&node.id)) {

@@ -4,7 +4,7 @@ use super::{
     Options, Watcher, coverage, engine, finish,
     plan::{self, Action, ClusterPlan},
     side_by_side::{self, StepNotes},
-    survivors, wait_until_free,
+    survivors, unfinished, wait_until_free,
 };
 use crate::{
     Actor, App,
@@ -114,6 +114,7 @@ pub async fn all(
     }
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in &clusters {
+        unfinished::assign_addresses(app, cluster, watcher).await?;
         recovery.continue_restore(cluster).await?;
     }
     let deadline = Instant::now() + SETTLE_WITHIN;

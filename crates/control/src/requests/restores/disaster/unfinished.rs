@@ -1,0 +1,49 @@
+//! Clusters that were being created when Mainstay's own backup was made. They may have got data and
+//! backups afterwards.
+
+use super::Watcher;
+use crate::{
+    App,
+    ops::clusters::{
+        addresses::{self, AddressAssignment},
+        create_cluster,
+    },
+};
+use mainstay_model::{Result, cluster::Cluster};
+use mainstay_store as store;
+
+/// Assigns the addresses that the cluster still lacks. A node without one can be neither probed nor
+/// restored.
+pub(super) async fn assign_addresses(
+    app: &App,
+    cluster: &Cluster,
+    watcher: &dyn Watcher,
+) -> Result<()> {
+    if cluster.setup.attached {
+        return Ok(());
+    }
+    if cluster.read_write.host.is_empty() {
+        let mut tx = app.store.begin_write().await?;
+        let mut state = create_cluster::State {
+            cluster: cluster.id.clone(),
+            default_port: cluster.read_write.port,
+            placing: AddressAssignment::default(),
+            with_read_only: store::nodes::of_cluster(&mut tx, &cluster.id).await?.len() > 1,
+        };
+        create_cluster::take(app, &mut tx, &mut state).await?;
+        store::commit(tx).await?;
+        state.placing.find_ports(app).await?;
+        let mut tx = app.store.begin_write().await?;
+        create_cluster::record(&mut tx, &state).await?;
+        store::commit(tx).await?;
+        watcher.note(&format!(
+            "warning: cluster {} was being created when Mainstay backed itself up, so its \
+             endpoint may have another address than before",
+            cluster.name
+        ));
+    }
+    if cluster.setup.node_endpoints.is_empty() && cluster.phase.is_some() {
+        addresses::node_endpoints(app, &cluster.id).await?;
+    }
+    Ok(())
+}
