@@ -16,11 +16,11 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{AccountManager, Exposure, Node},
+    wait::Wait,
 };
 use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::DbAccount};
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
-use tokio::time::sleep;
 
 const REPLICATION_RIGHTS: &str =
     "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
@@ -58,9 +58,9 @@ impl AccountManager for MariaDb {
                 .run(DOING, &format!("ALTER USER IF EXISTS {}@'%' ACCOUNT LOCK", literal(name)))
                 .await?;
         }
-        for _ in 0..100 {
-            // Who was logging in before the lock is seen by then.
-            sleep(Duration::from_millis(100)).await;
+        // The first sleep lets logins that began before the lock appear in the process list.
+        let mut wait = Wait::new(Duration::from_secs(10), Duration::from_millis(100));
+        while wait.tick().await {
             if session.end_clients().await? == 0 {
                 break;
             }

@@ -209,7 +209,7 @@ impl BackupToolReader {
         // A gate can stop the tool only through a small pipe.
         let (pipe, writer) = if parts.gate.is_some() { io::pipe()? } else { large_pipe()? };
         let login =
-            parts.handle.block_on(LoginFile::write(&parts.node)).map_err(io::Error::other)?;
+            parts.handle.block_on(LoginFile::for_admin(&parts.node)).map_err(io::Error::other)?;
         let tool = parts.handle.spawn(run(
             parts.node.clone(),
             login.argument(),
@@ -272,7 +272,7 @@ impl BackupToolReader {
             self.files.tables(),
             &self.parts.began,
         ))?;
-        let _ = self.parts.said.set(out.stderr); // it is read once
+        let _ = self.parts.said.set(out.stderr); // The tool ends only once.
         Ok(())
     }
 }

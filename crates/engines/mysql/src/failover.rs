@@ -12,10 +12,11 @@ use mainstay_drivers::{
     Result,
     disk_state::NodeDiskState,
     engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// How long writers that are in the middle of a statement may go on after writes were stopped.
@@ -62,7 +63,7 @@ impl FailoverControl for MariaDb {
         wanted: &WalPosition,
         timeout: Duration,
     ) -> Result<()> {
-        let deadline = Instant::now() + timeout;
+        let mut wait = Wait::new(timeout, LOOK_EVERY);
         let mut session = admin(node).await?;
         loop {
             let held = session.one("reading its position", gtid::HELD).await?;
@@ -80,7 +81,7 @@ impl FailoverControl for MariaDb {
                     format!("{sentence}; rebuild it"),
                 ));
             }
-            if Instant::now() >= deadline {
+            if !wait.tick().await {
                 let bytes = missing.map_or("an unknown number of".into(), |n| format!("about {n}"));
                 let sentence = format!(
                     "{} is still missing {bytes} bytes up to {} after {timeout:?}",
@@ -88,7 +89,6 @@ impl FailoverControl for MariaDb {
                 );
                 return Err(Error::timed_out(sentence).with_code(ErrorCode::ReplicaBehind));
             }
-            sleep(LOOK_EVERY).await;
         }
     }
 
@@ -153,7 +153,7 @@ pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<
 /// Returns when the replica has applied all that it has received.
 async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
     let mut last = None;
-    let mut moved = Instant::now();
+    let mut wait = Wait::new(STILL, LOOK_EVERY);
     while let Some(status) = status(session).await? {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
         let applied = (text("Relay_Master_Log_File"), text("Exec_Master_Log_Pos"));
@@ -165,7 +165,11 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
         {
             break;
         }
-        if text("Slave_SQL_Running") != "Yes" || moved.elapsed() > STILL {
+        if last.as_ref() != Some(&applied) {
+            last = Some(applied);
+            wait.reset();
+        }
+        if text("Slave_SQL_Running") != "Yes" || !wait.tick().await {
             let why = text("Last_SQL_Error");
             let sentence = format!(
                 "{} has received changes that it does not apply{}{why}",
@@ -177,10 +181,6 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
                 format!("{sentence}; choose another replica"),
             ));
         }
-        if last.as_ref() != Some(&applied) {
-            (last, moved) = (Some(applied), Instant::now());
-        }
-        sleep(LOOK_EVERY).await;
     }
     Ok(())
 }

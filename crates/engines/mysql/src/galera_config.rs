@@ -15,9 +15,7 @@ use std::{
 
 /// The ports that Galera usually has. Each node has an address of its own.
 const GROUP_PORT: u16 = 4567;
-
 const CHANGES_PORT: u16 = 4568;
-
 const COPY_PORT: u16 = 4444;
 
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {

@@ -17,7 +17,7 @@ const SUFFIX: &str = ".cnf";
 pub(super) struct LoginFile(PathBuf);
 
 impl LoginFile {
-    pub async fn write(node: &Node) -> Result<LoginFile> {
+    pub async fn for_admin(node: &Node) -> Result<LoginFile> {
         LoginFile::of(node, ADMIN, &node.plan.accounts.admin, None).await
     }
 

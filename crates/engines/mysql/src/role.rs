@@ -12,11 +12,13 @@ use mainstay_drivers::{
     engine::Node,
     files::{self, unblocked},
     runtime::FileSpec,
+    wait::Wait,
 };
 use mainstay_model::{Error, Secret};
 use std::{
     net::IpAddr,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 const REPLICA: &str = "-- replica";
@@ -138,19 +140,12 @@ async fn wait_for_logins(session: &mut Session) -> Result<()> {
     let last = session
         .one("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}"))
         .await?;
-    for _ in 0..100 {
-        if last == "0"
-            || session
-                .one(
-                    "looking for clients",
-                    &format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}"),
-                )
-                .await?
-                == "0"
-        {
+    let count_pending = format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}");
+    let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(10));
+    while last != "0" && session.one("looking for clients", &count_pending).await? != "0" {
+        if !wait.tick().await {
             break;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     Ok(())
 }

@@ -90,7 +90,7 @@ impl StreamFiles {
     fn end_part(&mut self) {
         let read = std::mem::take(&mut self.read);
         let path = || String::from_utf8_lossy(&read).trim_start_matches("./").to_string();
-        (self.part, self.length) = match self.part {
+        let (next_field, length) = match self.part {
             ChunkField::Head if read.starts_with(MAGIC) && number(&read[10..]) <= LONGEST => {
                 (ChunkField::Path(read[9]), number(&read[10..]))
             }
@@ -111,6 +111,8 @@ impl StreamFiles {
             }
             ChunkField::Offset => (ChunkField::Head, HEAD),
         };
+        self.part = next_field;
+        self.length = length;
     }
 
     /// A chunk of that type, and what comes after its path.

@@ -44,7 +44,7 @@ impl Upgrades for MariaDb {
     }
 
     async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
-        let login = LoginFile::write(node).await?;
+        let login = LoginFile::for_admin(node).await?;
         let exec = tool(node, TOOL, vec![login.argument(), "--silent".into()])?;
         let out = node.runtime.exec(exec).await?;
         let found =

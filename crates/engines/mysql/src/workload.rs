@@ -114,7 +114,8 @@ impl WorkloadInspector for MariaDb {
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
-        let (mut session, doing) = (admin(node).await?, "ending the session");
+        let mut session = admin(node).await?;
+        let doing = "ending the session";
         let is_there = format!(
             "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {OF_CLIENTS}"
         );

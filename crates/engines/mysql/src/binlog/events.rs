@@ -47,7 +47,7 @@ pub(super) struct Events {
 impl Events {
     /// The number of the last transaction before the file. The first file of a server does not know
     /// it.
-    pub fn from(&self) -> Option<u64> {
+    pub fn previous_number(&self) -> Option<u64> {
         let first = self.transactions.first().map(|t| t.gtid.number.saturating_sub(1));
         self.before.map(|gtid| gtid.number).or(first)
     }
@@ -191,7 +191,10 @@ mod tests {
             read(&path, START, bytes.len() as u64)
         };
         let found = seen(&log(&gtids(7, 4..=5), &gtids(9, 6..=8))).unwrap();
-        assert_eq!((found.from(), found.last()), (Some(5), Some(Gtid { server: 9, number: 8 })));
+        assert_eq!(
+            (found.previous_number(), found.last()),
+            (Some(5), Some(Gtid { server: 9, number: 8 }))
+        );
         assert_eq!(found.transactions.iter().map(|t| t.second).collect::<Vec<_>>(), [6, 7, 8]);
         let bytes = std::fs::read(&path).unwrap();
         let second = found.transactions[1].at;
@@ -199,7 +202,7 @@ mod tests {
         assert_eq!(rest.transactions, found.transactions[1..]);
 
         let first_of_a_copy = seen(&log(&[], &gtids(9, 6..=6))).unwrap();
-        assert_eq!(first_of_a_copy.from(), Some(5));
+        assert_eq!(first_of_a_copy.previous_number(), Some(5));
         assert_eq!(seen(&log(&[], &[])).unwrap(), Events::default());
         for cut in [1, 30] {
             assert_eq!(

@@ -114,7 +114,7 @@ impl WalArchiver for MariaDb {
 impl Format for MariaDb {
     fn read(&self, log: &Path, from: u64, to: u64, _before: Option<u64>) -> Result<Span> {
         let events = events::read(log, from, to)?;
-        Ok(Span { from: events.from(), last: events.last().map(gtid::Gtid::position) })
+        Ok(Span { from: events.previous_number(), last: events.last().map(gtid::Gtid::position) })
     }
 }
 

@@ -216,13 +216,16 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
     let mut without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(with_events).peekable();
     while let Some((log, events)) = logs.next().transpose()? {
-        if events.from().is_some_and(|from| from > plan.last.number) {
+        if events.previous_number().is_some_and(|from| from > plan.last.number) {
             return Err(missing(&plan.last.position().text));
         }
         if events.contradicts(base) {
             return Err(lost(&base.position().text));
         }
-        let next = logs.peek().and_then(|next| next.as_ref().ok()?.1.from()).unwrap_or(u64::MAX);
+        let next = logs
+            .peek()
+            .and_then(|next| next.as_ref().ok()?.1.previous_number())
+            .unwrap_or(u64::MAX);
         let all = events.transactions.into_iter().map(|t| (t, harmless(&t, &mut without_rows)));
         let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) =
             all.filter(|(t, _)| t.gtid.number > plan.last.number).unzip();
@@ -240,7 +243,8 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
             first += some.len();
         }
         if let Some(last) = replayed.last() {
-            (plan.last, plan.written) = (last.gtid, Some(Time(0).plus_seconds(last.second)));
+            plan.last = last.gtid;
+            plan.written = Some(Time(0).plus_seconds(last.second));
         }
         if stop.is_some_and(|at| is_later(&new[at])) {
             break;
@@ -301,7 +305,7 @@ pub(crate) fn lost(last: &str) -> Error {
 /// One client for these steps, which have the same harmless errors. Its error is the one that says
 /// what went wrong.
 async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
-    let login = LoginFile::write(node).await?;
+    let login = LoginFile::for_admin(node).await?;
     let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
     let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     args.extend((!harmless.is_empty()).then(|| "--force".into()));

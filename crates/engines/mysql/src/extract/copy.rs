@@ -79,7 +79,7 @@ pub(super) async fn copy(
     for table in &tables {
         progress.start_phase(&format!("copying the rows of {}", sanitize(&table.table)));
         rows += copying
-            .table(table, &mut left_out)
+            .copy_table(table, &mut left_out)
             .await
             .map_err(|e| e.context(format!("table {}", sanitize(&table.table))))?;
         left_out.extend(copying.definitions(table).await?);
@@ -174,7 +174,7 @@ impl TableCopier<'_> {
     }
 
     /// Returns the number of rows, which are the same on both sides.
-    async fn table(&mut self, table: &TableNames, left_out: &mut Vec<String>) -> Result<u64> {
+    async fn copy_table(&mut self, table: &TableNames, left_out: &mut Vec<String>) -> Result<u64> {
         let name = table.table.as_str();
         let to = full(&self.into, &table.copy);
         let gone = || {
@@ -182,7 +182,7 @@ impl TableCopier<'_> {
         };
         let original =
             tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
-        let create = self.definition(table, &full(&self.from, name)).await?;
+        let create = self.create_statement(table, &full(&self.from, name)).await?;
         self.here.try_rows(&create).await.map_err(|e| refused(self.target, &e))?;
         if self.into != self.from && names_database(&create, &self.from) {
             left_out.push(format!(
@@ -214,7 +214,7 @@ impl TableCopier<'_> {
             format!("the history of {}: only its current rows are copied", sanitize(name))
         }));
         let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to };
-        writer.copy(&mut self.there, &self.from, name, self.progress).await?;
+        writer.copy_rows(&mut self.there, &self.from, name, self.progress).await?;
         // MySQL reports a counter that is too low until the table has been opened.
         let counter = counters::read(&mut self.there, &self.from, name).await?;
         counters::raise(&mut self.here, &self.into, &table.copy, counter).await?;
@@ -262,7 +262,7 @@ impl TableCopier<'_> {
 
     /// The statement that creates the copy. A table that is made like another one has all but its
     /// foreign keys, and names of its own for constraints, which have to differ within a database.
-    async fn definition(&mut self, table: &TableNames, from: &str) -> Result<String> {
+    async fn create_statement(&mut self, table: &TableNames, from: &str) -> Result<String> {
         let like = full(&self.from, &table.copy);
         let drop = format!("DROP TABLE IF EXISTS {like}");
         self.there

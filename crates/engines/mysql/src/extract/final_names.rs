@@ -14,7 +14,7 @@ use crate::{
     config::pair,
     connect::{LOCK_WAIT_TIMEOUT, Session, ident, literal, reading, server_error},
 };
-use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
+use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec, wait::Wait};
 use mainstay_engine_support::tables::{
     database_exists, database_replaced, table_busy, table_exists, table_needed,
 };
@@ -265,18 +265,18 @@ async fn swap(
         let waits = format!(
             "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND STATE LIKE 'Waiting for table%'"
         );
-        for _ in 0..200 {
-            if holder.one(DOING, &waits).await? != "0" {
+        let mut wait = Wait::new(Duration::from_secs(2), Duration::from_millis(10));
+        while holder.one(DOING, &waits).await? == "0" {
+            if !wait.tick().await {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         holder.run(DOING, "UNLOCK TABLES").await?;
         std::future::pending().await
     };
     tokio::select! {
-        renamed = session.try_rows(&statement) => renamed.map(drop).map_err(failed),
-        lost = unlock => lost,
+        result = session.try_rows(&statement) => result.map(drop).map_err(failed),
+        unlock_error = unlock => unlock_error,
     }
 }
 

@@ -70,8 +70,8 @@ fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
             sign if SIGNS.contains(&sign) => 1,
             _ => text.find(SIGNS).unwrap_or(text.len()),
         };
-        let token;
-        (token, text) = text.split_at(end);
+        let (token, rest) = text.split_at(end);
+        text = rest;
         Some(token)
     })
 }

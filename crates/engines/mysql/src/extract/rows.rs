@@ -168,7 +168,7 @@ pub(crate) struct Writer<'a> {
 
 impl Writer<'_> {
     /// Each statement is a transaction, so replicas keep up.
-    pub async fn copy(
+    pub async fn copy_rows(
         &mut self,
         from: &mut Session,
         database: &str,

@@ -220,7 +220,7 @@ async fn rows(
             unread: |e| reading(SOURCE, DOING, &e),
         };
         writer
-            .copy(from, database, name, progress)
+            .copy_rows(from, database, name, progress)
             .await
             .map_err(|e| e.context(format!("table {}", sanitize(name))))?;
         snapshot::release_tables(from).await?;

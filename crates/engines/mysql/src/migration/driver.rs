@@ -20,6 +20,7 @@ use mainstay_drivers::{
         SourceDatabase,
     },
     progress::Progress,
+    wait::Wait,
 };
 use mainstay_engine_support::migrating::source_changed;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
@@ -175,11 +176,14 @@ async fn refuse_own_sessions(source: &SourceDatabase, from: &mut Session) -> Res
         "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}"
     );
     // The one of the checks may still be ending.
-    for _ in 0..10 {
+    let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(100));
+    loop {
         if from.one("looking for sessions", &open).await? == "0" {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        if !wait.tick().await {
+            break;
+        }
     }
     let sentence = format!(
         "other sessions use the account {}, which can write to a read-only server; close them, or migrate with an account of its own",

@@ -176,7 +176,7 @@ impl Dump {
             return StatementAction::LeftOut;
         }
         if statement.has(0, &["SET"]) && !statement.has(1, &["STATEMENT"]) {
-            return self.set(statement);
+            return self.adapt_set(statement);
         }
         let fate = self.upload.as_mut().map_or(StatementAction::Stays, |(_, databases)| {
             databases.statement(statement, kind, &mut self.noted)
@@ -210,7 +210,7 @@ impl Dump {
 
     /// Leaves the assignments out that are for the whole server or its binary log. A scope counts
     /// until the next one.
-    fn set(&mut self, statement: &mut Statement<'_>) -> StatementAction {
+    fn adapt_set(&mut self, statement: &mut Statement<'_>) -> StatementAction {
         if statement.token(1).is_any(&["NAMES", "CHARSET", "CHARACTER"]) {
             self.has_other_names = !statement
                 .tokens
@@ -327,7 +327,8 @@ impl Filter for Dump {
         let end =
             [&b"\r\n"[..], b"\n"].into_iter().find(|end| line.ends_with(end)).unwrap_or_default();
         let mut rest = &line[..line.len() - end.len()];
-        (self.line, self.is_line_whole) = (self.line + 1, !end.is_empty());
+        self.line += 1;
+        self.is_line_whole = !end.is_empty();
         loop {
             if !self.splitter.is_in_statement() {
                 self.noted.line = self.line;

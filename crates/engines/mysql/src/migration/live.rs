@@ -21,7 +21,9 @@ use crate::{
     login_file::LoginFile,
     tools::tool,
 };
-use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, progress::Progress};
+use mainstay_drivers::{
+    Result, engine::Node, migration::SourceDatabase, progress::Progress, wait::Wait,
+};
 use mainstay_model::{Error, ErrorCode, Secret};
 use std::time::Duration;
 
@@ -36,14 +38,17 @@ pub(super) async fn alone(node: &Node) -> Result<Session> {
     let clients = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{NAME}'");
     if session.one(DOING, &format!("SELECT GET_LOCK('{NAME}', 60)")).await? == "1" {
         unlogged(&mut session, &[format!("DROP USER IF EXISTS {NAME}@localhost")]).await?;
-        for _ in 0..600 {
+        let mut wait = Wait::new(Duration::from_secs(60), Duration::from_millis(100));
+        loop {
             let client = session.one(DOING, &clients).await?;
             if client.is_empty() {
                 return Ok(session);
             }
             // It may have gone by itself.
             let _ = session.run(DOING, &format!("KILL {client}")).await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            if !wait.tick().await {
+                break;
+            }
         }
     }
     Err(Error::unavailable(

@@ -5,11 +5,11 @@ use super::{
     login,
 };
 use crate::{connect::Session, dialect::dialect, extract::prepare_reading};
-use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
+use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, wait::Wait};
 use mainstay_engine_support::migrating::said;
 use mainstay_model::{Error, ErrorCode};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const DOING: &str = "taking a snapshot";
 const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
@@ -80,9 +80,8 @@ async fn begin_under_lock(from: &mut Session) -> Result<Option<BinlogPosition>> 
 async fn wait_for_statements(from: &mut Session) -> Result<()> {
     const LONG: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') AND TIME > 10";
     let mut busy = in_use(from).await?;
-    let deadline = Instant::now() + QUIET_WITHIN;
-    while !busy.is_empty() && Instant::now() < deadline {
-        sleep(Duration::from_millis(20)).await;
+    let mut wait = Wait::new(QUIET_WITHIN, Duration::from_millis(20));
+    while !busy.is_empty() && wait.tick().await {
         let now = in_use(from).await?;
         busy.retain(|table| now.contains(table));
     }

@@ -81,7 +81,7 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     if logs.is_empty() {
         return Ok(());
     }
-    let login = LoginFile::write(node).await?;
+    let login = LoginFile::for_admin(node).await?;
     let mut read = vec!["--no-defaults".to_string()];
     if has_memory_tables(&mut admin(node).await?.patient()).await? {
         read.push("--idempotent".into());
@@ -90,12 +90,14 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     read.extend(logs.iter().map(|log| text(log)));
     // The largest rows make the largest statements.
     let write = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
-    let (from, to) = io::pipe()?;
-    let (filtered, into) = io::pipe()?;
-    let filtering = tokio::task::spawn_blocking(move || create_select::split(from, into));
-    let (from, to) = (File::from(OwnedFd::from(filtered)), File::from(OwnedFd::from(to)));
-    let reading = run(node, "mysqlbinlog", read, ToolStreams { input: None, output: Some(to) });
-    let writing = run(node, "mysql", write, ToolStreams { input: Some(from), output: None });
+    let (filter_input, tool_output) = io::pipe()?;
+    let (client_input, filter_output) = io::pipe()?;
+    let filtering =
+        tokio::task::spawn_blocking(move || create_select::split(filter_input, filter_output));
+    let input = Some(File::from(OwnedFd::from(client_input)));
+    let output = Some(File::from(OwnedFd::from(tool_output)));
+    let reading = run(node, "mysqlbinlog", read, ToolStreams { input: None, output });
+    let writing = run(node, "mysql", write, ToolStreams { input, output: None });
     let (read, written) = tokio::join!(reading, writing);
     // Where the second gives up, the first can write no more: what it says then says little.
     succeeded("mysql", node, written?)?;

@@ -234,7 +234,7 @@ impl Capture {
             }
             if self.phase == Phase::Late {
                 self.phase = Phase::End;
-                return Ok(Some(self.list()));
+                return Ok(Some(self.checksum_list()));
             }
             self.phase = Phase::Late;
             self.items = self.conclude()?.into_iter();
@@ -265,7 +265,7 @@ impl Capture {
             ));
         }
         // As it is called after a restore.
-        let ticket = self.sums.file(restored(&path).unwrap_or(&path));
+        let ticket = self.sums.register(restored(&path).unwrap_or(&path));
         let keeper = self.keeper.clone();
         let entry = path.clone();
         let open = move || -> io::Result<Box<dyn Read + Send>> {
@@ -305,8 +305,10 @@ impl Capture {
         };
         let (logs, stop) = self.handle.block_on(point)?;
         gate.report_point_fixed();
-        (self.facts.as_of, self.facts.stopped_at) = (Some(as_of), Some(now()));
-        (self.facts.history, self.facts.stop) = (stop.history.clone(), Some(stop));
+        self.facts.as_of = Some(as_of);
+        self.facts.stopped_at = Some(now());
+        self.facts.history = stop.history.clone();
+        self.facts.stop = Some(stop);
         let place = Path::new(LATE).join(DIRECTORY);
         items.push(CloneEntry::of(self.node.paths.root.clone(), place.clone())?);
         for (name, size) in logs {
@@ -317,7 +319,7 @@ impl Capture {
         Ok(items)
     }
 
-    fn list(&self) -> SourceEntry {
+    fn checksum_list(&self) -> SourceEntry {
         let list = self.sums.list().into_bytes();
         let size = Some(list.len() as u64);
         let open = Box::new(move || Ok(Box::new(Cursor::new(list)) as Box<dyn Read + Send>));

@@ -17,10 +17,10 @@ use mainstay_drivers::{
     Result,
     disk_state::{NodeDiskState, WalEnd},
     engine::{ClusterPeer, FailoverControl, Node, WritesStopped},
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// Scheduled events, which a replica marks as those of its primary.
 pub(crate) const ASLEEP: &str =
@@ -68,7 +68,7 @@ impl FailoverControl for MySql {
         wanted: &WalPosition,
         timeout: Duration,
     ) -> Result<()> {
-        let deadline = Instant::now() + timeout;
+        let mut wait = Wait::new(timeout, LOOK_EVERY);
         let mut session = admin(node).await?;
         let lacking = format!(
             "SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed) AS lacking, @@GLOBAL.gtid_executed AS held",
@@ -91,7 +91,7 @@ impl FailoverControl for MySql {
                     format!("{sentence}; rebuild it"),
                 ));
             }
-            if Instant::now() >= deadline {
+            if !wait.tick().await {
                 let sentence = format!(
                     "{} is still missing about {missing} bytes up to {}",
                     node.plan.name, wanted.text
@@ -99,7 +99,6 @@ impl FailoverControl for MySql {
                 return Err(Error::timed_out(format!("{sentence} after {timeout:?}"))
                     .with_code(ErrorCode::ReplicaBehind));
             }
-            sleep(LOOK_EVERY).await;
         }
     }
 
@@ -152,7 +151,7 @@ pub(super) fn position_of(held: &Named, following: Option<&Named>) -> WalPositio
 /// Returns when the replica has applied all that it has received.
 async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
     let mut last = None;
-    let mut moved = Instant::now();
+    let mut wait = Wait::new(STILL, LOOK_EVERY);
     while let Some(status) = status(session).await? {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
         let lacking = format!(
@@ -163,7 +162,11 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
         if lacking.is_empty() {
             break;
         }
-        if text("Slave_SQL_Running") != "Yes" || moved.elapsed() > STILL {
+        if last.as_ref() != Some(&lacking) {
+            last = Some(lacking);
+            wait.reset();
+        }
+        if text("Slave_SQL_Running") != "Yes" || !wait.tick().await {
             let why = text("Last_SQL_Error");
             let sentence = format!(
                 "{} has received changes that it does not apply{}{why}",
@@ -175,10 +178,6 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
                 format!("{sentence}; choose another replica"),
             ));
         }
-        if last.as_ref() != Some(&lacking) {
-            (last, moved) = (Some(lacking), Instant::now());
-        }
-        sleep(LOOK_EVERY).await;
     }
     Ok(())
 }

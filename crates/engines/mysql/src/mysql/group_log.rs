@@ -80,7 +80,8 @@ fn count(log: &Path, part: CountScope) -> io::Result<u64> {
             return Ok(part == CountScope::All);
         }
         if is_open && has_ended {
-            (all, is_open) = (all + 1, false);
+            all += 1;
+            is_open = false;
         }
         is_open |= GTID.contains(&event.kind);
         Ok(true)

@@ -38,8 +38,6 @@ mod shutdown;
 mod status;
 mod sums;
 
-use crate::discover::discover;
-
 pub(crate) const NAME: &str = "mysql";
 
 pub struct MySql;

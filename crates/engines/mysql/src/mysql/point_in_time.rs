@@ -212,6 +212,7 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     binary_log::replay(node).await?;
     // Either log may bring an old password back.
     session.run_all(DOING, &administrator(node)).await?;
+    // The data is discarded if the replay fails, so commits need not be durable.
     session.run(DOING, "SET GLOBAL innodb_flush_log_at_trx_commit = 0").await?;
     let dir = laid(node);
     let logs = logs(&dir)?;
@@ -270,15 +271,16 @@ fn plan(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
             for transaction in replayed {
                 ranges.add(transaction);
             }
-            (plan.last, plan.stop) =
-                (Some((last.gtid(), last.committed)), later.map(|at| events.transactions[at].at));
+            plan.last = Some((last.gtid(), last.committed));
+            plan.stop = later.map(|index| events.transactions[index].at);
             plan.logs.push(log);
         }
         if later.is_some() {
             break;
         }
     }
-    (plan.before, plan.replayed) = (before.join(","), ranges.written());
+    plan.before = before.join(",");
+    plan.replayed = ranges.written();
     Ok(plan)
 }
 

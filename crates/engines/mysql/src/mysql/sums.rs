@@ -32,7 +32,7 @@ struct State {
 
 impl Sums {
     /// Has to be read to its end, whoever gets it.
-    pub fn file(self: &Arc<Self>, path: &Path) -> ChecksumTicket {
+    pub fn register(self: &Arc<Self>, path: &Path) -> ChecksumTicket {
         self.state.lock().open += 1;
         ChecksumTicket {
             sums: self.clone(),
@@ -193,7 +193,7 @@ mod tests {
             Crc32Reader::new(
                 File::open(data.join(name)).unwrap(),
                 size,
-                sums.file(Path::new(name)),
+                sums.register(Path::new(name)),
             )
             .read_to_end(&mut read)
             .unwrap();
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_file_that_is_not_read_to_its_end_is_told() {
         let sums = Arc::new(Sums::default());
-        drop(sums.file(Path::new("a")));
+        drop(sums.register(Path::new("a")));
         assert!(sums.is_complete().unwrap_err().message.starts_with("a was not read"));
     }
 }

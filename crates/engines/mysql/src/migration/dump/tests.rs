@@ -1,3 +1,5 @@
+//! Tests the dump filter on whole dumps.
+
 use super::*;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 

@@ -45,12 +45,15 @@ impl TruncationCheck {
         } else if text.starts_with("Adminer ") && text.ends_with(" dump") {
             self.tool = Some(Tool::Adminer);
         } else if text.starts_with(COMPLETED) {
-            (self.tool, self.saved, self.has_locks, self.is_without_key_checks) =
-                (None, None, false, false);
+            self.tool = None;
+            self.saved = None;
+            self.has_locks = false;
+            self.is_without_key_checks = false;
         } else if self.tool == Some(Tool::Adminer)
             && text.get(..10).is_some_and(|date| date.parse::<jiff::civil::Date>().is_ok())
         {
-            (self.tool, self.is_without_key_checks) = (None, false);
+            self.tool = None;
+            self.is_without_key_checks = false;
         }
         Ok(())
     }
@@ -60,9 +63,11 @@ impl TruncationCheck {
         let next = statement.token(1);
         self.has_statements |= !verb.text.is_empty();
         if statement.has(0, &["START", "TRANSACTION"]) || verb.is("BEGIN") && !next.is("NOT") {
-            (self.is_begun, self.has_uncommitted_rows) = (true, false);
+            self.is_begun = true;
+            self.has_uncommitted_rows = false;
         } else if verb.is_any(&["COMMIT", "ROLLBACK"]) && statement.position(&["TO"]).is_none() {
-            (self.is_begun, self.has_uncommitted_rows) = (false, false);
+            self.is_begun = false;
+            self.has_uncommitted_rows = false;
         } else if verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
             self.has_uncommitted_rows |= self.is_without_autocommit;
         } else if verb.is_any(&["LOCK", "UNLOCK"]) {
