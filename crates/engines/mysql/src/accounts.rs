@@ -31,7 +31,8 @@ impl AccountManager for MariaDb {
         Credentials { user: USER.into(), password, database: Some(USER.into()) }
     }
 
-    /// On a replica only the login at its primary: accounts come with the log.
+    /// Sets up all accounts. A replica only updates its replication password, because its accounts
+    /// come with the binary log.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let mut session = admin(node).await?;
         if node.exposure == Exposure::Served
@@ -44,8 +45,8 @@ impl AccountManager for MariaDb {
         ensure_all(node, &mut session).await
     }
 
-    /// The lock is this node's alone: replicas do not get it. Returns when each session has ended,
-    /// or after 10 s.
+    /// Locks the clients' accounts on this node only, not on its replicas. Returns when their
+    /// sessions have ended, or after 10 s.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         const DOING: &str = "refusing clients";
         let mut session = admin(node).await?;
@@ -69,7 +70,7 @@ impl AccountManager for MariaDb {
     }
 }
 
-/// Replication goes on from where it was, with the password of now.
+/// Restarts replication at its position with the current password, if that has changed.
 async fn log_in_anew(node: &Node, session: &mut Session, host: &str, port: &str) -> Result<()> {
     let (Ok(address), Ok(port)) = (host.parse::<IpAddr>(), port.parse::<u16>()) else {
         return Ok(());
@@ -82,13 +83,14 @@ async fn log_in_anew(node: &Node, session: &mut Session, host: &str, port: &str)
     role::take(node, session, "changing the login of replication", &role).await
 }
 
-/// A password as the server stores it: no log of statements and no binary log ever has one in the
-/// clear.
+/// Returns the `mysql_native_password` hash as a literal, so that no query log or binary log has
+/// the password in clear text.
 fn hashed(password: &Secret) -> String {
     format!("'*{}'", hex::encode_upper(Sha1::digest(Sha1::digest(password.reveal()))))
 }
 
-/// The end of an `ALTER USER`. `limits` follow the limit on connections, of which 0 means none.
+/// Returns the options at the end of an `ALTER USER`. 0 `connections` means no limit, and `limits`
+/// are further resource limits.
 pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> String {
     let lock = if is_locked { "LOCK" } else { "UNLOCK" };
     format!(
@@ -96,8 +98,9 @@ pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> 
     )
 }
 
-/// The old password comes first. The server asks a client once more for the second one, so clients
-/// that have not changed yet log in exactly as before.
+/// Returns the statements for a database user's account. The old password comes first: the server
+/// asks a client again for the second one, so clients that still use the old one log in exactly as
+/// before.
 pub(super) fn user_login(DbAccount { user, password, old_password, .. }: &DbAccount) -> Login {
     let who = format!("{}@'%'", literal(&user.name));
     let method = |password: &Secret| format!("mysql_native_password USING {}", hashed(password));
@@ -114,6 +117,7 @@ pub(super) fn user_login(DbAccount { user, password, old_password, .. }: &DbAcco
     }
 }
 
+/// Returns the statements that create an account and set its password.
 fn account(name: &str, host: &str, password: &Secret) -> [String; 2] {
     let who = format!("{}@{}", literal(name), literal(host));
     let open = login_options(0, "", false);
@@ -126,7 +130,7 @@ fn account(name: &str, host: &str, password: &Secret) -> [String; 2] {
     ]
 }
 
-/// What makes the administrator able to log in, whatever was before.
+/// Returns the statements that restore the administrator's login and privileges from any state.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
     let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
     statements.push(format!(
@@ -136,6 +140,7 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
     statements
 }
 
+/// Returns the statements that set up the replication user and the cluster's user.
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let user = literal(&accounts.user.user);
@@ -143,17 +148,17 @@ fn others(node: &Node) -> Vec<String> {
     let mut statements = account(REPLICATION, "%", &accounts.replication).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
     statements.extend(account(&accounts.user.user, "%", &accounts.user.password));
-    // First what keeps it out.
+    // The grants that keep the user out of the system databases come first.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT ALL PRIVILEGES ON `%`.* TO {user}@'%'"));
     statements.push(format!("GRANT PROCESS ON *.* TO {user}@'%'"));
-    // For a dump with the routines of other definers.
+    // A dump needs this for the routines of other definers.
     statements.push(format!("GRANT SELECT ON mysql.proc TO {user}@'%'"));
     statements
 }
 
-/// For a directory that was made just now: nobody can log in without a password.
+/// Returns the statements for a new data directory. They leave no account without a password.
 pub(super) fn first_statements(node: &Node) -> Vec<String> {
     let begin = [
         "FLUSH PRIVILEGES",
@@ -179,12 +184,12 @@ async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
     crate::grants::ensure_all(node, session, &user_login).await?;
-    // Last: a failure before this leaves Mainstay's own login as it was.
+    // The administrator comes last, so that an earlier failure leaves Mainstay's login unchanged.
     session.run_all("setting up its accounts", &administrator(node)).await
 }
 
-/// Made where there is none of a user's yet. One that is missing beside others was dropped by its
-/// owner.
+/// Creates the cluster's database if there is no user database at all. If others exist, its owner
+/// has dropped it on purpose.
 pub(super) async fn ensure_database(node: &Node, session: &mut Session) -> Result<()> {
     const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.SCHEMATA
         WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";

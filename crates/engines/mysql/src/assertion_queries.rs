@@ -19,7 +19,7 @@ use sqlx::{AssertSqlSafe, Either, Executor, SqlSafeStr, Statement, raw_sql};
 use sqlx_mysql::MySqlConnection;
 use std::time::Duration;
 
-/// Rows an answer may have.
+/// The most rows that a result may have.
 const ROWS: usize = 1000;
 
 #[async_trait]
@@ -48,7 +48,7 @@ impl AssertionQueries for MariaDb {
         };
         let mut connection = connect::open(login).await.map_err(unreachable)?;
         let conn = connection.get().map_err(unreachable)?;
-        // The server ends it by itself; this is for one that does not even do that.
+        // The server enforces the time limit. This timeout is for a server that hangs.
         let timeout = within + Duration::from_secs(10);
         match tokio::time::timeout(timeout, answer(conn, question, within)).await {
             Ok(answer) => answer,
@@ -57,7 +57,8 @@ impl AssertionQueries for MariaDb {
     }
 }
 
-/// By its first word. What a comment hides from other databases (`/*!`) is a statement here.
+/// Whether the text begins with `SELECT`, `WITH` or `VALUES`. An executable comment (`/*!`) before
+/// that word is refused, because it may hide a statement.
 fn is_query(question: &str) -> bool {
     let mut rest = question.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
     loop {
@@ -74,6 +75,7 @@ fn is_query(question: &str) -> bool {
     ["select", "with", "values"].contains(&word.to_ascii_lowercase().as_str())
 }
 
+/// Runs the query, and returns its rows as lines of tab-separated values.
 async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) -> Result<String> {
     // The first comment is read by MariaDB alone, the second by MySQL.
     let begin = format!(
@@ -116,15 +118,15 @@ async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) ->
     Ok(lines.join("\n"))
 }
 
-/// What the server says of a question, in its own words.
+/// Converts the error of a query, and keeps the server's message.
 fn refused(e: sqlx::Error) -> Error {
     let sentence = format!("the query failed: {}", words(&e));
     match server_error(&e).map(|(number, _)| number) {
         Some(1969 | 3024) => Error::timed_out("it took too long and was cancelled"),
         Some(1064) => Error::invalid("query", format!("must be a single query: {}", words(&e))),
-        // Database, table, column.
+        // The database, table or column does not exist.
         Some(1049 | 1146 | 1054) => Error::failed(NOT_THERE, sentence),
-        // A table or an index that is damaged.
+        // A table or an index is corrupt.
         Some(126 | 127 | 145 | 1034 | 1035 | 1194 | 1195 | 1712 | 1877) => {
             Error::integrity(sentence)
         }

@@ -22,7 +22,7 @@ use mainstay_model::{
 
 const LIMITS: &str = "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
 
-/// All databases, and the one that is meant.
+/// Returns the names of all databases, and the name of the requested one.
 async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {
     let all = names(session).await?;
     let database = request.database.clone().unwrap_or_else(|| USER.into());

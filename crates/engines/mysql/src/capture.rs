@@ -41,14 +41,16 @@ use std::{
 };
 use tokio::{runtime::Handle, task::JoinHandle};
 
+/// The name of the stream in a backup.
 pub(super) const STREAM: &str = "backup.xb";
 
-/// The last file of a stream, by its names in different versions. Its name is the last thing in the
-/// stream.
+/// The names that the last file of a stream has in different versions. A complete stream ends with
+/// the end marker of that file.
 pub(super) const LAST: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
-/// How much is put aside: tables of other kinds than InnoDB may be large.
+/// The limit for the buffer on disk. Tables of other storage engines than InnoDB may be large.
 const ASIDE: u64 = 1 << 30;
 
+/// Returns the backup as a source for a storage. The tool starts when the storage opens the stream.
 pub(super) async fn capture(
     node: &Node,
     gate: Option<Arc<dyn CaptureGate>>,
@@ -89,23 +91,25 @@ pub(super) async fn capture(
     Ok(Box::new(Stream { parts, session, facts, before, opened: false }))
 }
 
-/// What the thread of a storage needs to start the tool and to hear how it ended.
+/// The state that a storage's thread needs to start the tool and to report its result.
 #[derive(Clone)]
 struct BackupToolContext {
     node: Node,
-    /// By the server's clock.
+    /// The start of the backup, in seconds of the server's clock.
     began: String,
     gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
-    /// What the tool said, once it came to a good end.
+    /// The tool's log, set once the tool has succeeded.
     said: Arc<OnceLock<String>>,
     handle: Handle,
 }
 
+/// A backup whose only file is the tool's stream.
 struct Stream {
     parts: BackupToolContext,
     session: Session,
     facts: BackupMetadata,
+    /// The table counts before the backup. They are exact only if they are the same afterwards.
     before: Counts,
     opened: bool,
 }
@@ -142,7 +146,8 @@ impl SnapshotSource for Stream {
             )));
         };
         let mut facts = self.facts.clone();
-        // A replica that has written no log of its own since it was copied has not moved either.
+        // The tool prints no GTID for a replica with an empty binary log. Such a replica has not
+        // advanced since it was seeded.
         facts.stop = position_in(said).or_else(|| facts.start.clone());
         facts.history = facts.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
         facts.as_of = point_in(said);
@@ -166,20 +171,20 @@ impl SnapshotSource for Stream {
     }
 }
 
-/// `… GTID of the last change '0-77-7'`
+/// Reads the backup's position from the log line `… GTID of the last change '0-77-7'`.
 fn position_in(said: &str) -> Option<WalPosition> {
     let line =
         said.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
     gtid::position(line.split('\'').next()?)
 }
 
-/// When commits began to be held, by the tool's clock: `[00] 2026-12-23 16:58:03 Starting BACKUP
-/// STAGE BLOCK_COMMIT`.
+/// Reads when the tool began to block commits, from the log line `[00] 2026-12-23 16:58:03 Starting
+/// BACKUP STAGE BLOCK_COMMIT`.
 fn point_in(said: &str) -> Option<Time> {
     time_of(said.lines().find(|line| line.contains("BLOCK_COMMIT"))?)
 }
 
-/// When they went on. The tool leaves out fractions of a second.
+/// Reads when the tool ended, rounded up because its log has only whole seconds.
 fn end_in(said: &str) -> Option<Time> {
     Some(time_of(said.lines().next_back()?)?.plus_seconds(1))
 }
@@ -190,16 +195,16 @@ fn time_of(line: &str) -> Option<Time> {
     Some(time.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().into())
 }
 
-/// The tool's output as it comes. It ends well only where the tool said so.
+/// Reads the tool's output. The stream ends without an error only if the tool reports success.
 struct BackupToolReader {
     pipe: PipeReader,
-    /// What was read before anybody asked for it.
+    /// Output that was buffered on disk before the storage asked for it.
     aside: Option<File>,
     files: StreamFiles,
-    /// The definitions of tables have begun, and its point was decided.
+    /// Whether the table definitions have begun, after which the consistency point follows.
     has_tables: bool,
     tool: Option<JoinHandle<Result<ToolOutput>>>,
-    /// Until the tool has read it.
+    /// The option file with the password. It is deleted once the tool has logged in.
     login: Option<LoginFile>,
     parts: BackupToolContext,
 }
@@ -226,7 +231,8 @@ impl BackupToolReader {
         })
     }
 
-    /// From here on the server holds writes for the tool, until that has ended.
+    /// Buffers the rest of the stream on disk, because the server now blocks writes until the tool
+    /// ends.
     fn put_aside(&mut self) -> Result<()> {
         let path = self.parts.node.paths.run.join("backup.rest");
         let mut file = files::create(&path)?;
@@ -248,6 +254,7 @@ impl BackupToolReader {
         Ok(())
     }
 
+    /// Waits for the tool to exit, and checks that the stream is complete.
     fn end(&mut self) -> Result<()> {
         let Some(tool) = self.tool.take() else { return Ok(()) };
         let out = completed(
@@ -287,7 +294,7 @@ impl Read for BackupToolReader {
             return Ok(read);
         }
         let read = self.pipe.read(buf)?;
-        // It logs in before it writes anything.
+        // The tool logs in before it writes anything.
         self.login = None;
         if read == 0 {
             self.end().map_err(io::Error::other)?;
@@ -307,7 +314,7 @@ impl Read for BackupToolReader {
 }
 
 impl Drop for BackupToolReader {
-    /// With its task the tool ends.
+    /// Aborting the task kills the tool.
     fn drop(&mut self) {
         if let Some(tool) = &self.tool {
             tool.abort();
@@ -317,9 +324,10 @@ impl Drop for BackupToolReader {
 
 async fn run(node: Node, login: String, output: File) -> Result<ToolOutput> {
     let mut args = vec![login, "--backup".into(), "--stream=xbstream".into()];
-    // At its end commits wait for its next look at the log, which it else takes once a second.
+    // At the end, commits wait for the tool's next read of the redo log. By default it reads once a
+    // second.
     args.push("--log-copy-interval=10".into());
-    // Nothing is written there, and still it has to be named.
+    // The tool requires a target directory, although it writes nothing there.
     args.extend([
         format!("--datadir={}", text(&node.paths.data)),
         format!("--target-dir={}", text(&node.paths.run)),

@@ -1,5 +1,5 @@
-//! Gives a node the certificate that clients verify. It lies in `run`, so no backup and no new
-//! replica gets its key.
+//! Installs the certificate that clients verify. It is in `run`, so its key is in no backup and on
+//! no new replica.
 
 use crate::{
     MariaDb,
@@ -26,7 +26,8 @@ impl NodeCertificates for MariaDb {
         }
         node.put_files(vec![private_file(path, pem.reveal())]).await?;
         let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
-        // Neither gets into the binary log, where it would set a replica apart from its primary.
+        // Neither statement is written to the binary log, where it would be an errant transaction
+        // on a replica.
         let reload = match dialect(node).vendor {
             Vendor::MariaDb => "FLUSH NO_WRITE_TO_BINLOG SSL",
             Vendor::MySql => "ALTER INSTANCE RELOAD TLS",
@@ -35,7 +36,8 @@ impl NodeCertificates for MariaDb {
     }
 }
 
-/// The engine can write the file, so one of another size is not read.
+/// Whether the file has exactly this text. The server can write the file, so a file of another size
+/// is not read.
 async fn has_content(path: &Path, text: &str) -> bool {
     let has_size = files::metadata(path).is_ok_and(|file| file.len() == text.len() as u64);
     has_size && unblocked::read(path).await.is_ok_and(|bytes| bytes == text.as_bytes())

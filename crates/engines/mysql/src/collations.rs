@@ -8,13 +8,13 @@ use std::path::PathBuf;
 
 const CHANGED_IN: &str = "11.5";
 
-/// `mariadb-backup` copies files of this kind from the folder of a database, so backups and new
-/// nodes have the mark too.
+/// The path of the marker file. `mariadb-backup` copies `.opt` files from a database's directory,
+/// so backups and new nodes have the marker too.
 fn mark(node: &Node) -> PathBuf {
     node.paths.data.join("mysql/mainstay-old-collations.opt")
 }
 
-/// Marks the data of `new` if its version has other defaults than that of `old`.
+/// Writes the marker into the data of `new` if its version has other defaults than that of `old`.
 pub(super) async fn keep(old: &Node, new: &Node) -> Result<()> {
     let is_older = |node: &Node| compare_versions(&node.installed.version, CHANGED_IN).is_lt();
     if !is_older(old) || is_older(new) {
@@ -28,12 +28,13 @@ pub(super) async fn keep(old: &Node, new: &Node) -> Result<()> {
     new.put_files(vec![FileSpec { path: mark(new), content, mode: 0o600 }]).await
 }
 
+/// Returns the configuration line that selects the old defaults, if the data has the marker.
 pub(super) fn line(node: &Node) -> Option<Line> {
     files::is_file(mark(node)).then(|| ("character_set_collations", "\"\"".into()))
 }
 
-/// One of several primaries may have got its data, and the mark, only after it had read its
-/// configuration.
+/// Selects the old defaults on a running Galera node. A state transfer may have brought the marker
+/// after the node read its configuration.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() || !files::is_file(mark(node)) {
         return Ok(());

@@ -28,6 +28,7 @@ pub(super) fn main_file(node: &Node) -> PathBuf {
     node.paths.run.join(format!("{}.cnf", stem(node)))
 }
 
+/// The `init_file` of an isolated instance, which sets up the administrator.
 pub(super) fn administrator_file(node: &Node) -> PathBuf {
     node.paths.run.join("isolated.sql")
 }
@@ -40,7 +41,7 @@ pub(super) fn certificate(node: &Node) -> PathBuf {
     node.paths.run.join("certificate.pem")
 }
 
-/// What an isolated instance had been given, to be removed when it is done with.
+/// The files of an isolated instance, which are deleted after it has stopped.
 pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     let node = Node { exposure: Exposure::Isolated, ..node.clone() };
     vec![main_file(&node), administrator_file(&node), socket(&node)]
@@ -54,7 +55,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
             slow_log_file: served.then(|| slow_log(node)),
-            // One of several primaries needs its position first: see [`galera`].
+            // A Galera node must recover its position before it starts: see `galera.rs`.
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             ..node.instance_spec(
                 "mariadbd",
@@ -87,6 +88,7 @@ fn configuration(node: &Node) -> String {
     written(&lines) + &if is_member { galera_config::sections(node) } else { String::new() }
 }
 
+/// Returns the text of an option file with these lines in `[mysqld]`.
 pub(super) fn written(lines: &[Line]) -> String {
     let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n[mysqld]\n";
     lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} = {value}\n"))
@@ -100,10 +102,10 @@ fn common_lines(node: &Node) -> Vec<Line> {
         ("socket", text(&socket(node))),
         ("pid_file", text(&node.paths.run.join(format!("{}.pid", stem(node))))),
         ("skip_name_resolve", "ON".into()),
-        // Else a table can be told to lie anywhere on this host.
+        // Otherwise `DATA DIRECTORY` could put a table anywhere on this host.
         ("skip_symbolic_links", "ON".into()),
         ("character_set_server", "utf8mb4".into()),
-        // Replication begins with the statements of the role, never by itself.
+        // Only the role file starts replication.
         ("skip_slave_start", "ON".into()),
     ]
 }
@@ -115,7 +117,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("ssl_cert", text(&certificate(node))),
         ("ssl_key", text(&certificate(node))),
         ("slow_query_log_file", text(&slow_log(node))),
-        // So that it is known who blocks a change of a table.
+        // This shows which session holds the metadata lock that DDL waits for.
         ("performance_schema_instrument", "'wait/lock/metadata/sql/mdl=ON'".into()),
     ];
     lines.extend(match &node.plan.peers {
@@ -141,28 +143,28 @@ fn replication_lines(node: &Node) -> Vec<Line> {
         ("log_slave_updates", "ON".into()),
         ("gtid_strict_mode", "ON".into()),
         ("binlog_format", "ROW".into()),
-        // A commit that is acknowledged is in both logs, or replicas would have what their primary
-        // has lost.
+        // An acknowledged commit must be in both the redo log and the binary log. Otherwise
+        // replicas could have transactions that their primary has lost.
         ("sync_binlog", "1".into()),
-        // With rows in the log a function that is not deterministic does no harm, and owners may
-        // have triggers.
+        // With row-based logging, non-deterministic functions are harmless, so owners may create
+        // triggers and functions.
         ("log_bin_trust_function_creators", "ON".into()),
         ("max_binlog_size", "268435456".into()),
         // A replica that is away for longer is seeded anew.
         ("binlog_expire_logs_seconds", "259200".into()),
-        // Known from 11.4 on, where logs would else be kept for ever without a replica.
+        // From 11.4 on, a server without a replica would otherwise never purge its logs.
         ("loose_slave_connections_needed_for_purge", "0".into()),
         ("loose_max_binlog_total_size", "8589934592".into()),
         ("slave_net_timeout", "10".into()),
-        // Or it gives up after a day without its primary.
+        // By default, a replica gives up after a day without its primary.
         ("master_retry_count", "0".into()),
-        // So that the primary can say who follows it.
+        // The primary lists its replicas by these values.
         ("report_host", node.plan.name.clone()),
         ("report_port", node.plan.port.to_string()),
     ]
 }
 
-/// No network, no replication, no jobs, and a log only for a replay.
+/// An isolated instance has no network, replication or events, and a binary log only for a replay.
 fn isolated_lines(node: &Node) -> Vec<Line> {
     let mut lines: Vec<Line> = vec![
         ("skip_networking", "ON".into()),
@@ -175,7 +177,7 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
             ("log_bin", "binlog".into()),
             ("binlog_format", "ROW".into()),
             ("log_bin_trust_function_creators", "ON".into()),
-            // What does not come to a good end is thrown away.
+            // The data is discarded if the replay fails, so commits need not be durable.
             ("innodb_flush_log_at_trx_commit", "0".into()),
         ],
         false => vec![("skip_log_bin", "ON".into())],
@@ -183,8 +185,8 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
     lines
 }
 
-/// A self-signed certificate, for a node that has none of Mainstay's CA. A server without any makes
-/// a large key at each start, for seconds.
+/// Creates a self-signed certificate for a node that has none from Mainstay's CA. Without any, the
+/// server takes seconds at each start to generate a large key.
 pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
     let path = certificate(node);
     if node.exposure == Exposure::Isolated || files::is_file(&path) {
@@ -196,8 +198,8 @@ pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
     node.put_files(vec![private_file(path, pem)]).await
 }
 
-/// Tells the running server what differs, then writes the files for its next start. What was never
-/// chosen is left as the server has it; what was chosen once and is no longer goes back to the
+/// Applies changed settings to the running server, then writes the files for its next start. A
+/// setting that was never chosen stays as it is, and one that is no longer chosen returns to its
 /// default.
 pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<ConfigureOutcome> {
     let wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings)?;
@@ -223,8 +225,8 @@ pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Confi
     })
 }
 
-/// The server takes a value that does not suit it for the next one that does, and only warns: that
-/// is no answer.
+/// Applies `changes`. The server rounds an unsuitable value to the nearest valid one and only
+/// warns. In that case all changes are reverted and an error is returned.
 async fn change(
     session: &mut Session,
     all: &[MySqlSetting],
@@ -257,6 +259,7 @@ async fn change(
     Err(Error::invalid(other.name, sentence))
 }
 
+/// Reads the values that these settings have in the running server.
 async fn in_force(
     session: &mut Session,
     wanted: &[MySqlSetting],
@@ -265,16 +268,19 @@ async fn in_force(
     Ok(rows.into_iter().filter_map(pair).collect())
 }
 
+/// Returns the first two values of a row. `None` if the first is NULL.
 pub(super) fn pair(row: Vec<Option<String>>) -> Option<(String, String)> {
     let mut values = row.into_iter();
     Some((values.next()??, values.next()?.unwrap_or_default()))
 }
 
+/// Returns the query for the current values of these settings.
 pub(super) fn question(wanted: &[MySqlSetting]) -> String {
     let names: Vec<_> = wanted.iter().map(|w| format!("'{}'", w.name)).collect();
     format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(", "))
 }
 
+/// Returns the current value of each parameter, formatted for people.
 pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
     let all = parameters::wanted((dialect(node).parameters)(), &BTreeMap::new())?;
     let found = in_force(&mut admin(node).await?, &all).await?;

@@ -25,26 +25,30 @@ use tokio::{runtime::Handle, time::timeout};
 
 const CONNECT: Duration = Duration::from_secs(5);
 const ANSWER: Duration = Duration::from_secs(15);
-/// What moves a lot of data is waited for, however long it takes.
+/// The timeout for statements and tools whose duration depends on the size of the data.
 pub(super) const LONG: Duration = Duration::from_secs(24 * 3600);
 
-/// Whatever is set for everybody: sessions of ours read statements as they are written here, leave
-/// no password in a log, and may be idle for as long as a backup takes. A statement that waits for
-/// locks (two, at most) gives up before we do, or it would take effect when nobody expects it any
-/// more. What begins with `/*M!` is for MariaDB alone, what begins with `/*!80000` for MySQL.
+/// The settings of Mainstay's sessions, whatever the global ones are. Statements are parsed as
+/// written here, leave no password in the slow query log, and a session may be idle during a whole
+/// backup. A statement that waits for locks (two at most) gives up before [`REPLY_TIMEOUT`], so
+/// that it cannot take effect after it was reported as failed. Only MariaDB reads `/*M!`, and only
+/// MySQL `/*!80000`.
 const OWN: &str = "SET SESSION sql_mode = '', time_zone = 'SYSTEM', autocommit = 1, lock_wait_timeout = 7, wait_timeout = 31536000 \
                    /*M! , max_statement_time = 0, slow_query_log = 0 */ /*!80000 , max_execution_time = 0, long_query_time = 31536000 */";
 
+/// Selects the IDs of all client sessions. More conditions may follow.
 pub(super) const CLIENTS: &str = "SELECT ID FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
-/// The answer to a statement: rows of texts, nothing for what is null.
+/// A result set with all values as text, and `None` for NULL.
 pub(super) type Rows = Vec<Vec<Option<String>>>;
+/// A row's values by column name, without those that are NULL.
 pub(super) type Named = BTreeMap<String, String>;
 
-/// Ends with a goodbye wherever it is dropped, or the server's log would note it as broken off.
+/// A connection that sends `COM_QUIT` when it is dropped. Otherwise the server would log it as
+/// aborted.
 pub(super) struct Connection {
-    /// There until it is dropped.
+    /// `None` only during the drop.
     conn: Option<MySqlConnection>,
     runtime: Handle,
 }
@@ -58,19 +62,21 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(conn) = self.conn.take() {
-            // Its clock has to be made where there is one: this may be a thread of a storage.
+            // The timer is created inside the runtime, because this may be a storage's thread.
             self.runtime.spawn(async { timeout(CONNECT, conn.close()).await });
         }
     }
 }
 
-/// A session that says, where something fails, on which node and at what.
+/// An SQL session whose errors name the server and the action that failed.
 pub(super) struct Session {
     conn: Connection,
+    /// The node's name, or [`SOURCE`] for the source of a migration.
     whom: String,
     answer: Duration,
 }
 
+/// Returns connection options without TLS that leave the session's settings unchanged.
 pub(super) fn login(user: &str, password: &Secret) -> MySqlConnectOptions {
     MySqlConnectOptions::new()
         .username(user)
@@ -83,7 +89,8 @@ pub(super) fn login(user: &str, password: &Secret) -> MySqlConnectOptions {
         .disable_statement_logging()
 }
 
-/// MySQL wants passwords over TLS alone, on its socket too.
+/// Returns the connection options for a node. MySQL accepts passwords only over TLS, even on its
+/// socket.
 pub(super) fn login_at(node: &Node, user: &str, password: &Secret) -> MySqlConnectOptions {
     login(user, password).ssl_mode(if dialect(node).needs_tls {
         MySqlSslMode::Required
@@ -92,11 +99,12 @@ pub(super) fn login_at(node: &Node, user: &str, password: &Secret) -> MySqlConne
     })
 }
 
+/// Opens an administrator session on the node's private socket.
 pub(super) async fn admin(node: &Node) -> Result<Session> {
     try_admin(node).await.map_err(|e| reading(&node.plan.name, "logging in", &e))
 }
 
-/// The administrator of a node that may rightly be stopped: `None` where there is no process.
+/// Opens an administrator session, or returns `None` if the node is stopped.
 pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
     unless_stopped(node, admin(node).await).await
 }
@@ -109,14 +117,14 @@ pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
     )
     .await?;
     if node.plan.peers.is_some() && dialect(node).has_galera {
-        // Else a node without the others answers no question at all.
+        // Otherwise a Galera node without quorum refuses all queries.
         session.try_rows("SET SESSION wsrep_dirty_reads = ON").await?;
     }
     Ok(session)
 }
 
-/// The cluster's user, for work that is to have no more rights than its clients, in a session that
-/// these statements set up.
+/// Opens a session as the cluster's user and runs `settings` in it. It is for work that must have
+/// no more privileges than clients have.
 pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
     let user = &node.plan.accounts.user;
     let login = login_at(node, &user.user, &user.password).socket(socket(node));
@@ -125,7 +133,7 @@ pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
         .map_err(|e| reading(&node.plan.name, "logging in as the cluster's user", &e))
 }
 
-/// The replication user on another node of the cluster.
+/// Opens a session as the replication user on another node of the cluster.
 pub(super) async fn peer(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
     peer_at(node, &upstream.name, upstream.address, upstream.port).await
 }
@@ -142,7 +150,7 @@ pub(super) async fn peer_at(
     own(name, login, OWN).await.map_err(|e| reading(name, "logging in for replication", &e))
 }
 
-/// A user of the server that a database is migrated from.
+/// Opens a session on the source server of a migration.
 pub(super) async fn source(login: MySqlConnectOptions) -> Result<Session> {
     let settings = "SET SESSION sql_mode = '', autocommit = 1, lock_wait_timeout = 5";
     own(SOURCE, login, settings).await.map_err(|e| reading(SOURCE, "logging in", &e))
@@ -172,12 +180,14 @@ fn late(what: &'static str) -> sqlx::Error {
 }
 
 impl Session {
-    /// For statements that take as long as the data is large.
+    /// Allows [`LONG_TIMEOUT`] for each statement.
     pub fn patient(mut self) -> Session {
         self.answer = LONG;
         self
     }
 
+    /// Runs a statement. Here and below, `action` describes the work in an error, such as "stopping
+    /// replication".
     pub async fn run(&mut self, doing: &str, statement: &str) -> Result<()> {
         self.rows(doing, statement).await.map(drop)
     }
@@ -194,13 +204,13 @@ impl Session {
         Ok(rows.iter().map(cells).collect())
     }
 
-    /// The first row by the names of its columns; `None` where there is no row.
+    /// Returns the first row by column name, or `None` if there is no row.
     pub async fn named(&mut self, doing: &str, statement: &str) -> Result<Option<Named>> {
         let rows = self.try_rows(statement).await.map_err(|e| reading(&self.whom, doing, &e))?;
         Ok(rows.first().map(by_name))
     }
 
-    /// The first value of the first row.
+    /// Returns the first value of the first row. It is empty for NULL or if there is no row.
     pub async fn one(&mut self, doing: &str, statement: &str) -> Result<String> {
         let rows = self.rows(doing, statement).await?;
         Ok(rows
@@ -211,12 +221,12 @@ impl Session {
             .unwrap_or_default())
     }
 
-    /// Ends the sessions of all clients, and says how many there were.
+    /// Kills the sessions of all clients, and returns their number.
     pub async fn end_clients(&mut self) -> Result<usize> {
         self.end_sessions(CLIENTS).await
     }
 
-    /// The same for the sessions whose numbers `listing` selects.
+    /// Kills the sessions whose IDs `listing` selects, and returns their number.
     pub async fn end_sessions(&mut self, listing: &str) -> Result<usize> {
         let clients: Vec<String> = self
             .rows("looking for clients", listing)
@@ -226,13 +236,13 @@ impl Session {
             .flatten()
             .collect();
         for client in &clients {
-            // It may have gone by itself.
+            // The session may have ended by now.
             let _ = self.run("ending a session", &format!("KILL {client}")).await;
         }
         Ok(clients.len())
     }
 
-    /// The rows as they come, for answers of any size.
+    /// Returns the rows as they arrive, for results of any size.
     pub fn stream(
         &mut self,
         statement: String,
@@ -259,7 +269,7 @@ pub(super) fn by_name(row: &MySqlRow) -> Named {
     names.zip(cells(row)).filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
-/// In answers to plain statements all values are texts.
+/// Returns a row's values. In the text protocol, all values are text.
 pub(super) fn cells(row: &MySqlRow) -> Vec<Option<String>> {
     let text = |at: usize| {
         row.try_get_unchecked::<Option<&[u8]>, _>(at)
@@ -277,8 +287,8 @@ pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// MariaDB and MySQL report their time limit with these numbers.
 pub(super) const TIME_IS_UP: [u16; 2] = [1969, 3024];
 
-/// What a failure means to a caller. Statements of ours hold no passwords, only what is computed
-/// from them.
+/// Converts an SQL error into one that names the server and the action. The server's message is
+/// safe to show, because Mainstay's statements contain only hashes of passwords.
 pub(super) fn reading(whom: &str, doing: &str, e: &sqlx::Error) -> Error {
     if whom == SOURCE {
         let sentence = format!("{whom}, {doing}: {}", said(&words(e)));
@@ -311,13 +321,13 @@ pub(super) fn is_timeout(e: &sqlx::Error) -> bool {
     matches!(e, sqlx::Error::Io(e) if e.kind() == std::io::ErrorKind::TimedOut)
 }
 
-/// What the server itself says: a number and a sentence.
+/// Returns the error number and message, if the error came from the server.
 pub(super) fn server_error(e: &sqlx::Error) -> Option<(u16, &str)> {
     let said = e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?;
     Some((said.number(), said.message()))
 }
 
-/// The server's own words, without those of the library around them.
+/// Returns the error's message without the text that the library adds.
 pub(super) fn words(e: &sqlx::Error) -> String {
     match (server_error(e), e) {
         (Some((_, message)), _) => message.into(),
@@ -326,12 +336,13 @@ pub(super) fn words(e: &sqlx::Error) -> String {
     }
 }
 
-/// A text in a statement, where backslashes escape, as in all sessions of ours and in files of
-/// statements.
+/// Quotes a string for a session in which backslashes escape, as in all of Mainstay's sessions and
+/// SQL files.
 pub(super) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
+/// Quotes an identifier.
 pub(super) fn ident(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

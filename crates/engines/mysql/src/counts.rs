@@ -10,7 +10,7 @@ SELECT CONCAT('tables.', TABLE_SCHEMA), COUNT(*) FROM information_schema.TABLES
  WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
  GROUP BY TABLE_SCHEMA";
 
-/// As the server estimates them, without looking at the tables.
+/// Selects the server's row estimates, without reading the tables.
 const ROWS: &str = "
 SELECT CONCAT('live_rows.', database_name, '.', table_name), n_rows FROM mysql.innodb_table_stats
  WHERE database_name NOT IN ('mysql', 'sys')";
@@ -29,7 +29,7 @@ pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
     count(session, ROWS).await
 }
 
-/// No backup has their rows.
+/// Returns the names of the MEMORY tables, whose rows are in no backup.
 pub(super) async fn memory_tables(session: &mut Session) -> Result<Vec<String>> {
     Ok(session
         .rows("looking for MEMORY tables", MEMORY_TABLES)

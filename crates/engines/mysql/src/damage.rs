@@ -7,13 +7,14 @@ use mainstay_model::{Time, error::sanitize, health::DAMAGE_REPORT_SECONDS};
 
 /// The server prints a damaged page in about 500 lines.
 const LINES: usize = 2_000;
-/// What follows `[ERROR] `, for MariaDB and for MySQL.
+/// The messages about corrupt pages that follow `[ERROR] `, for MariaDB and for MySQL.
 const MESSAGES: [&str; 3] = [
     "InnoDB: Failed to read page ",
     "InnoDB: Database page corruption on disk",
     "[MY-011906] [InnoDB] ",
 ];
 
+/// Returns the file or table of the newest corrupt page, if one was logged recently.
 pub(super) async fn recent(node: &Node, now: Time) -> Result<Option<String>> {
     let lines = node.runtime.logs(&served_instance(node), LINES).await?;
     Ok(lines.iter().rev().find_map(|line| damaged_place(line, now)))

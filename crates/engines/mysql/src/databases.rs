@@ -1,4 +1,4 @@
-//! Databases besides the cluster's own.
+//! Lists, creates and drops the databases of a cluster.
 
 use crate::{
     MariaDb,
@@ -10,11 +10,12 @@ use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
 use mainstay_engine_support::users::{is_mainstays, reserved};
 use mainstay_model::{db_user::Database, error::sanitize};
 
-/// Follows the name of a column.
+/// Follows a column with a database's name, and excludes the system databases.
 pub(super) const OF_USERS: &str =
     "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
-/// The administrator, for sizes: MySQL would keep them for a day.
+/// Opens an administrator session that reads current table sizes. By default MySQL caches them for
+/// a day.
 pub(super) async fn for_sizes(node: &Node) -> Result<Session> {
     let mut session = admin(node).await?;
     session

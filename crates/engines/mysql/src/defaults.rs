@@ -23,7 +23,8 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{host_files, private_file};
 
-/// Has `MD5()` and `SHA1()`. Versions that have the functions built in have no such file.
+/// The MySQL component with `MD5()` and `SHA1()`. Versions that have these functions built in lack
+/// its file.
 const HASHING: &str = "component_classic_hashing";
 
 #[async_trait]
@@ -35,7 +36,8 @@ impl ServerMaintenance for MariaDb {
     }
 }
 
-/// The server is of use without them, so a failure here stops no start and no restore.
+/// Runs [`ensure`] and only logs a failure. The server is usable without these defaults, so they
+/// must not fail a start or a restore.
 pub(super) async fn try_to_ensure(node: &Node) {
     if let Err(e) = ensure(node).await {
         tracing::warn!(node = node.plan.name, "time zones or hash functions are missing: {e}");
@@ -79,7 +81,7 @@ async fn ensure(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The cluster's user of an older cluster lacks the right to list prepared transactions.
+/// Lets the cluster's user list prepared transactions. In older clusters it lacks that privilege.
 async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
     const DOING: &str = "allowing XA RECOVER";
     let user = literal(&node.plan.accounts.user.user);
@@ -93,7 +95,8 @@ async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
     Ok(())
 }
 
-/// The cluster's user of an older cluster cannot dump the routines of other definers.
+/// Lets the cluster's user dump the routines of other definers. In older clusters it lacks that
+/// privilege.
 async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()> {
     const DOING: &str = "allowing dumps of routines";
     let user = literal(&node.plan.accounts.user.user);
@@ -116,11 +119,11 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
     Ok(())
 }
 
-/// Mainstay's own statements are kept out of the statistics of queries. The server forgets that
-/// when it stops.
+/// Excludes Mainstay's statements from the query statistics, which the server forgets at each stop.
+/// Also lets the cluster's user see all sessions.
 async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
     const DOING: &str = "setting up monitoring";
-    // Nothing but Mainstay has worked in a database yet.
+    // This is true until Mainstay is excluded or a client has run a statement in a database.
     const JUST_STARTED: &str = "SELECT NOT EXISTS (SELECT 1 FROM performance_schema.setup_actors WHERE USER = 'mainstay')
         AND NOT EXISTS (SELECT 1 FROM performance_schema.events_statements_summary_by_digest WHERE SCHEMA_NAME <> 'mysql')";
     const NOT_OURS: [&str; 3] = [

@@ -20,15 +20,15 @@ pub(super) const OTHER_PARAMETERS: Option<&str> = Some(
     "parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection",
 );
 
-/// The error `ER_HOST_NOT_PRIVILEGED` in the place of the server's greeting: its length in three
-/// bytes, the number of the packet, which is 0, and the packet.
+/// Builds the error packet `ER_HOST_NOT_PRIVILEGED`, which replaces the server's greeting. Its
+/// header is the length in three bytes and the sequence number 0.
 fn refusal(why: &str) -> Vec<u8> {
     let packet = [&[0xff][..], &1130u16.to_le_bytes(), why.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..], &packet].concat()
 }
 
-/// The error `ER_SECURE_TRANSPORT_REQUIRED` as packet 2: the greeting was 0, and the client's
-/// answer 1.
+/// Builds the error packet `ER_SECURE_TRANSPORT_REQUIRED`. Its sequence number is 2, after the
+/// greeting and the client's response.
 fn plain_text_refusal(why: &str) -> Vec<u8> {
     let packet = [&[0xff][..], &3159u16.to_le_bytes(), b"#HY000", why.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..3], &[2], &packet].concat()
@@ -46,30 +46,35 @@ pub(super) enum Vendor {
     MySql,
 }
 
+/// The names, flags and features in which the two servers differ.
 pub(super) struct Dialect {
-    /// For what takes other code, not other words.
+    /// Selects between code paths where the other fields are not enough.
     pub vendor: Vendor,
     pub parameters: fn() -> Vec<Row>,
+    /// The command-line client.
     pub client: &'static str,
-    /// Programs, with the flags that only they know.
+    /// The dump tool, and the flags that only it knows.
     pub dump: (&'static str, &'static [&'static str]),
+    /// The tool that prints a binary log, and the flags that only it knows.
     pub read_log: (&'static str, &'static [&'static str]),
-    /// What follows the head of a binary log that is replayed.
+    /// The statement that must follow the format description event in a replay.
     pub after_log_head: &'static str,
-    /// Privileges to read the binary log of a source, and to replay it.
+    /// The privileges that are needed to read a source's binary log.
     pub to_read_log: &'static [&'static str],
+    /// The privileges that are needed to replay a binary log.
     pub to_replay_log: &'static str,
-    /// A password is accepted only over TLS.
+    /// Whether the server accepts a password only over TLS.
     pub needs_tls: bool,
     pub has_galera: bool,
-    /// One database can be read-only; otherwise only the whole server.
+    /// Whether a single database can be read-only, and not just the whole server.
     pub has_read_only_databases: bool,
+    /// Whether the server has the variable `@@in_transaction`.
     pub has_in_transaction: bool,
-    /// A consistent snapshot tells its place in the binary log.
+    /// Whether a consistent snapshot reports its binary log position.
     pub has_snapshot_position: bool,
-    /// Defaults of binary columns are printed in hexadecimal by every version.
+    /// Whether every version prints the defaults of binary columns in hexadecimal.
     pub prints_hexadecimal: bool,
-    /// Backups have only InnoDB tables.
+    /// Whether backups have only InnoDB tables.
     pub only_innodb: bool,
 }
 

@@ -17,16 +17,17 @@ use std::{
 const PLACES: [&str; 4] = ["usr/sbin", "usr/local/sbin", "usr/bin", "usr/local/bin"];
 const USERS: [&str; 2] = ["mysql", "nobody"];
 
-/// What to look for: a server by its name, with all that it needs beside it.
+/// Describes how to recognise an installation of one vendor's server.
 pub(super) struct Server {
     pub program: &'static str,
-    /// Whether the folder above the server's has what backups are made with.
+    /// Whether the installation's base directory has the tool or plugin that takes backups.
     pub has_backup: fn(&Path) -> bool,
+    /// Parses the output of `--version`.
     pub version: fn(&str) -> Option<String>,
     pub oldest: [u32; 3],
 }
 
-/// Backups by tools before 10.11.8 hold up commits for as long as tables are copied.
+/// Before 10.11.8, `mariadb-backup` blocks commits while it copies the tables.
 pub(super) const MARIADB: Server = Server {
     program: "mariadbd",
     has_backup: |base| host_files::is_file(base.join("bin/mariadb-backup")),
@@ -56,6 +57,7 @@ pub(super) async fn discover(
     newest_first(found)
 }
 
+/// Returns the version of the server in `bin_dir`, or `None` if there is no usable one.
 async fn version_of(
     server: &Server,
     runtime: &dyn Runtime,
@@ -74,7 +76,7 @@ async fn version_of(
     (server.version)(&String::from_utf8_lossy(&out.stdout))
 }
 
-/// `mariadbd  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for …` -> `11.8.9`
+/// Turns `mariadbd  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for …` into `11.8.9`.
 fn parse_version(text: &str) -> Option<String> {
     let (version, rest) = text.split(" Ver ").nth(1)?.trim_start().split_once('-')?;
     (rest.starts_with("MariaDB") && version.starts_with(|c: char| c.is_ascii_digit()))

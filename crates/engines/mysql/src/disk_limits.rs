@@ -19,12 +19,12 @@ use mainstay_model::{Error, ErrorCode};
 const FILE_SIZE: &str = "max_binlog_size";
 const LEAST_FILE_BYTES: u64 = 16 << 20;
 
-/// MySQL has no limit for temporary files. MariaDB has one for each table, and from 11.5 on one for
-/// all files.
+/// Selects the limits that follow the disk. MySQL has no limit for temporary files. MariaDB has one
+/// for each table, and from 11.5 on one for all files.
 const LIMITS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('max_binlog_size', 'tmp_disk_table_size', 'max_tmp_total_space_usage')";
 
-/// Neither server tells whose a temporary file is. These conditions find the statements that sort
-/// or fill a temporary table.
+/// Neither server reports which session owns a temporary file. These conditions find the statements
+/// that sort or fill a temporary table.
 const SORTS_IN_MARIADB: &str =
     "(STATE LIKE '%sort%' OR STATE LIKE '%tmp table%' OR STATE LIKE '%group table%')";
 const SORTS_IN_MYSQL: &str = "ID IN (SELECT t.PROCESSLIST_ID
@@ -66,7 +66,7 @@ impl DiskLimits for MariaDb {
         const DOING: &str = "cancelling a query";
         let (sorts, what) = match dialect(node).vendor {
             Vendor::MariaDb => (SORTS_IN_MARIADB, "QUERY"),
-            // It keeps the file of a session's temporary tables until the session ends.
+            // MySQL keeps a session's temporary tablespace until the session ends.
             Vendor::MySql => (SORTS_IN_MYSQL, "CONNECTION"),
         };
         let mut session = admin(node).await?;
@@ -78,7 +78,7 @@ impl DiskLimits for MariaDb {
     }
 }
 
-/// The server knows them until its next start.
+/// Sets the limits in the running server. They last until its next start.
 async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
     const DOING: &str = "setting its limits of disk space";
     let mut session = admin(node).await?;

@@ -18,7 +18,8 @@ use mainstay_drivers::{
 use mainstay_model::{Error, node::NodeRole};
 use std::{collections::BTreeMap, path::Path};
 
-/// `None` without the role file, as the server does not start then.
+/// Returns `None` if the role file is missing, because the server does not start then. `log_end`
+/// reads the vendor's binary log.
 pub(crate) async fn read(
     node: &Node,
     log_end: fn(&Path) -> Result<Option<WalEnd>>,
@@ -26,7 +27,7 @@ pub(crate) async fn read(
     let data = node.paths.data.clone();
     let Some(is_replica) = role::is_replica(&data) else { return Ok(None) };
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
-    // The server would create its tablespace anew.
+    // Without its system tablespace, the server would start empty.
     if !files::is_file(data.join("ibdata1")) {
         return Ok(Some(NodeDiskState { role, data: DataOnDisk::Nothing }));
     }
@@ -35,6 +36,7 @@ pub(crate) async fn read(
     Ok(Some(NodeDiskState { role, data: end.map_or(DataOnDisk::Nothing, DataOnDisk::Wal) }))
 }
 
+/// Reads the last GTID from the binary logs. Other server IDs in them are former histories.
 pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<WalEnd>> {
     let mut last_of = BTreeMap::new();
     let list = end::read(data, &Kinds { list: GTID_LIST, gtid: GTID }, |server, event| {

@@ -49,7 +49,7 @@ impl Engine for MariaDb {
                 check: &["usr/bin/mariadbd", "--no-defaults", "--version"],
                 ..VendorArchive::DEFAULT
             }),
-            // A stream in which tables grow and move.
+            // The backup is one stream, in which the offsets of tables shift as they grow.
             chunking: Chunking::ContentDefined,
             url_scheme: "mysql",
             tls_url: TLS_URL,
@@ -58,7 +58,7 @@ impl Engine for MariaDb {
             other_parameters: OTHER_PARAMETERS,
             series_numbers: 2,
             patch_numbers: Some(2),
-            // From mariadb.org/about/#maintenance-policy.
+            // The dates are from mariadb.org/about/#maintenance-policy.
             end_of_life: &[("10.11", "2028-02-16"), ("11.4", "2029-05-29")],
             wire: WIRE,
             client_family: "mysql",

@@ -36,6 +36,7 @@ const STATES: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, STATUS FROM information_s
 /// The status of each event on one node, by the event's name with its database.
 type States = BTreeMap<String, String>;
 
+/// Returns the query for the events with this status, in the form that [`events::alter_all`] takes.
 fn with_status(status: &str) -> String {
     format!(
         "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, COLLATION_CONNECTION FROM information_schema.EVENTS
@@ -43,7 +44,8 @@ fn with_status(status: &str) -> String {
     )
 }
 
-/// The line that keeps the scheduler off until [`started`]. It must follow the chosen settings.
+/// Returns the configuration line that keeps the scheduler off until [`after_start`]. It must
+/// follow the chosen settings.
 pub(super) fn line(node: &Node) -> Option<Line> {
     node.plan.peers.is_some().then(|| (SCHEDULER, "OFF".into()))
 }
@@ -138,6 +140,7 @@ pub(super) async fn warning(
     Ok(sentence.map(|sentence| EngineWarning { kind: EngineWarningKind::Other, sentence }))
 }
 
+/// Describes the events that run on several nodes or on none, and says how to fix them.
 fn faults(own: &States, others: &[States]) -> Option<String> {
     let mut doubled = vec![];
     let mut orphaned = vec![];

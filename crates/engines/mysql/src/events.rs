@@ -4,15 +4,17 @@
 use crate::connect::{Rows, Session, ident, literal};
 use mainstay_drivers::Result;
 
-/// One whose only time is over has run, and would run again.
+/// Selects the events that MariaDB disabled on a replica. A one-time event whose time has passed is
+/// left out, because it would run again.
 const ASLEEP: &str = "SELECT db, name, definer, collation_connection FROM mysql.event
  WHERE status = 'SLAVESIDE_DISABLED' AND (execute_at IS NULL OR execute_at > UTC_TIMESTAMP())";
 
+/// Enables the events that MariaDB disabled on a replica.
 pub(super) async fn wake(session: &mut Session) -> Result<()> {
     wake_all(session, ASLEEP).await
 }
 
-/// Those that the statement finds: database, name, definer, collation.
+/// Enables the events that `query` selects, as database, name, definer and collation.
 pub(super) async fn wake_all(session: &mut Session, asleep: &str) -> Result<()> {
     const DOING: &str = "enabling its events";
     let events = session.rows(DOING, asleep).await?;
@@ -52,7 +54,8 @@ pub(super) async fn alter_all(
     Ok(())
 }
 
-/// With its definer, who would else be us. Names may hold an `@`, hosts may not.
+/// Builds the `ALTER EVENT`. It names the definer, which would otherwise become Mainstay's user. A
+/// user name may contain `@`, but a host cannot.
 fn statement(database: &str, name: &str, definer: &str, change: &str) -> String {
     let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
     format!(

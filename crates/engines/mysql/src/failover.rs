@@ -19,9 +19,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// How long writers that are in the middle of a statement may go on after writes were stopped.
+/// How long running write statements may continue after writes were stopped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
-/// What a replica has received it applies before it becomes a primary, as long as it moves.
+/// How long a replica that is being promoted may make no progress in applying its relay log.
 pub(super) const STILL: Duration = Duration::from_secs(120);
 
 #[async_trait]
@@ -44,7 +44,8 @@ impl FailoverControl for MariaDb {
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         refuse_writes(node, &mut session).await?;
-        // Read after that, or a write acknowledged in between would be missing.
+        // The position is read after writes have stopped, so that it includes every acknowledged
+        // write.
         Ok(WritesStopped { position: position(node, &mut session).await?, stopped: false })
     }
 
@@ -137,8 +138,8 @@ async fn position(node: &Node, session: &mut Session) -> Result<WalPosition> {
     })
 }
 
-/// Open transactions end with an error when they commit. A statement that runs on is waited for a
-/// moment, and then ended.
+/// Makes the server read-only. Open transactions then fail at commit. If a statement is still
+/// writing after [`LOCK_TIMEOUT`], all client sessions are killed.
 pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<()> {
     let refusing = session.run("stopping writes", "SET GLOBAL read_only = ON");
     tokio::pin!(refusing);
@@ -150,14 +151,15 @@ pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<
     refusing.await
 }
 
-/// Returns when the replica has applied all that it has received.
+/// Waits until the replica has applied its relay log.
 async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
     let mut last = None;
     let mut wait = Wait::new(STILL, LOOK_EVERY);
     while let Some(status) = status(session).await? {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
         let applied = (text("Relay_Master_Log_File"), text("Exec_Master_Log_Pos"));
-        // Of a transaction that broke off with the primary a part was read that nobody applies.
+        // The relay log may end with a partial transaction, which is never applied. So the GTIDs
+        // are compared too.
         let held =
             gtid::position(&session.one("reading its position", "SELECT @@gtid_slave_pos").await?);
         if applied == (text("Master_Log_File"), text("Read_Master_Log_Pos"))

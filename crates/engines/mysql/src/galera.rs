@@ -31,14 +31,13 @@ use mainstay_engine_support::{arg as text, served_instance};
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{collections::BTreeMap, path::Path};
 
+/// Galera's saved state: the state UUID and the sequence number.
 const STATE: &str = "grastate.dat";
-/// There while a copy of all data arrives.
+/// This file exists while a state snapshot transfer (SST) is being received.
 const COPYING: &str = "sst_in_progress";
-/// Of each database. The first thing to go when a copy arrives, and there again once it is
-/// complete.
+/// A state snapshot transfer deletes this file first, and restores it when it is complete.
 const TABLES: &str = "ibdata1";
-/// Of a server that broke down in the middle of a change to its tables' structure, or of a copy of
-/// all data.
+/// The state UUID of a server that crashed during DDL or during a state snapshot transfer.
 const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
 
 const STANDING: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_ready', 'wsrep_cluster_status', \
@@ -62,7 +61,7 @@ impl MultiPrimary for MariaDb {
         Some(self)
     }
 
-    /// The directory is not empty, or it would count as lost.
+    /// Creates the data directory with only a role file, because an empty one would count as lost.
     async fn join(&self, node: &Node, _member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("the other nodes send their data when it starts");
         node.put_dir(&node.paths.data).await?;
@@ -154,21 +153,22 @@ fn position_in(standing: &BTreeMap<String, String>) -> Option<WalPosition> {
     state.position()
 }
 
-/// Where the running node is, for its backups.
+/// Returns the position of the running node, for its backups.
 pub(super) async fn position(session: &mut Session) -> Result<Option<WalPosition>> {
     Ok(position_in(&standing(session).await?))
 }
 
-/// What a stopped node has, as Galera notes it.
+/// A position as Galera saves it in `grastate.dat`.
 #[derive(Debug, Clone, PartialEq)]
 struct State {
+    /// The cluster's state UUID.
     history: String,
-    /// -1 where it is not known.
+    /// The sequence number of the last transaction, or -1 if it is unknown.
     number: i64,
 }
 
 impl State {
-    /// `None` where there is no note: a new node, or restored data.
+    /// Returns `None` if there is no saved state, as on a new node or in restored data.
     fn read(node: &Node) -> Result<Option<State>> {
         match files::read_to_string(node.paths.data.join(STATE)) {
             Ok(text) => Ok(State::parse(&text)),
@@ -182,7 +182,8 @@ impl State {
         Some(State { history: value("uuid:")?.into(), number: value("seqno:")?.parse().ok()? })
     }
 
-    /// Which node begins the cluster is decided elsewhere, so each may.
+    /// Returns the content of `grastate.dat`. Every node is marked `safe_to_bootstrap`, because
+    /// Mainstay chooses the one that bootstraps.
     fn text(&self) -> String {
         let history = &self.history;
         let number = self.number;
@@ -198,25 +199,24 @@ impl State {
     }
 }
 
-/// Whether the data is a copy that was interrupted. Where Galera noted the last change, it had not
-/// begun to replace the data.
+/// Whether the data is from an interrupted state snapshot transfer. If the saved state has a
+/// sequence number, the transfer had not begun to replace the data.
 fn is_partial(data: &Path, noted: Option<&State>) -> bool {
-    // A copy that failed leaves no note of itself, but nothing else either.
+    // A failed transfer deletes its marker, but leaves no system tablespace either.
     let is_copy = files::exists(data.join(COPYING)) || !files::exists(data.join(TABLES));
     is_copy && noted.is_none_or(|state| state.number < 0)
 }
 
-/// Where the data ends whose last change is `known`. If something was interrupted that may have
-/// left it incomplete, it is a little older than equal data: another node begins then, and this one
-/// gets a copy.
+/// Returns the position `known`, lowered by one byte if the saved state shows an interruption that
+/// may have left the data incomplete. A node with equal data then bootstraps, and this one gets a
+/// state transfer.
 fn last(noted: Option<&State>, known: &State) -> Option<WalPosition> {
     let position = known.position()?;
     let doubt = u64::from(noted.is_some_and(|state| state.history == NO_HISTORY));
     Some(WalPosition { bytes: position.bytes.saturating_sub(doubt), ..position })
 }
 
-/// Runs the server on the data for a moment: it repairs them after a crash, and says which change
-/// was the last.
+/// Runs `--wsrep-recover`, which performs crash recovery and prints the last position.
 async fn recovered(node: &Node) -> Result<State> {
     let args =
         vec![format!("--defaults-file={}", text(&main_file(node))), "--wsrep-recover".into()];
@@ -234,14 +234,15 @@ async fn recovered(node: &Node) -> Result<State> {
     last_change(&out.stderr).ok_or_else(missing)
 }
 
-/// `… WSREP: Recovered position: 6c2…:17`, and more after a comma.
+/// Parses the log line `… WSREP: Recovered position: 6c2…:17`. More may follow after a comma.
 fn last_change(said: &str) -> Option<State> {
     let found = said.lines().rev().find_map(|line| line.split("Recovered position: ").nth(1))?;
     let (history, number) = found.split(',').next()?.trim().rsplit_once(':')?;
     Some(State { history: history.into(), number: number.parse().ok()? })
 }
 
-/// Before each start: what the node has is noted, so that it gets only what it lacks.
+/// Saves the node's recovered position before a start, so that an incremental state transfer is
+/// enough.
 pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
         return Ok(());
@@ -264,8 +265,8 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     node.put_files(vec![spec]).await
 }
 
-/// After a start: data that came from another node has no role yet. A note of a copy that is left
-/// would make the data count as a part after the next crash.
+/// Writes the role file, which a state transfer deletes. Also deletes a leftover transfer marker,
+/// which would make the data count as partial after the next crash.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() {
         return Ok(());

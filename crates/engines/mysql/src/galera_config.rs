@@ -13,9 +13,12 @@ use std::{
     path::PathBuf,
 };
 
-/// The ports that Galera usually has. Each node has an address of its own.
+/// The port for group communication. Galera's default ports suffice, because each node has its own
+/// address.
 const GROUP_PORT: u16 = 4567;
+/// The port for incremental state transfers.
 const CHANGES_PORT: u16 = 4568;
+/// The port for state snapshot transfers.
 const COPY_PORT: u16 = 4444;
 
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
@@ -23,7 +26,7 @@ pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
     require_auth: false,
 };
 
-/// The library, where distributions put it.
+/// Finds the Galera library in the directories that distributions use.
 pub(super) fn provider(node: &Node) -> Result<PathBuf> {
     const PLACES: [&str; 4] = ["lib/galera", "lib64/galera", "lib64/galera-4", "lib/galera-4"];
     let found = PLACES
@@ -53,9 +56,10 @@ pub(super) fn lines(node: &Node, peers: &[ClusterPeer]) -> Vec<Line> {
     );
     vec![
         ("wsrep_on", "ON".into()),
-        // Galera counts as a binary log. With rows in it owners may have triggers.
+        // The server treats Galera like a binary log. With row-based logging, owners may create
+        // triggers.
         ("log_bin_trust_function_creators", "ON".into()),
-        // That it is there was looked up before.
+        // `galera::prepare_start` has checked that the library exists.
         ("wsrep_provider", provider(node).map(|file| text(&file)).unwrap_or_default()),
         ("wsrep_provider_options", format!("\"{options}\"")),
         ("wsrep_cluster_name", plan.cluster.to_string()),
@@ -72,8 +76,8 @@ pub(super) fn lines(node: &Node, peers: &[ClusterPeer]) -> Vec<Line> {
     ]
 }
 
-/// For the scripts that copy data between nodes: on the node's own address only, and without logs
-/// in `/tmp`.
+/// Returns the sections for the state transfer scripts. They listen on the node's address only, and
+/// archive no logs in `/tmp`.
 pub(super) fn sections(node: &Node) -> String {
     format!(
         "[sst]\nsockopt = bind={}\nsst-log-archive = 0\n[client]\nskip-ssl\n",

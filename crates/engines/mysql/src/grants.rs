@@ -14,14 +14,15 @@ use mainstay_model::{
     error::sanitize,
 };
 
+/// The harmless privilege for each system database.
 const SHIELDS: [(&str, &str); 3] =
     [("mysql", "REFERENCES"), ("sys", "REFERENCES"), ("performance_schema", "LOCK TABLES")];
 
 /// The statements for a user's account, which differ between the vendors.
 pub(super) struct Login {
-    /// Creates it locked, unless it exists.
+    /// Creates the account locked, unless it exists.
     pub create: String,
-    /// They set its passwords and limits, and unlock it unless the user is disabled.
+    /// Set the passwords and limits, and unlock the account unless the user is disabled.
     pub set: Vec<String>,
 }
 
@@ -36,6 +37,7 @@ pub(super) async fn ensure_all(
     Ok(())
 }
 
+/// Creates or updates the user's account and its privileges.
 pub(super) async fn ensure(
     node: &Node,
     session: &mut Session,
@@ -76,7 +78,8 @@ pub(super) async fn ensure(
     session.run_all(&doing, &statements).await
 }
 
-/// Earlier versions of Mainstay created replication users of MySQL without `FLUSH_TABLES`.
+/// Grants `FLUSH_TABLES` to a replication user of MySQL. Earlier versions of Mainstay created these
+/// users without it.
 pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result<()> {
     if dialect(node).vendor != Vendor::MySql {
         return Ok(());
@@ -94,7 +97,8 @@ pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result
     session.run(&doing, &format!("GRANT FLUSH_TABLES ON *.* TO {user}@'%'")).await
 }
 
-/// In a grant, `_` and `%` stand for any characters.
+/// Returns the database patterns of the user's grants. The wildcards `_` and `%` in names are
+/// escaped.
 fn patterns(user: &DbUser) -> Vec<String> {
     let exactly =
         |name: &String| name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
@@ -105,8 +109,8 @@ fn patterns(user: &DbUser) -> Vec<String> {
     }
 }
 
-/// As a user of the same name in restored data may. Revoking takes effect in open sessions, so it
-/// is not done every time.
+/// Whether the account has privileges that the user must not have, as an account of the same name
+/// in restored data may. Revoking affects open sessions, so it is done only then.
 async fn has_other_rights(session: &mut Session, user: &DbUser) -> Result<bool> {
     let doing = "reading the rights of a user";
     let of_user = format!("WHERE User = {} AND Host = '%'", literal(&user.name));

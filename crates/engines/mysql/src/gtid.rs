@@ -10,10 +10,10 @@ pub(super) struct Gtid {
     pub number: u64,
 }
 
-/// What clusters write is in domain 0.
+/// The replication domain in which all clusters write.
 const DOMAIN: &str = "0";
 
-/// `0-77-12` or a list of them, apart by commas: those of the domain.
+/// Parses a comma-separated list of GTIDs such as `0-77-12`, and skips those of other domains.
 pub(super) fn parse(list: &str) -> Vec<Gtid> {
     let one = |text: &str| {
         let mut parts = text.trim().split('-');
@@ -24,24 +24,25 @@ pub(super) fn parse(list: &str) -> Vec<Gtid> {
 }
 
 impl Gtid {
-    /// Its history has two parts, as everywhere: what a promotion leaves as it is, and what it
-    /// changes.
+    /// Converts the GTID into a position. Its history has two parts, as for all engines: the
+    /// domain, which a promotion keeps, and the server ID, which it changes.
     pub fn position(self) -> WalPosition {
         let text = format!("{DOMAIN}-{}-{}", self.server, self.number);
         WalPosition::from_transactions(format!("{DOMAIN}/{}", self.server), text, self.number)
     }
 }
 
-/// Asks a server for all that it has, whether it wrote it as a primary or took it over.
+/// Selects the last GTIDs of all transactions that a server has, whether it wrote or replicated
+/// them.
 pub(super) const HELD: &str = "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_state)";
 
-/// Where a server is that says this of its log.
+/// Returns the position of the newest GTID in the list.
 pub(super) fn position(list: &str) -> Option<WalPosition> {
     parse(list).into_iter().max_by_key(|gtid| gtid.number).map(Gtid::position)
 }
 
-/// Bytes that a server with these transactions lacks of `wanted`; `None` where it has none of that
-/// history.
+/// Returns how many bytes a server with the GTIDs `executed` is behind `wanted`, or `None` if it
+/// has no transaction of that history.
 pub(super) fn missing(held: &str, wanted: &WalPosition) -> Option<u64> {
     let held = parse(held).into_iter().map(Gtid::position);
     held.filter_map(|held| held.bytes_behind(wanted)).min()

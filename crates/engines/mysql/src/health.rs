@@ -17,7 +17,8 @@ use mainstay_model::{
     workload::PreparedTransaction,
 };
 
-/// Replicas count too. The administrator has one connection beyond the limit.
+/// Selects the used connections and their limit. Replicas count too. The administrator has one
+/// connection beyond the limit.
 const CONNECTIONS: &str = "
 SELECT COUNT(*) AS used, @@max_connections AS most FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('system user', 'event_scheduler') AND ID <> CONNECTION_ID()";

@@ -1,13 +1,15 @@
-//! The error log, `2026-12-29  8:31:50 0 [Note] text` (MySQL writes its times as in RFC 3339), and
-//! the slow log.
+//! Parses and redacts the error log and the slow query log. A line of the error log looks like
+//! `2026-12-29  8:31:50 0 [Note] text`; MySQL writes its times as in RFC 3339.
 
 use crate::MariaDb;
 use mainstay_drivers::server_log::{LogFormat, LogLine, REDACTED};
 use mainstay_model::{Time, server_log::LogSeverity};
 
-/// An entry of the slow log. The line with the time before it is left out if that has not changed.
+/// The start of an entry in the slow query log. The `# Time:` line before it cannot serve as that,
+/// because the server omits it if the time has not changed.
 const SLOW: &str = "# User@Host: ";
 
+/// Parses the time at the start of a line of the error log.
 pub(super) fn time(line: &str) -> Option<Time> {
     let mut words = line.split_whitespace();
     let first =

@@ -17,18 +17,20 @@ const SUFFIX: &str = ".cnf";
 pub(super) struct LoginFile(PathBuf);
 
 impl LoginFile {
+    /// Writes an option file for the administrator.
     pub async fn for_admin(node: &Node) -> Result<LoginFile> {
         LoginFile::of(node, ADMIN, &node.plan.accounts.admin, None).await
     }
 
-    /// Of any user, on the node's socket. Only the client knows what a database is.
+    /// Writes an option file for any user, on the node's socket. Only the command-line client
+    /// accepts a `database`.
     pub async fn of(
         node: &Node,
         user: &str,
         password: &Secret,
         database: Option<&str>,
     ) -> Result<LoginFile> {
-        // The tools of MySQL do not know this any more.
+        // MySQL's tools no longer know `skip-ssl`.
         let tls = if dialect(node).needs_tls { "" } else { "skip-ssl\n" };
         let database =
             database.map(|name| format!("database = {}\n", quoted(name))).unwrap_or_default();
@@ -44,9 +46,9 @@ impl LoginFile {
         .await
     }
 
-    /// Under a name of its own: two backups may run at once.
+    /// Writes a file with this content. Its name is random, because two backups may run at once.
     pub async fn with(node: &Node, content: String) -> Result<LoginFile> {
-        // From here on it is removed, even if only a part of it is written.
+        // The guard comes first, so that a partly written file is deleted too.
         let file = LoginFile(
             node.paths.run.join(format!("{PREFIX}-{:08x}{SUFFIX}", rand::random::<u32>())),
         );
@@ -58,7 +60,7 @@ impl LoginFile {
         &self.0
     }
 
-    /// Tools want it as their first argument.
+    /// Returns the option that names the file. It must be a tool's first argument.
     pub fn argument(&self) -> String {
         format!("--defaults-file={}", text(&self.0))
     }
@@ -66,12 +68,12 @@ impl LoginFile {
 
 impl Drop for LoginFile {
     fn drop(&mut self) {
-        // Where it cannot be removed now, the next start tries again.
+        // If this fails, the node's next start tries again.
         let _ = files::remove_file(&self.0);
     }
 }
 
-/// Nobody backs up a server that does not run.
+/// Deletes leftover option files, unless the server is running: then a backup may be using one.
 pub(super) async fn remove_left(node: &Node) -> Result<()> {
     if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
         return Ok(());

@@ -31,7 +31,8 @@ pub(super) async fn before_script(node: &Node) -> Result<()> {
     }
 }
 
-/// `masked` are the databases in which the script has worked. Returns what was left out.
+/// Removes the original data that the script has not reached, and returns notes on what was left
+/// out. `masked` are the databases in which the script has worked.
 pub(super) async fn after_script(
     node: &Node,
     masked: &BTreeSet<String>,
@@ -60,6 +61,7 @@ pub(super) async fn after_script(
     Ok(notes)
 }
 
+/// Drops each database that is neither masked nor in `keep`, and returns notes for the user.
 async fn drop_databases(
     node: &Node,
     session: &mut Session,
@@ -110,7 +112,7 @@ async fn drop_databases(
     Ok(notes)
 }
 
-/// Runs a statement for each row of `listing`, which has names.
+/// Runs `statement` for each row of `listing`. It gets the row's values as quoted identifiers.
 async fn for_each<const N: usize>(
     session: &mut Session,
     doing: &str,
@@ -130,7 +132,7 @@ async fn for_each<const N: usize>(
     Ok(())
 }
 
-/// Histograms have values of their columns.
+/// Drops MySQL's histograms, which contain values of their columns.
 async fn drop_histograms(session: &mut Session) -> Result<()> {
     const ALL: &str =
         "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_STATISTICS";
@@ -139,7 +141,7 @@ async fn drop_histograms(session: &mut Session) -> Result<()> {
         format!("ANALYZE TABLE {database}.{table} DROP HISTOGRAM ON {column}")
     })
     .await?;
-    // A refusal of that statement is a row, not an error.
+    // `ANALYZE TABLE` reports a failure in its result set, not as an error.
     match session.rows(doing, ALL).await?.is_empty() {
         true => Ok(()),
         false => Err(Error::failed(
@@ -149,8 +151,8 @@ async fn drop_histograms(session: &mut Session) -> Result<()> {
     }
 }
 
-/// Tables with system versioning keep every row as it was before the script, and statistics have
-/// values of their columns.
+/// Deletes MariaDB's row history and column statistics. System-versioned tables keep each row as it
+/// was before the script, and statistics contain values.
 async fn drop_history(session: &mut Session) -> Result<()> {
     let versioned = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {OF_USERS}"
@@ -162,7 +164,8 @@ async fn drop_history(session: &mut Session) -> Result<()> {
     session.run("deleting the statistics", "DELETE FROM mysql.column_stats").await
 }
 
-/// MyISAM and Aria leave deleted rows in their files, where `REPAIR TABLE` can find them again.
+/// Rebuilds the MyISAM and Aria tables. They leave deleted rows in their files, where `REPAIR
+/// TABLE` can find them again.
 async fn drop_deleted_rows(session: &mut Session) -> Result<()> {
     let doing = "rewriting the MyISAM and Aria tables";
     let tables = format!(
@@ -175,8 +178,8 @@ async fn drop_deleted_rows(session: &mut Session) -> Result<()> {
     .await
 }
 
-/// A restore to a point in time logs the rows that it replays, and a replication user could read
-/// them. The instance that runs the script has no log open.
+/// Deletes the binary logs. A point-in-time restore logs the rows that it replays, and a
+/// replication user could read them. The instance that runs the script has no log open.
 async fn remove_binary_logs(node: &Node) -> Result<()> {
     for entry in files::read_dir(&node.paths.data)? {
         let entry = entry?;

@@ -6,18 +6,19 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode};
 use std::collections::BTreeSet;
 
-/// The server's clock, in whole seconds, as the times in [`is_older`] are.
+/// Selects the server's time in whole seconds, like the times in [`created_before_query`].
 pub(super) const CLOCK: &str = "SELECT UNIX_TIMESTAMP()";
 
-/// With the names of their files, which have other characters. Nobody renames the server's own.
+/// Selects the MyISAM and Aria tables with the names of their files, which are encoded differently.
+/// System tables are left out, because nobody renames them.
 const TABLES: &str = "
 SELECT TABLE_SCHEMA, TABLE_NAME,
        CONCAT(CAST(CONVERT(TABLE_SCHEMA USING filename) AS BINARY), '/', CAST(CONVERT(TABLE_NAME USING filename) AS BINARY))
   FROM information_schema.TABLES
  WHERE ENGINE IN ('MyISAM', 'Aria') AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
-/// Right after the tool has ended: whatever is renamed from then on would seem to be lost. `began`
-/// is the server's clock before it started.
+/// Fails if a table from before `started_at`, by the server's clock, is not in `captured`. Call it
+/// right after the tool has ended, because a table that is renamed later would seem lost.
 pub(super) async fn refuse_lost(
     node: &Node,
     captured: &BTreeSet<String>,
@@ -44,9 +45,9 @@ pub(super) async fn refuse_lost(
     Err(Error::failed(ErrorCode::TablesRenamed, format!("node {}: {sentence}", node.plan.name)))
 }
 
-/// A table keeps its time of creation when it is renamed. One that was made in the second in which
-/// the backup began may be younger than that. The server has to open a table for this, so it is
-/// asked only for those that are missing.
+/// Returns a query that counts the table if it was created before `started_at`. A rename keeps the
+/// creation time. A table from the same second may be newer than the backup, so it does not count.
+/// The query opens the table, so it is run only for missing tables.
 fn is_older(database: &str, name: &str, began: &str) -> String {
     let table = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", literal(database), literal(name));
     format!(

@@ -2,7 +2,7 @@
 
 use mainstay_model::error::sanitize;
 
-/// How many names a sentence has.
+/// The most names that a message lists.
 const NAMED: usize = 5;
 
 /// Returns the first names and the number of the others. Clients choose the names, so control

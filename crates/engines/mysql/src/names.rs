@@ -7,7 +7,7 @@ use std::path::PathBuf;
 /// Mainstay's own user. It can log in on the private socket only.
 pub(super) const ADMIN: &str = "mainstay";
 
-/// What replicas log in as, and whoever copies the data.
+/// The user for replication and for copying the data to a new node.
 pub(super) const REPLICATION: &str = "mainstay_replication";
 
 /// The customer's user and database.

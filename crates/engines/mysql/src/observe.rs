@@ -1,4 +1,4 @@
-//! Turns a server's answers into the state of its node.
+//! Turns the results of a probe's queries into the observed state of the node.
 
 use crate::{
     config::{pair, question},
@@ -13,7 +13,7 @@ use mainstay_model::{
     node::{EngineState, NodeObservation, NodeRole},
 };
 
-/// Settings that the server reads when it starts and has otherwise now.
+/// Returns the settings whose chosen value takes effect only after a restart.
 pub(crate) async fn waiting(
     node: &Node,
     session: &mut Session,
@@ -30,6 +30,8 @@ pub(crate) async fn waiting(
     Ok(wanted.iter().filter_map(|w| w.waiting(&now)).collect())
 }
 
+/// Builds the observation. `replica_status` is the row of `SHOW SLAVE STATUS`, and `is_idle` means
+/// that the node is a replica whose replication has not started.
 pub(super) fn observe(
     standing: &Named,
     following: Option<&Named>,
@@ -71,7 +73,8 @@ pub(super) fn observe(
     seen
 }
 
-/// Why a replica does not follow, the lasting reasons first.
+/// Describes why a replica does not replicate. An apply error comes first, because it does not go
+/// away by itself.
 fn trouble(status: &Named) -> String {
     let text = |key: &str| status.get(key).map(String::as_str).unwrap_or_default();
     let primary = format!("{}:{}", text("Master_Host"), text("Master_Port"));

@@ -53,6 +53,7 @@ pub(super) fn binary_log_expiry() -> Row {
     Row("binlog_expire_logs_seconds", seconds(60, 8_553_600), "259200", false, purpose)
 }
 
+/// Returns MariaDB's parameters.
 pub(super) fn rows() -> Vec<Row> {
     [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
 }
@@ -255,12 +256,13 @@ pub(super) fn all(rows: Vec<Row>) -> Vec<Parameter> {
 pub(super) struct MySqlSetting {
     pub name: &'static str,
     kind: ParameterKind,
-    /// What was chosen, or else the default.
+    /// The chosen value, or else the default.
     pub value: String,
     pub is_chosen: bool,
     pub needs_restart: bool,
 }
 
+/// Returns the value that each parameter should have. Fails if a chosen value is invalid.
 pub(super) fn wanted(
     rows: Vec<Row>,
     settings: &BTreeMap<String, String>,
@@ -282,8 +284,8 @@ pub(super) fn wanted(
     rows.into_iter().map(one).collect()
 }
 
-/// The chosen values, as lines for the configuration file. What is not in the list, or is no value
-/// of its kind, never reaches the file, whoever let it into the plan.
+/// Returns the chosen values as lines for the configuration file. An unknown name or an invalid
+/// value never reaches the file, even if it is in the plan.
 pub(super) fn chosen(
     rows: Vec<Row>,
     settings: &BTreeMap<String, String>,
@@ -294,13 +296,13 @@ pub(super) fn chosen(
 }
 
 impl MySqlSetting {
-    /// The server writes a text in its own way: it sorts SQL modes, and spells out those that stand
-    /// for several.
+    /// Whether the value is a string. The server normalises strings: it sorts SQL modes, and
+    /// expands combination modes.
     pub fn is_text(&self) -> bool {
         matches!(self.kind, ParameterKind::Text { .. })
     }
 
-    /// For `SET GLOBAL`.
+    /// Returns `name = value` for a `SET` statement.
     pub fn assignment(&self, value: &str) -> String {
         format!(
             "{} = {}",
@@ -313,7 +315,7 @@ impl MySqlSetting {
         )
     }
 
-    /// What the server reports, as people write it.
+    /// Formats a value that the server reports for people, such as `128MB` for a size.
     pub fn in_words(&self, reported: &str) -> String {
         match self.kind {
             ParameterKind::Size { .. } => {
@@ -327,7 +329,7 @@ impl MySqlSetting {
         }
     }
 
-    /// Where it is not what `now` says: that it waits.
+    /// Returns the pending change if the server's value in `current` is not the wanted one.
     pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<PendingSetting> {
         let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
         let value = self.in_words(&self.value);
@@ -342,6 +344,7 @@ impl MySqlSetting {
     }
 }
 
+/// Converts a value into the form that the server reads and reports. `None` if it is invalid.
 fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Size { .. } => Some(parse_size(value)?.to_string()),
@@ -356,6 +359,7 @@ fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<Stri
     }
 }
 
+/// The name and value of an option in a configuration file.
 pub(super) type Line = (&'static str, String);
 
 #[cfg(test)]

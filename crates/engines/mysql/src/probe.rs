@@ -29,7 +29,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
 async fn look(node: &Node, now: Time) -> NodeObservation {
     let mut session = match try_admin(node).await {
         Ok(session) => session,
-        // Somebody listens and does not answer: it hangs, and what it is nobody knows.
+        // The server listens but does not answer, so it hangs and its state is unknown.
         Err(e) if is_timeout(&e) || is_backlog_full(&e) => {
             return NodeObservation::unknown(now, "the server does not answer");
         }
@@ -84,7 +84,7 @@ pub(crate) async fn seen(
     let following = session.try_rows("SHOW SLAVE STATUS").await?.first().map(by_name);
     let followers = session.try_rows("SHOW SLAVE HOSTS").await?;
     let replicas = followers.iter().filter_map(|row| by_name(row).remove("Host")).collect();
-    // Told to be one, and without replication: it could not begin.
+    // The role file says replica, but replication could not start.
     let idle = node.exposure == Exposure::Served
         && following.is_none()
         && role::is_replica(&node.paths.data) == Some(true);
@@ -96,8 +96,9 @@ pub(crate) async fn seen(
     Ok(observed)
 }
 
+/// Judges a node that does not answer on its socket by its process and its data.
 async fn without_server(node: &Node, now: Time, why: &str) -> NodeObservation {
-    // Where all nodes accept writes, a node without data gets them from another one.
+    // In a multi-primary cluster, a node without data gets it from another node.
     by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {why}")),

@@ -9,8 +9,8 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::version_key;
 use mainstay_model::db_user::DbAccess;
 
-/// The server has no defaults for one account, only one statement for all new sessions. It forgets
-/// that statement when it stops.
+/// Sets `init_connect`, the statement that all new sessions run, because the server has no session
+/// defaults for one account. The server forgets it at each stop.
 pub(super) async fn ensure(node: &Node, session: &mut Session) -> Result<()> {
     let users = node.plan.accounts.users.iter().map(|account| &account.user);
     let names = Vec::from_iter(
@@ -24,8 +24,8 @@ pub(super) async fn ensure(node: &Node, session: &mut Session) -> Result<()> {
     session.run("making sessions of read-only users read-only", &statement).await
 }
 
-/// The names are hexadecimal, so that they mean the same with every client's character set and SQL
-/// mode.
+/// Returns the statement that makes the sessions of these users read-only. The names are in
+/// hexadecimal, so that they mean the same in every client's character set and SQL mode.
 fn first_statement(variable: &str, names: &[&str]) -> String {
     if names.is_empty() {
         return String::new();

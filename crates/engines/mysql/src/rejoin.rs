@@ -66,7 +66,8 @@ impl RewindPlan for MariaDb {
     }
 }
 
-/// Both numbers count the transactions of the former primary.
+/// Fails unless the former primary has exactly those of its transactions that the new primary has
+/// replicated. Both numbers measure the former primary's transactions.
 pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &ClusterPeer) -> Result<()> {
     let sentence = match own.cmp(&taken_over) {
         Ordering::Equal => return Ok(()),
@@ -78,7 +79,7 @@ pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &ClusterPeer
     Err(Error::conflict(ErrorCode::Diverged, sentence))
 }
 
-/// Has the server read all tables and indexes.
+/// Makes the server read all tables and indexes, and fails if one is damaged or is not InnoDB.
 pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
     const DOING: &str = "checking its tables";
     let mut session = admin(node).await?.patient();

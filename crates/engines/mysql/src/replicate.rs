@@ -1,5 +1,5 @@
-//! New nodes: an empty primary, and replicas that begin with a copy of their primary's files, made
-//! while it works.
+//! Creates the data of new nodes: an empty primary, or a replica from a copy of its running
+//! primary's files.
 
 use crate::{
     MariaDb,
@@ -24,8 +24,8 @@ use mainstay_engine_support::{
 use mainstay_model::{Error, ErrorCode};
 use std::path::Path;
 
-/// Made without waiting for the disk file by file: all of it becomes durable at once before it gets
-/// its name.
+/// Creates an empty primary. The files are written without `fsync`, and are synced together before
+/// the directory is renamed into place.
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     let data = &node.paths.data;
     if is_complete(data) {
@@ -39,7 +39,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
         "[mysqld]\ndatadir = {}\ncharacter_set_server = utf8mb4\ndebug_no_sync = ON\n",
         text(&fresh)
     );
-    // A server that starts deletes all temporary tables that it finds, also those of another one.
+    // A starting server deletes all temporary tables in its `tmpdir`, even those of another server.
     let lines = format!("{lines}tmpdir = {}\n", text(&node.paths.run));
     let statements =
         first_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
@@ -75,7 +75,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     publish(&fresh, data).await
 }
 
-/// The role is written last.
+/// Whether the data directory is complete. Its role file is written last.
 fn is_complete(data: &Path) -> bool {
     files::is_file(role::file(data))
 }
@@ -126,8 +126,8 @@ impl ReplicaSeeding for MariaDb {
     }
 }
 
-/// `mariadb-backup` reads the files of the server that it asks for their meaning, so both are on
-/// one host.
+/// Copies the primary's data into `staging`. `mariadb-backup` reads the primary's files directly,
+/// so both nodes must be on one host.
 async fn copy(node: &Node, upstream: &ClusterPeer, fresh: &Path) -> Result<()> {
     let source =
         peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
@@ -164,13 +164,13 @@ async fn copy(node: &Node, upstream: &ClusterPeer, fresh: &Path) -> Result<()> {
     begin_after_copy(node, fresh).await
 }
 
-/// As option files read a value.
+/// Quotes a value for an option file.
 pub(super) fn quoted(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Applies to copied files what was written while they were copied. Without it a server may start
-/// on them, and be corrupt.
+/// Applies the redo log to the copied files. Without this step, a server may start on them and be
+/// corrupt.
 pub(super) async fn prepare(node: &Node, data: &Path) -> Result<()> {
     let memory = format!("--use-memory={}", sizing::memory_to_prepare(&node.plan.settings));
     let args = vec![
@@ -182,7 +182,7 @@ pub(super) async fn prepare(node: &Node, data: &Path) -> Result<()> {
     completed(node, node.runtime.exec(tool(node, "mariadb-backup", args)?).await?).map(drop)
 }
 
-/// Files that `mariadb-backup` adds to a copy; 10.11 calls them otherwise.
+/// The files that `mariadb-backup` adds to a copy. The `xtrabackup_` names are those of 10.11.
 pub(super) const NOTES: [&str; 9] = [
     "backup-my.cnf",
     "mariadb_backup_binlog_info",
@@ -195,8 +195,8 @@ pub(super) const NOTES: [&str; 9] = [
     "xtrabackup_info",
 ];
 
-/// The last transaction in copied files, where that is noted beside them: `binlog.000001`, `1479`
-/// and `0-77-7`, with tabs in between.
+/// Reads the last GTID of a copy from its `binlog_info` file, which has a line such as
+/// `binlog.000001`, `1479` and `0-77-7`, separated by tabs.
 pub(super) async fn last_of_copy(data: &Path) -> Option<Gtid> {
     let mut info = String::new();
     for name in ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"] {
@@ -205,8 +205,8 @@ pub(super) async fn last_of_copy(data: &Path) -> Option<Gtid> {
     gtid::parse(info.split_whitespace().nth(2)?).into_iter().max_by_key(|gtid| gtid.number)
 }
 
-/// Replication has to go on exactly where the copy ends. The server keeps that place in a table,
-/// which was copied with the place of its primary in it, if that ever was a replica.
+/// Makes replication start exactly where the copy ends. The server keeps that position in
+/// `mysql.gtid_slave_pos`, and the copied table has an old one if the primary was ever a replica.
 async fn begin_after_copy(node: &Node, data: &Path) -> Result<()> {
     let Some(last) = last_of_copy(data).await else {
         return Err(Error::failed(

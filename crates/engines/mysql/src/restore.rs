@@ -60,7 +60,7 @@ impl Backups for MariaDb {
         self.ensure(node).await?;
         defaults::try_to_ensure(node).await;
         let mut session = admin(node).await?.patient();
-        // Of a primary that this data once had.
+        // The data may have the replication position of an earlier primary.
         session.run("forgetting replication", "DELETE FROM mysql.gtid_slave_pos").await?;
         events::wake(&mut session).await?;
         Ok(vec![login(&mut session).await?, table_counts(&mut session, facts).await?])
@@ -70,7 +70,7 @@ impl Backups for MariaDb {
         read_all(node).await
     }
 
-    /// Galera copies by itself.
+    /// Galera seeds new nodes by its own state transfer.
     fn replica_seeding(&self, plan: &NodePlan) -> Option<&dyn ReplicaSeeding> {
         plan.peers.is_none().then_some(self)
     }
@@ -110,11 +110,12 @@ impl Backups for MariaDb {
     }
 }
 
-/// `11.8.9` -> `11.8`. Files of one series mean nothing to another's tools.
+/// Turns `11.8.9` into `11.8`. The tools of one release series cannot read the backups of another.
 pub(super) fn series(version: &str) -> String {
     version.split('.').take(2).collect::<Vec<_>>().join(".")
 }
 
+/// Fails unless the node runs the backup's release series, in the same or a later version.
 pub(super) fn same_series(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let theirs = &facts.engine_version;
     let ours = &node.installed.version;
@@ -147,9 +148,9 @@ impl StreamedRestore {
 
 #[async_trait]
 impl RestoreHooks for StreamedRestore {
-    /// There is no other file than the stream.
+    /// Sends the stream, which is the backup's only file, to `mbstream`.
     fn wrap_file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
-        // `prepare` tries again, and has the words for what is wrong.
+        // `prepare_restore` tries again, and reports the error.
         let Ok((unpacking, feed)) = UnpackProcess::start(&self.node, &self.handle) else {
             return Ok(out);
         };
@@ -194,6 +195,7 @@ async fn login(session: &mut Session) -> Result<Check> {
     ))
 }
 
+/// Compares the number of tables in each database with that in the backup's metadata.
 pub(super) async fn table_counts(session: &mut Session, facts: &BackupMetadata) -> Result<Check> {
     let now = counts::tables(session).await?;
     let differs = |(name, wanted): (&String, &u64)| {

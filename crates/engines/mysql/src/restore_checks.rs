@@ -10,7 +10,7 @@ SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
  WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA NOT IN ('sys', 'information_schema', 'performance_schema')
  ORDER BY TABLE_SCHEMA, TABLE_NAME";
 
-/// `CHECK TABLE` of each, and all rows counted, which reads them.
+/// Runs `CHECK TABLE` on each table and counts its rows, which reads them.
 pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
     const DOING: &str = "checking its tables";
     let mut session = admin(node).await?.patient();
@@ -21,8 +21,8 @@ pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
         let [Some(database), Some(name)] = table.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));
         let said = session.rows(DOING, &format!("CHECK TABLE {table}")).await?;
-        // Table, `check`, kind, text. Notes and warnings are none, but that a table is damaged is
-        // an error.
+        // The columns are `Table`, `Op`, `Msg_type` and `Msg_text`. Corruption is reported as an
+        // error, so notes and warnings are ignored.
         for row in said {
             if let [_, _, Some(kind), text] = row.as_slice()
                 && kind.eq_ignore_ascii_case("error")
@@ -49,8 +49,7 @@ pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
     ])
 }
 
-/// Whether the server says with this line of its log that its data is damaged, or that it broke
-/// down.
+/// Whether this line of the error log reports corruption or a crash.
 pub(super) fn is_alarm(line: &str) -> bool {
     const DAMAGE: [&str; 7] = [
         "got signal",

@@ -22,7 +22,7 @@ use std::{
 };
 
 const REPLICA: &str = "-- replica";
-/// A line of MySQL's file for the first start.
+/// Marks a role file of MySQL until the first start is complete.
 pub(super) const FIRST: &str = "-- first start";
 const WRITABLE: &str = "SET GLOBAL read_only = OFF";
 
@@ -35,13 +35,13 @@ pub(super) fn file(data: &Path) -> PathBuf {
     data.join("mainstay-role.sql")
 }
 
-/// Ids are of one time only: see [`super::gtid`].
+/// Returns a new server ID. No ID is used twice: see [`super::gtid`].
 fn new_id() -> u32 {
     rand::random::<u32>().max(2)
 }
 
 impl Role<'_> {
-    /// What makes a running server have this role.
+    /// Returns the statements that give a running server this role.
     fn statements(&self) -> Vec<String> {
         let id = format!("SET GLOBAL server_id = {}", new_id());
         match self {
@@ -49,15 +49,15 @@ impl Role<'_> {
                 "RESET SLAVE ALL".into(),
                 id,
                 "SET SESSION server_id = @@GLOBAL.server_id".into(),
-                // Nothing but a first transaction of this reign, so that its position is told apart
-                // from the last one's.
+                // This only writes a first transaction with the new server ID, so that the position
+                // differs from that of the previous primary.
                 "FLUSH USER_RESOURCES".into(),
                 WRITABLE.into(),
             ],
             Role::ReplicaOf { address, port, password } => vec![
                 id,
-                // What is in its own log it has, whether it took it over or wrote it as a primary.
-                // One that was copied just now has no log yet.
+                // The node has every transaction in its binary log, whether it replicated or wrote
+                // it. A new copy has no binary log yet.
                 "SET GLOBAL gtid_slave_pos = IF(@@gtid_binlog_pos = '', @@gtid_slave_pos, @@gtid_binlog_pos)".into(),
                 format!(
                     "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = {}, MASTER_PASSWORD = {}, \
@@ -79,7 +79,7 @@ impl Role<'_> {
     }
 }
 
-/// Writes the role down in `data` and says what brings it about on a running server.
+/// Writes the role file in `data`, and returns the statements that give a running server the role.
 pub(super) async fn write(node: &Node, data: &Path, role: &Role<'_>) -> Result<Vec<String>> {
     let statements = role.statements();
     let text = statements.iter().fold(format!("{}\n", role.first_line()), |all, s| all + s + ";\n");
@@ -99,9 +99,9 @@ pub(super) async fn read(data: &Path) -> Result<String> {
         .map_err(|e| Error::from(e).context(format!("reading {}", path.display())))
 }
 
-/// Writes the role down and has the running server take it. Where the server refuses to become a
-/// primary, the old role stays written. One that was to be a replica never comes up writable again,
-/// whatever went wrong.
+/// Writes the role file and applies the role to the running server. If the server refuses to become
+/// a primary, the old file is put back. A replica's file always stays, so that the node never
+/// starts writable again.
 pub(super) async fn take(
     node: &Node,
     session: &mut Session,
@@ -112,15 +112,15 @@ pub(super) async fn take(
     let statements = write(node, &node.paths.data, role).await?;
     let done = run(session, doing, &statements).await;
     if matches!(role, Role::Primary) && done.as_ref().is_err_and(|e| !e.is_transient()) {
-        // Had it not answered at all, it might have done it.
+        // After a transient error the server may have become a primary, so the new file stays then.
         put(node, &node.paths.data, former).await?;
     }
     done
 }
 
-/// A session keeps the server id that it began with. If one from before could write, the log would
-/// go back and forth between two reigns, and a copy made at such a moment would name the promotion
-/// as its position.
+/// Runs the role's statements, and kills all client sessions before writes are allowed. A session
+/// keeps the server ID that it began with. If an older one could write, the binary log would
+/// alternate between two IDs, and a copy taken then would report the promotion as its position.
 async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Result<()> {
     for statement in statements {
         if statement == WRITABLE {
@@ -132,8 +132,7 @@ async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Resul
     Ok(())
 }
 
-/// Until the logins that are under way have ended, for a second at most: whose they are is unknown
-/// before.
+/// Waits up to a second for the logins in progress, because their users are unknown until they end.
 async fn wait_for_logins(session: &mut Session) -> Result<()> {
     const LOGGING_IN: &str =
         "FROM information_schema.PROCESSLIST WHERE USER = 'unauthenticated user'";
@@ -150,12 +149,12 @@ async fn wait_for_logins(session: &mut Session) -> Result<()> {
     Ok(())
 }
 
-/// Whether it logs in at its primary with this password.
+/// Whether the role file has this replication password.
 pub(super) fn knows(data: &Path, password: &Secret) -> bool {
     files::read_to_string(file(data)).is_ok_and(|text| text.contains(&literal(password.reveal())))
 }
 
-/// `None` where the file is not there.
+/// Whether the role file is a replica's. `None` if it cannot be read.
 pub(super) fn is_replica(data: &Path) -> Option<bool> {
     files::read_to_string(file(data)).ok().map(|text| text.starts_with(REPLICA))
 }

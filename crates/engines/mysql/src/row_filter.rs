@@ -1,5 +1,5 @@
-//! Conditions on rows. The server reads a mistyped number or date as zero and returns the wrong
-//! rows, so values are checked first.
+//! Builds the conditions that filter a table's rows. The server reads a mistyped number or date as
+//! zero and returns the wrong rows, so values are checked first.
 
 use crate::{
     connect::{Session, ident, literal},
@@ -52,7 +52,8 @@ fn as_text(column: &Column) -> String {
     format!("CONVERT({} USING utf8mb4)", column.beginning(ALL_CHARS))
 }
 
-/// A number stays without quotes, or the server might compare it with the precision of a `DOUBLE`.
+/// Checks that the value is a number, and returns it unquoted. The server might compare a quoted
+/// one with the precision of a `DOUBLE`.
 fn number(column: &Column, value: &str) -> Result<String> {
     let is_boolean = ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word));
     if is_boolean || value.parse::<f64>().is_ok_and(f64::is_finite) {

@@ -79,7 +79,8 @@ async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, B
     Ok((changes, &targets & &selected))
 }
 
-/// The isolated instance has none of the settings that were chosen for the source.
+/// Returns the `SET` statement for the script's session. It applies the source's settings, which
+/// the isolated instance lacks.
 fn session_settings(node: &Node, masking: &Masking) -> Result<String> {
     let all = parameters::wanted((dialect(node).parameters)(), &masking.source_settings)?;
     let chosen =
@@ -89,6 +90,8 @@ fn session_settings(node: &Node, masking: &Masking) -> Result<String> {
     Ok(format!("SET SESSION {}", assignments.join(", ")))
 }
 
+/// Splits the script at its delimiters, even inside the body of a routine: see
+/// [`join_compound_statement`].
 fn split(script: &str, backslash_escapes: bool) -> Result<VecDeque<Statement>> {
     let mut splitter = Splitter::default();
     splitter.backslash_escapes = backslash_escapes;

@@ -28,7 +28,8 @@ SELECT CONVERT(CAST(SUBSTRING_INDEX(NAME, '/', 1) AS BINARY) USING filename),
   FROM information_schema.INNODB_SYS_TABLESTATS HAVING activity > 0 ORDER BY activity";
 const ACTIVITY_IN_MYSQL: &str = "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT FROM performance_schema.table_io_waits_summary_by_table WHERE COUNT_INSERT > 0";
 
-/// Reading a counter opens its table, whereas listing the names does not.
+/// Returns the counter that is nearest to its maximum. Reading a counter opens its table, so only
+/// the tables that are due according to `cache` are read.
 pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
     let mut session = for_sizes(node).await?.patient();
     let is_mariadb = matches!(dialect(node).vendor, Vendor::MariaDb);
@@ -68,6 +69,7 @@ fn cache_key(database: &str, table: &str) -> String {
     format!("{database}\0{table}")
 }
 
+/// Reads a number for each table that changes when its counter may have changed.
 async fn activity(session: &mut Session, statement: &str) -> Result<HashMap<String, u64>> {
     let entry = |row: Vec<Option<String>>| {
         let Ok([Some(database), Some(table), Some(number)]) = <[_; 3]>::try_from(row) else {
@@ -85,7 +87,7 @@ struct Counter {
     limit: Option<NodeLimit>,
 }
 
-/// By the names of those `tables` that have a counter or are a sequence.
+/// Returns the counters by table name, for those `tables` that have one or are a sequence.
 async fn read_counters(
     session: &mut Session,
     database: &str,
@@ -128,6 +130,7 @@ async fn read_counters(
     Ok(counters)
 }
 
+/// Returns how much of a sequence is used. `None` for one that cycles.
 async fn of_sequence(
     session: &mut Session,
     database: &str,
@@ -142,14 +145,15 @@ async fn of_sequence(
     let numbers: Vec<i128> =
         cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
     let [not_cached, min, max, increment, cached] = numbers[..] else { return Ok(None) };
-    // The increment 0 stands for the server's own. Cached values may not have been given out yet.
+    // An increment of 0 stands for `auto_increment_increment`. Cached values may not have been used
+    // yet.
     let step = if increment == 0 { 1 } else { increment };
     let last = not_cached - step * cached.max(1);
     let object = format!("the sequence {}.{}", sanitize(database), sanitize(name));
     Ok(Some(Sequence { last, step, min, max }.usage_as_limit(object, SEQUENCE_ADVICE)))
 }
 
-/// Of a type such as `int(10) unsigned`.
+/// Returns the maximum of an integer type such as `int(10) unsigned`.
 fn highest_value(kind: &str) -> Option<i128> {
     let bits: u32 = match kind.split(['(', ' ']).next()? {
         "tinyint" => 8,

@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 
 const MB: u64 = 1 << 20;
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
-/// Recommended for every size, with the reason.
+/// The monitoring settings that are recommended for every size: name, value and reason.
 const WATCHING: [(&str, &str, &str); 3] = [
     ("performance_schema", "on", "to show top queries and who blocks whom"),
     ("slow_query_log", "on", "to find slow queries in the log"),
     ("long_query_time", "1", "to find slow queries in the log"),
 ];
 
-/// What the log that a crash is repaired with is called, and why a larger one is recommended.
+/// The parameter that sets the size of the redo log, and the reason to recommend a larger one.
 pub(super) struct Log {
     pub name: &'static str,
     pub why: &'static str,
@@ -46,9 +46,9 @@ pub(super) fn needs(
         .collect()
 }
 
-/// Half of the share for cached pages: sessions, temporary tables and the copies of backups need
-/// the rest. A backup fails where the server writes more than the redo log holds before the storage
-/// has taken it.
+/// Recommends half of the memory for the buffer pool, because sessions, temporary tables and
+/// backups need the rest. The redo log grows with the share too: a backup fails if the server
+/// overwrites the log before the storage has taken it.
 pub(super) fn recommended(
     log: &Log,
     defaults: &[Parameter],
@@ -76,8 +76,9 @@ pub(super) fn recommended(
         .collect()
 }
 
-/// What `mariadb-backup` may take to apply the log of a backup. With its default, 100 MB, it writes
-/// and reads the same pages again and again. The node's own server may be running beside it.
+/// Returns the memory that `mariadb-backup --prepare` may use. With its default of 100 MB, it
+/// writes and reads the same pages again and again. The node's server may be running at the same
+/// time.
 pub(super) fn memory_to_prepare(settings: &BTreeMap<String, String>) -> u64 {
     (settings.get(BUFFER_POOL).and_then(|value| parse_size(value)).unwrap_or(0) / 4)
         .clamp(100 << 20, 1 << 30)

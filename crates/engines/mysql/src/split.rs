@@ -2,19 +2,20 @@
 //! and comments. As in MariaDB's own client, `DELIMITER //` changes the delimiter, for routines
 //! with semicolons in their body.
 
-/// It works on bytes, as the values of a dump may be binary, or in any character set.
+/// A lexer that collects one statement at a time. It works on bytes, because the values in a dump
+/// may be binary or in any character set.
 pub(crate) struct Splitter {
-    /// It is never empty.
+    /// The statement delimiter, which is never empty.
     pub delimiter: Vec<u8>,
-    /// Not with the SQL mode `NO_BACKSLASH_ESCAPES`.
+    /// False with the SQL mode `NO_BACKSLASH_ESCAPES`.
     pub backslash_escapes: bool,
     statement: Vec<u8>,
     place: LexerState,
-    /// The console's lines have had more than space and comments since the last delimiter.
+    /// Whether the console's lines had more than whitespace and comments since the last delimiter.
     has_code: bool,
 }
 
-/// What stands around the next byte.
+/// Whether the next byte is in code, in quotes or in a block comment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LexerState {
     Plain,
@@ -22,7 +23,7 @@ enum LexerState {
     Comment,
 }
 
-/// The kind of some bytes that belong together.
+/// The kind of a run of bytes that the lexer reads in one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Span {
     Delimiter,
@@ -78,7 +79,7 @@ impl Splitter {
         self.place = LexerState::Comment;
     }
 
-    /// The statement goes on with these bytes.
+    /// Appends these bytes to the current statement.
     pub fn go_on(&mut self, text: &[u8]) {
         self.statement.extend_from_slice(text);
     }
@@ -87,14 +88,14 @@ impl Splitter {
         std::mem::take(&mut self.statement)
     }
 
-    /// The statement that lacks its delimiter at the end of the dump; `None` if a quote or a
+    /// Takes the last statement of a dump, which lacks its delimiter. `None` if a quote or a
     /// comment is still open.
     pub fn rest(&mut self) -> Option<Vec<u8>> {
         (self.place == LexerState::Plain).then(|| std::mem::take(&mut self.statement))
     }
 
-    /// Takes one more line of the console, and returns the statements that are whole with it. It
-    /// refuses nothing, as the server answers each mistake at once.
+    /// Reads one line of the console, and returns the statements that it completes. It refuses
+    /// nothing, because the server reports each mistake at once.
     pub fn line(&mut self, line: &str) -> Vec<String> {
         let mut words = line.split_whitespace();
         if !self.is_unfinished()
@@ -131,7 +132,8 @@ impl Splitter {
         whole
     }
 
-    /// Unlike in a dump, no statement ends between `/*!` and `*/`.
+    /// Reads the next span like [`Splitter::span`], except that no statement ends between `/*!` and
+    /// `*/`.
     fn console_span(&mut self, rest: &[u8]) -> (Span, usize) {
         match (self.span(rest), rest) {
             ((Span::Plain, _), [b'/', b'*', ..]) => {
@@ -168,13 +170,15 @@ impl Splitter {
         }
     }
 
+    /// Returns how many bytes belong to the open block comment.
     fn comment(&mut self, rest: &[u8]) -> usize {
         let Some(end) = rest.windows(2).position(|pair| pair == b"*/") else { return rest.len() };
         self.place = LexerState::Plain;
         end + 2
     }
 
-    /// A doubled quote ends a text and begins another, which comes to the same.
+    /// Returns how many bytes belong to the open quote. A doubled quote is read as the end of one
+    /// string and the start of another, which has the same effect.
     fn quoted(&mut self, quote: u8, rest: &[u8]) -> usize {
         let escapes = self.backslash_escapes && quote != b'`';
         match rest.iter().position(|byte| *byte == quote || escapes && *byte == b'\\') {
@@ -189,7 +193,7 @@ impl Splitter {
     }
 }
 
-/// The parts of a text between its semicolons, with a space for each comment.
+/// Splits a text at its semicolons, and replaces each comment with a space.
 pub(crate) fn without_comments(text: &str) -> Vec<String> {
     let mut splitter = Splitter::default();
     let mut statements = Vec::new();
@@ -210,7 +214,7 @@ pub(crate) fn without_comments(text: &str) -> Vec<String> {
     statements.iter().map(|statement| String::from_utf8_lossy(statement).into_owned()).collect()
 }
 
-/// What follows `/*!` or `/*M!` is code.
+/// Whether the text begins with a block comment. `/*!` and `/*M!` begin code instead.
 pub(crate) fn begins_comment(text: &[u8]) -> bool {
     text.starts_with(b"/*") && !text.starts_with(b"/*!") && !text.starts_with(b"/*M!")
 }

@@ -15,7 +15,7 @@ const RELAY_LIMIT: &str = "relay_log_space_limit";
 const LEAST_RELAY_BYTES: u64 = 64 << 20;
 const MOST_RELAY_FILE_BYTES: u64 = 256 << 20;
 
-/// The limits follow the size of the disk, not its free space.
+/// Returns the limits as configuration lines. They follow the size of the disk, not its free space.
 pub(super) fn lines(node: &Node) -> Vec<Line> {
     let Some(disk) = node.paths.data.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok())
     else {
@@ -28,7 +28,8 @@ pub(super) fn lines(node: &Node) -> Vec<Line> {
     )
 }
 
-/// Version 0.1.0 of Mainstay started servers without a limit for their relay logs.
+/// Whether the server needs a restart to limit its relay logs. Version 0.1.0 of Mainstay started
+/// servers without that limit.
 pub(super) async fn lacks_relay_limit(node: &Node, session: &mut Session) -> sqlx::Result<bool> {
     const LIMIT: &str = "SELECT @@global.relay_log_space_limit AS relay_bytes";
     if node.exposure != Exposure::Served || node.plan.peers.is_some() {

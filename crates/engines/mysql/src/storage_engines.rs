@@ -39,7 +39,8 @@ async fn unreplicated(node: &Node, session: &mut Session, filter: &str) -> Resul
     Ok(named.collect())
 }
 
-/// Describes the rows that only `leaving` has. Of another node, `node` knows only the tables.
+/// Describes the rows that only `leaving` has. If that is another node, `node` knows its tables but
+/// not their rows, so any such table is an error.
 pub(super) async fn sole_rows(node: &Node, leaving: &ClusterPeer) -> Result<Option<String>> {
     // A MEMORY table is emptied at each stop anyway. Only MyISAM and Aria count their rows exactly.
     const LASTING: &str = "ENGINE <> 'MEMORY'";

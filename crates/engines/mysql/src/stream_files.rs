@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 pub(super) const MAGIC: &[u8] = b"XBSTCK01";
-/// Magic, flags, type, and the length of the path.
+/// The length of a chunk's header: magic number, flags, type, and the length of the path.
 const HEAD: usize = 14;
-/// Longer than a path can be.
+/// A longer path means that the stream is damaged.
 const LONGEST: usize = 4096;
 
 /// The parts of a chunk that are not content.
@@ -20,14 +20,17 @@ enum ChunkField {
     NewPath,
 }
 
+/// An incremental parser of the stream's chunks that skips their content.
 pub(super) struct StreamFiles {
-    /// The part that comes now, how long it is, and what has come of it.
+    /// The field that is being read.
     part: ChunkField,
+    /// The length of that field.
     length: usize,
+    /// The bytes of that field that have arrived.
     read: Vec<u8>,
-    /// How much content comes before it.
+    /// How many bytes of content come before that field.
     content: u64,
-    /// Type and path of the last chunk.
+    /// The type and path of the last chunk.
     last: (u8, String),
     has_definitions: bool,
     tables: BTreeSet<String>,
@@ -46,13 +49,15 @@ impl StreamFiles {
         }
     }
 
+    /// Parses the next bytes of the stream.
     pub fn pass(&mut self, mut bytes: &[u8]) {
         while let Some(taken) = self.pass_until_renamed(bytes) {
             bytes = &bytes[taken..];
         }
     }
 
-    /// Stops after a chunk that renames a file, and returns how many bytes it has passed then.
+    /// Parses bytes up to the end of a chunk that renames a file, and returns how many those were.
+    /// `None` if it has parsed all bytes without finding such a chunk.
     pub fn pass_until_renamed(&mut self, all: &[u8]) -> Option<usize> {
         let mut bytes = all;
         loop {
@@ -77,12 +82,12 @@ impl StreamFiles {
         self.has_definitions
     }
 
-    /// The file that ended last, where nothing came after it.
+    /// Returns the path of the file whose end marker is the last thing in the stream so far.
     pub fn ended_with(&self) -> Option<&str> {
         (self.read.is_empty() && self.last.0 == b'E').then_some(self.last.1.as_str())
     }
 
-    /// The MyISAM and Aria tables in it, by the names of their files: `shop/my@0020table`.
+    /// Returns the MyISAM and Aria tables in the stream, by their file names: `shop/my@0020table`.
     pub fn tables(&self) -> &BTreeSet<String> {
         &self.tables
     }
@@ -95,7 +100,7 @@ impl StreamFiles {
                 (ChunkField::Path(read[9]), number(&read[10..]))
             }
             ChunkField::Head => {
-                // Damaged: what follows means nothing.
+                // The stream is damaged, so all the rest is skipped.
                 self.content = u64::MAX;
                 (ChunkField::Head, HEAD)
             }
@@ -115,7 +120,8 @@ impl StreamFiles {
         self.length = length;
     }
 
-    /// A chunk of that type, and what comes after its path.
+    /// Records a chunk, and returns the field that follows its path, with its length. The types are
+    /// `P` (payload), `R` (rename), `D` (delete), `S` (seek) and `E` (end of file).
     fn begin(&mut self, kind: u8, path: String) -> (ChunkField, usize) {
         match (kind, table_of(&path)) {
             (b'R' | b'D', Some(table)) => {
@@ -138,8 +144,8 @@ fn number(bytes: &[u8]) -> usize {
     bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize)
 }
 
-/// The table whose indexes are in that file: each has one, however empty it is. `shop/a#P#p0.MYI`
-/// -> `shop/a`
+/// Returns the table of a MyISAM or Aria index file, which even an empty table has.
+/// `shop/a#P#p0.MYI` belongs to `shop/a`.
 fn table_of(path: &str) -> Option<String> {
     let (stem, kind) = path.rsplit_once('.')?;
     ["MYI", "MAI"].contains(&kind).then(|| stem.split('#').next().unwrap_or(stem).to_string())

@@ -1,5 +1,5 @@
-//! `sql_mode` and `time_zone`. A server does not start with a mode that it does not know, nor with
-//! a zone that its tables lack.
+//! Validates `sql_mode` and `time_zone`. A server does not start with an unknown mode, or with a
+//! zone that its tables lack.
 
 use mainstay_drivers::Result;
 use mainstay_model::{Error, error::sanitize, text::split_list};
@@ -56,7 +56,8 @@ fn is_named(zone: &str) -> bool {
     jiff::tz::TimeZone::get(zone).is_ok_and(|zone| zone.iana_name().is_some_and(is_loaded))
 }
 
-/// Without quotes. `None` for what could leave them.
+/// Returns the value in the server's form, without quotes. `None` if it has a character that is
+/// unsafe between quotes.
 pub(super) fn as_server_reads(name: &str, value: &str) -> Option<String> {
     let value = if name == SQL_MODE {
         split_list(value).collect::<Vec<_>>().join(",").to_uppercase()

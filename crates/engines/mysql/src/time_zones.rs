@@ -1,7 +1,7 @@
-//! Named time zones, from the host's zoneinfo into the server's tables.
+//! Loads the named time zones from the host's zoneinfo into the server's tables.
 //!
-//! The id of a zone is a checksum of its rules. So a zone that is there already is not written
-//! again, and a name changes over to new rules with one statement, after all of them are there.
+//! The ID of a zone is a checksum of its rules. So a zone that exists is not written again, and a
+//! name switches to new rules in one statement, after all of them were written.
 
 use crate::connect::{Session, literal};
 use jiff::{Timestamp, tz::TimeZone};
@@ -10,15 +10,17 @@ use mainstay_model::Error;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DOING: &str = "loading the time zones";
-/// From just before the first time that the servers convert, to where their own tools end: 2038.
+/// The range of loaded transitions: from just before the first time that the servers convert, to
+/// 2038, where their own tools end.
 const SECONDS: (i64, i64) = (-2 * 86_400, i32::MAX as i64);
 const ROWS_AT_ONCE: usize = 5000;
 
 #[derive(Debug, Default, PartialEq)]
 struct Rules {
-    /// Seconds east of UTC, whether it is daylight saving time, and the abbreviation.
+    /// The transition types: seconds east of UTC, whether it is daylight saving time, and the
+    /// abbreviation.
     kinds: Vec<(i32, bool, String)>,
-    /// From which second on each of those counts.
+    /// The transitions: the Unix time from which a type applies, and the index of that type.
     changes: Vec<(i64, usize)>,
 }
 
@@ -59,7 +61,7 @@ impl Rules {
     }
 }
 
-/// Those of this host. UTC is among them also where it has no zoneinfo.
+/// The time zones of this host. They include UTC even if the host has no zoneinfo.
 #[derive(Default)]
 struct Zones {
     ids: BTreeMap<String, u32>,
@@ -81,7 +83,7 @@ impl Zones {
 
     fn add(&mut self, name: String, zone: &TimeZone) {
         let rules = Rules::read(zone);
-        // Far from the small numbers that the servers' own tools give.
+        // The IDs stay far from the small ones that the servers' own tools assign.
         let mut id = (rules.checksum() >> 2) + (1 << 20);
         while self.rules.get(&id).is_some_and(|other| *other != rules) {
             id += 1;
@@ -90,7 +92,8 @@ impl Zones {
         self.ids.insert(name, id);
     }
 
-    /// What a server needs that has these names with these ids. The names come last.
+    /// Returns the statements that update a server whose zone IDs by name are `known`. The names
+    /// are written last.
     fn statements(mut self, known: &BTreeMap<String, String>) -> Vec<String> {
         self.ids.retain(|name, id| known.get(name) != Some(&id.to_string()));
         let mut zones = vec![];
@@ -123,7 +126,7 @@ impl Zones {
     }
 }
 
-/// The session writes to no log.
+/// Writes the zones that are missing or have changed. The session must have binary logging off.
 pub(super) async fn load(session: &mut Session) -> Result<()> {
     let known = session.rows(DOING, "SELECT Name, Time_zone_id FROM mysql.time_zone_name").await?;
     let known = known.into_iter().filter_map(super::config::pair).collect();

@@ -1,4 +1,4 @@
-//! MariaDB's own programs, run next to the data.
+//! Finds and runs the command-line tools of MariaDB and MySQL on a node's host.
 
 use mainstay_drivers::{
     Result,
@@ -14,19 +14,19 @@ use std::{
     time::Duration,
 };
 
-/// How long a tool may do nothing. What moves is waited for, however long all of it takes.
+/// How long a tool may make no progress. Its total time has no limit.
 const STILL: Duration = Duration::from_secs(30 * 60);
 
-/// What `mariadb-backup` says last, and only where all went well. Its exit status alone does not
-/// tell.
+/// The last words of `mariadb-backup` after a success. Its exit status alone is not reliable.
 const COMPLETED: &str = "completed OK!";
 
-/// The root below which an installation lies: the server is in its `sbin`, the tools are in its
+/// Returns the installation's base directory. The server is in its `sbin`, and the tools are in its
 /// `bin`.
 pub(super) fn base_dir(node: &Node) -> PathBuf {
     node.installed.bin_dir.parent().unwrap_or(Path::new("/usr")).to_owned()
 }
 
+/// Returns the command that runs a tool of the node's installation.
 pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<ToolCommand> {
     let places = [
         base_dir(node).join("bin"),
@@ -45,7 +45,8 @@ pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<ToolCom
     Ok(ToolCommand { env: environment(node), timeout: STILL, ..node.tool_command(program, args) })
 }
 
-/// Messages are read by people and code alike: English and UTC whatever the host speaks.
+/// Returns the environment of the server and its tools. Their messages are parsed, so they are in
+/// English and UTC on every host.
 pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
     let mut env = node.installed.env.clone();
     // The server starts programs of its own package to copy data to other nodes.
@@ -59,7 +60,7 @@ pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
     env
 }
 
-/// Turns every end but 0 into an error with the tool's own last words.
+/// Turns a non-zero exit status into an error with the tool's last lines.
 pub(super) fn succeeded(name: &str, node: &Node, out: ToolOutput) -> Result<ToolOutput> {
     if out.status == 0 {
         return Ok(out);
@@ -71,7 +72,7 @@ pub(super) fn succeeded(name: &str, node: &Node, out: ToolOutput) -> Result<Tool
     ))
 }
 
-/// The same for `mariadb-backup`, which has to say that it came to its end.
+/// Checks the result of `mariadb-backup`, which must also print [`BACKUP_COMPLETED`].
 pub(super) fn completed(node: &Node, out: ToolOutput) -> Result<ToolOutput> {
     if out.status != 0 && out.stderr.contains("Try increasing the innodb_log_file_size") {
         let sentence = "more was written than the redo log holds before it could be copied; increase innodb_log_file_size, or try \
@@ -92,12 +93,12 @@ pub(super) fn completed(node: &Node, out: ToolOutput) -> Result<ToolOutput> {
     ))
 }
 
-/// Runs statements on a directory that nobody serves, without a network and without accounts. One
-/// is one line.
+/// Runs statements on a data directory whose server is stopped, without a network or privilege
+/// checks. Each statement must be one line.
 pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -> Result<()> {
     let datadir = format!("--datadir={}", text(data));
     let base = format!("--basedir={}", text(&base_dir(node)));
-    // A server that starts deletes all temporary tables that it finds, also those of another one.
+    // A starting server deletes all temporary tables in its `tmpdir`, even those of another server.
     let own = format!("--tmpdir={}", text(&node.paths.run));
     let mut exec = tool(
         node,
@@ -115,7 +116,8 @@ pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -
     succeeded("mariadbd", node, node.runtime.exec(exec).await?).map(drop)
 }
 
-/// With the usual 64 KiB, a tool and its reader take turns instead of working side by side.
+/// Returns a pipe with a buffer of 1 MiB. With the usual 64 KiB, a tool and its reader take turns
+/// instead of working in parallel.
 pub(super) fn large_pipe() -> io::Result<(PipeReader, PipeWriter)> {
     let (reader, writer) = io::pipe()?;
     let _ = rustix::pipe::fcntl_setpipe_size(&writer, 1 << 20);

@@ -1,4 +1,4 @@
-//! Transactions of clients that are prepared, last long, or wait long for a lock.
+//! Finds client transactions that are prepared, have been open for long, or wait long for a lock.
 
 use crate::{
     connect::{Session, cells, reading},
@@ -45,7 +45,8 @@ pub(super) async fn prepared(
     Ok(names.into_iter().map(transaction).collect())
 }
 
-/// A row of `XA RECOVER` has the format, the lengths of the two parts, and both parts as one value.
+/// Returns the XID in a row of `XA RECOVER`. The row has the format ID, the lengths of the two
+/// parts, and both parts as one value.
 fn name_in(row: &MySqlRow) -> Option<String> {
     let texts = cells(row);
     let first_length: usize = texts.get(1)?.as_ref()?.parse().ok()?;
@@ -54,7 +55,7 @@ fn name_in(row: &MySqlRow) -> Option<String> {
     Some(xid(global, branch, texts.first()?.as_ref()?))
 }
 
-/// As statements take it.
+/// Formats an XID as `XA` statements take it.
 fn xid(global: &[u8], branch: &[u8], format: &str) -> String {
     let quoted = |part: &[u8]| match part
         .iter()
@@ -74,12 +75,14 @@ pub(super) async fn longest(session: &mut Session) -> Result<Option<SlowSession>
     slowest(session, AGE).await
 }
 
-/// InnoDB knows the waits for rows, and the state of a session tells of those for tables.
+/// Returns the session that has waited longest for a lock. InnoDB reports waits for row locks, and
+/// a session's state shows those for table locks.
 pub(super) async fn longest_lock_wait(session: &mut Session) -> Result<Option<SlowSession>> {
     slowest(session, "IF(STATE LIKE 'Waiting for%lock', TIME, TIMESTAMPDIFF(SECOND, trx_wait_started, UTC_TIMESTAMP()))").await
 }
 
-/// `seconds` is an expression of a session and its transaction.
+/// Returns the client session with the highest value of the SQL expression `seconds`, if that value
+/// counts as slow.
 async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSession>> {
     let first = format!(
         "SELECT ID, {seconds} FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID

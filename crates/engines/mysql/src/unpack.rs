@@ -23,14 +23,14 @@ use std::{
 };
 use tokio::{runtime::Handle, task::JoinHandle};
 
-/// The file that the chunks of nothing are of.
+/// The file that the empty chunks belong to: see [`MbstreamWriter`].
 const NOTHING: &str = "nothing";
 
 /// A running `mbstream`. It ends when this is dropped.
 pub(super) struct UnpackProcess(JoinHandle<Result<ToolOutput>>);
 
 impl UnpackProcess {
-    /// With where the stream goes.
+    /// Starts `mbstream`, and returns it with the writer for the stream.
     pub fn start(
         node: &Node,
         handle: &Handle,
@@ -47,8 +47,8 @@ impl UnpackProcess {
         ))
     }
 
-    /// For a stream that was written to the disk. What was read gives its space back, or a restore
-    /// would take twice the size of the data.
+    /// Starts `mbstream` on a stream that was written to disk. The part that was read is
+    /// deallocated, so that a restore does not take twice the size of the data.
     pub async fn of_file(node: &Node) -> Result<UnpackProcess> {
         let path = node.paths.data.join(STREAM);
         let unreadable = |e: io::Error| match e.kind() {
@@ -64,7 +64,7 @@ impl UnpackProcess {
             let mut buffer = vec![0; 1 << 20];
             let mut at = 0;
             while let read @ 1.. = stream.read(&mut buffer)? {
-                // A file system that cannot do this needs the space.
+                // A file system that cannot punch holes just needs more space.
                 let _ = fallocate(
                     &stream,
                     FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
@@ -80,7 +80,7 @@ impl UnpackProcess {
         Ok(unpacking)
     }
 
-    /// After the feed was dropped.
+    /// Waits for `mbstream` to exit. The writer must have been dropped.
     pub async fn finish(mut self, node: &Node) -> Result<()> {
         let out = (&mut self.0).await.map_err(Error::internal)??;
         if out.status != 0 {
@@ -109,9 +109,9 @@ impl Drop for UnpackProcess {
     }
 }
 
-/// `mbstream` cannot read all that `mariadb-backup` writes: after the new name of a file (tables of
-/// other kinds than InnoDB, renamed or altered meanwhile) it takes the end of another file for
-/// damaged. A chunk of nothing between them helps. What is damaged goes through as it is.
+/// Writes the stream to `mbstream`, with an empty chunk after each rename. Without that, `mbstream`
+/// takes a following end-of-file chunk for damage. Renames occur when a table that is not InnoDB is
+/// renamed or altered during the backup. A damaged stream passes unchanged.
 pub(super) struct MbstreamWriter<W> {
     to: W,
     files: StreamFiles,
@@ -131,7 +131,7 @@ impl<W: Write> MbstreamWriter<W> {
 impl<W: Write + Send> FileSink for MbstreamWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self.pass_on(bytes) {
-            // The tool says why it read no further.
+            // The tool's exit status and output explain why it stopped reading.
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             done => done,
         }
@@ -142,7 +142,7 @@ impl<W: Write + Send> FileSink for MbstreamWriter<W> {
     }
 }
 
-/// No bytes at offset 0, with their checksum.
+/// Returns a payload chunk with no bytes at offset 0, and its checksum.
 fn nothing() -> Vec<u8> {
     [MAGIC, b"\0P", &(NOTHING.len() as u32).to_le_bytes(), NOTHING.as_bytes(), &[0; 20]].concat()
 }

@@ -19,7 +19,7 @@ use mainstay_engine_support::{copy_data, migrating::said, remove_file};
 use mainstay_model::{Error, ErrorCode, backup::Check};
 
 const TOOL: &str = "mariadb-upgrade";
-/// How many errors of the tool are shown.
+/// The most errors of the tool that a message lists.
 const NAMED: usize = 6;
 
 #[async_trait]
@@ -71,8 +71,8 @@ impl Upgrades for MariaDb {
     }
 }
 
-/// The server's first errors in what the tool prints. Those about a table follow a line with its
-/// name, and do not fail the tool.
+/// Returns the server's first errors from the tool's output. An error about a table follows a line
+/// with its name, and does not fail the tool.
 fn complaints(printed: &str) -> Option<String> {
     let mut table = "";
     let mut found = vec![];
@@ -103,7 +103,7 @@ fn complaints(printed: &str) -> Option<String> {
 impl Upgrades for MySql {
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
         copy_data(old, &new.paths.data, progress).await?;
-        // The server makes a new one.
+        // The server generates a new UUID if this file is missing.
         remove_file(&new.paths.data.join("auto.cnf")).await
     }
 

@@ -17,7 +17,8 @@ use mainstay_engine_support::users::{
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
-/// Names of the server's own accounts, and what its list of sessions shows for threads of its own.
+/// The names of the server's own accounts, and the users that the process list shows for its
+/// internal threads.
 const RESERVED: [&str; 7] = [
     "root",
     "mysql",
@@ -69,8 +70,8 @@ impl UserManager for MariaDb {
         Ok(Vec::from_iter(defined_by(node, &after.name).await?.map(warning)))
     }
 
-    /// Views and routines stop working without their definer, and so do writes to a table with such
-    /// a trigger.
+    /// Refuses to delete a definer. Views and routines stop working without their definer, and so
+    /// do writes to a table with such a trigger.
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
         let Some(some) = defined_by(node, name).await? else { return Ok(vec![]) };
         let sentence =
@@ -158,7 +159,8 @@ fn check_limits(node: &Node, user: &DbUser) -> Result<()> {
     Ok(())
 }
 
-/// The server stores names in three bytes a character.
+/// Checks a name's length and characters. The server stores names in `utf8mb3`, with at most three
+/// bytes a character.
 pub(super) fn check_characters(name: &str, most: usize) -> Result<()> {
     if name.chars().any(|c| c.len_utf8() > 3) {
         return Err(Error::invalid(

@@ -23,9 +23,11 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::Path, str::FromStr};
 
+/// The condition that selects client sessions in the process list.
 pub(super) const OF_CLIENTS: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
-/// Who waits for whom to use a table. Locks of plain reads and writes do not exclude each other.
+/// Selects each session that waits for a metadata lock, with the session that holds it. The locks
+/// of plain reads and writes do not conflict.
 const TABLE_WAITS: &str = "
 SELECT DISTINCT tw.PROCESSLIST_ID, tb.PROCESSLIST_ID
   FROM performance_schema.metadata_locks w
@@ -41,7 +43,8 @@ fn number<T: FromStr>(cell: &Option<String>) -> Option<T> {
     cell.as_ref()?.parse().ok()
 }
 
-/// Pairs of a session that waits and one that it waits for.
+/// Returns the ID of each session that waits for a lock, with the ID of a session that it waits
+/// for.
 pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
     let (table, waiting, blocking) = match dialect(node).vendor {
         Vendor::MariaDb => {
@@ -81,7 +84,8 @@ impl WorkloadInspector for MariaDb {
                 .filter(|(waiting, _)| *waiting == id)
                 .map(|(_, blocking)| *blocking)
                 .collect();
-            // Without the performance schema, only the state tells.
+            // Without the performance schema, only the thread state shows a wait for a metadata
+            // lock.
             let waits_for_lock = doing
                 .as_ref()
                 .is_some_and(|doing| doing.starts_with("Waiting for") && doing.ends_with("lock"));
@@ -206,7 +210,7 @@ impl WorkloadInspector for MariaDb {
         })
     }
 
-    /// Each database is a directory.
+    /// Sums the files of the user databases, each of which is a directory.
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
         let data = node.paths.data.clone();
         let sum = move || {

@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long statements that write are waited for.
+/// How long the lock waits for running write statements.
 const LOCK_TIMEOUT_SECONDS: u64 = 2;
 
 #[async_trait]
@@ -40,7 +40,7 @@ impl WriteBarrier for MariaDb {
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         let mut session = admin(node).await?;
-        // The server's clock starts later than this one.
+        // The server's `wait_timeout` starts later, so the lock lasts at least until then.
         let until = Instant::now() + at_most;
         let limits = format!(
             "SET SESSION wait_timeout = {}, lock_wait_timeout = {LOCK_TIMEOUT_SECONDS}",
@@ -81,7 +81,7 @@ struct GlobalReadLock {
 
 #[async_trait]
 impl WriteHold for GlobalReadLock {
-    /// The lock lives as long as its session.
+    /// Checks that the session is alive, because the lock ends with it.
     async fn confirm(&mut self) -> Result<()> {
         if Instant::now() < self.until
             && self.session.run("checking the pause of writes", "DO 1").await.is_ok()

@@ -7,8 +7,8 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, files};
 
-/// The line of the configuration for a named zone is written only if this data is known to have the
-/// zones.
+/// Adapts a chosen setting to the configuration file. A named time zone is left out unless the data
+/// is known to have the zones.
 pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
     match name {
         TIME_ZONE => {
@@ -19,7 +19,8 @@ pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
     }
 }
 
-/// The loading of the zones leaves this file. No backup and no copy for a replica has it.
+/// The file that is written once the zones are loaded. It is in no backup and in no copy for a
+/// replica.
 pub(super) fn marker(node: &Node) -> std::path::PathBuf {
     node.paths.data.join("mainstay-time-zones")
 }
@@ -28,7 +29,7 @@ fn has_zones(node: &Node) -> bool {
     files::is_file(marker(node))
 }
 
-/// After the zones were loaded, for a server that started without them.
+/// Sets the time zone of a server that started before the zones were loaded.
 pub(super) async fn set_zone(node: &Node, session: &mut Session) -> Result<()> {
     let Some(zone) = node.plan.settings.get(TIME_ZONE) else { return Ok(()) };
     session.run("setting its time zone", &format!("SET GLOBAL time_zone = {}", literal(zone))).await

@@ -55,7 +55,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
         plan.notes.push("the query's optimizer hints were left out".into());
     }
     let mut session = open(node, request.database.as_deref()).await?;
-    // The server prepares only a single statement. What follows would take several.
+    // `PREPARE` refuses multiple statements, whereas the `EXPLAIN` below would run them.
     ask(node, &mut session, &format!("PREPARE explained FROM {}", literal(&query))).await?;
     let json = ask(node, &mut session, &format!("EXPLAIN FORMAT=JSON {query}")).await?;
     let tree = match dialect(node).vendor {
@@ -73,8 +73,9 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     Ok(plan)
 }
 
-/// A digest has a space after the name of a function, which needs `IGNORE_SPACE`. Version 2 of
-/// MySQL's format is a tree with costs, and is not the default in 8.4.
+/// Opens a read-only transaction as the cluster's user. A digest has a space after the name of a
+/// function, which needs `IGNORE_SPACE`. Version 2 of MySQL's JSON format is a tree with costs, and
+/// is not the default in 8.4.
 async fn open(node: &Node, database: Option<&str>) -> Result<Session> {
     let settings = format!(
         "SET SESSION sql_mode = 'IGNORE_SPACE', lock_wait_timeout = 5, innodb_lock_wait_timeout = 5 \
@@ -92,7 +93,7 @@ async fn open(node: &Node, database: Option<&str>) -> Result<Session> {
     Ok(session)
 }
 
-/// The first value of the answer.
+/// Returns the first value of the statement's result.
 async fn ask(node: &Node, session: &mut Session, statement: &str) -> Result<String> {
     let rows = session.try_rows(statement).await.map_err(|e| failure(node, &e))?;
     Ok(rows.first().and_then(|row| cells(row).into_iter().next()).flatten().unwrap_or_default())

@@ -19,11 +19,12 @@ use mainstay_model::{
 use std::collections::BTreeMap;
 
 const DOING: &str = "reading the indexes";
-/// A check for duplicates, or the poll of an empty queue, may never find a row.
+/// A warning for MariaDB. A check for duplicates, or the poll of an empty queue, may never find a
+/// row.
 const UNCOUNTED_SEARCHES: &str = "MariaDB does not count a search that finds no row, so an index that is listed as unused may be needed; \
     try ALTER TABLE … ALTER INDEX … IGNORED before you drop it, which NOT IGNORED undoes at once";
 
-/// Rows of texts by database and table, which were their first two values. NULL is an empty text.
+/// Rows by database and table, which were their first two values. NULL is an empty string.
 type RowsByTable = BTreeMap<(String, String), Vec<Vec<String>>>;
 
 fn by_table(rows: Rows) -> RowsByTable {
@@ -42,12 +43,12 @@ struct IndexCatalogue {
     /// For each column of an index: the index, whether it is unique, its type, whether the planner
     /// sees it, the column, and its options.
     columns: RowsByTable,
-    /// The columns with which an index has to begin: those of a foreign key at either end, and one
-    /// with `AUTO_INCREMENT`.
+    /// The columns that must lead an index: the first at either end of a foreign key, and one with
+    /// `AUTO_INCREMENT`.
     needed: RowsByTable,
-    /// The index and its uses. Without an index, the rows that scans have read.
+    /// Each index and its uses. The row without an index has the rows that scans have read.
     uses: RowsByTable,
-    /// The index and its bytes.
+    /// Each index and its size in bytes.
     sizes: RowsByTable,
 }
 
@@ -136,13 +137,14 @@ impl IndexCatalogue {
     }
 }
 
-/// The number in the table's row that begins with this name.
+/// Returns the number in the table's row that begins with this name.
 fn number(rows: &RowsByTable, table: &(String, String), name: &str) -> Option<u64> {
     let row = rows.get(table)?.iter().find(|row| row.first().is_some_and(|first| first == name))?;
     row.get(1)?.parse().ok()
 }
 
-/// The server's uptime. `None` unless it has counted the uses of all indexes since its start.
+/// Returns the server's uptime, or `None` unless it has counted the uses of all indexes since its
+/// start.
 async fn counted_seconds(session: &mut Session) -> Result<Option<u64>> {
     const IS_ON: &str = "SELECT COUNT(*) FROM performance_schema.setup_instruments
                           WHERE NAME = 'wait/io/table/sql/handler' AND ENABLED = 'YES'";

@@ -10,7 +10,7 @@ use mainstay_engine_support::analysis::{
 };
 use serde_json::Value;
 
-/// The plan names a table only by its alias, so the query is needed too.
+/// Parses a plan. It names a table only by its alias, so the query is needed too.
 pub(super) fn tree(json: &str, query: &str) -> Result<PlanTree> {
     let document: Value = serde_json::from_str(json)
         .or_else(|_| serde_json::from_str(&escaped(json)))
@@ -23,8 +23,8 @@ pub(super) fn tree(json: &str, query: &str) -> Result<PlanTree> {
     }
 }
 
-/// The server does not escape the quotes and backslashes of a condition. Each member of an object
-/// has a line of its own.
+/// Repairs the JSON, in which the server does not escape the quotes and backslashes of a condition.
+/// Each member of an object has its own line.
 fn escaped(json: &str) -> String {
     let line = |line: &str| {
         let (key, rest) = line.split_once("\": \"")?;
@@ -38,8 +38,8 @@ fn group(operation: &str, inputs: Vec<PlanTree>) -> PlanTree {
     PlanTree { operation: operation.into(), inputs, ..PlanTree::default() }
 }
 
-/// The steps in an object or array. `loops` is how often the next table is read, and grows with
-/// each table of a join.
+/// Returns the steps in an object or array. `loops` is how often the next table is read, and grows
+/// with each table of a join.
 fn steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
     let mut found = vec![];
     for item in value.as_array().into_iter().flatten() {
@@ -120,7 +120,8 @@ fn table(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
     }
 }
 
-/// Looks for `[database.]table [[AS] alias]` where a table can stand.
+/// Finds the table of an alias in the query, as `[database.]table [[AS] alias]` after `FROM`,
+/// `JOIN` or a comma.
 fn relation(query: &[&str], alias: &str) -> Option<ScannedRelation> {
     let first = query.iter().position(|token| is_any(token, &["FROM"]))?;
     let mut places = (first..query.len())
@@ -146,7 +147,7 @@ mod tests {
     use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
     use mainstay_model::query_analysis::QueryPlan;
 
-    // These are answers of MariaDB 11.8.
+    // These plans are from MariaDB 11.8.
     const SORT: &str = include_str!("plans/mariadb_sort.json");
     const JOIN: &str = include_str!("plans/mariadb_join.json");
     const SUBQUERY: &str = include_str!("plans/mariadb_subquery.json");

@@ -7,7 +7,7 @@ use mainstay_engine_support::analysis::{
 };
 use serde_json::Value;
 
-/// In 8.4 the document is the first step. Later versions have that in `query_plan`.
+/// Parses a plan. In 8.4 the document is the root step; later versions have that in `query_plan`.
 pub(super) fn tree(json: &str) -> Result<PlanTree> {
     let document: Value = serde_json::from_str(json).map_err(failures::unreadable)?;
     let root = document.get("query_plan").unwrap_or(&document);
@@ -56,6 +56,7 @@ fn step(node: &Value) -> PlanTree {
     }
 }
 
+/// Returns the table that a step reads in full, by a table scan or an index scan.
 fn scanned(node: &Value) -> Option<ScannedRelation> {
     if node["access_type"] != "table" && node["index_access_type"] != "index_scan" {
         return None;
@@ -74,7 +75,7 @@ mod tests {
     use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
     use mainstay_model::query_analysis::QueryPlan;
 
-    // These are answers of MySQL 8.4 and 9.6.
+    // These plans are from MySQL 8.4 and 9.6.
     const SUM: &str = include_str!("plans/mysql_9_sum.json");
     const HASH_JOIN: &str = include_str!("plans/mysql_9_join.json");
     const SUBQUERY: &str = include_str!("plans/mysql_8_subquery.json");

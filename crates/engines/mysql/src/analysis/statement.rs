@@ -12,16 +12,17 @@ use mainstay_model::Error;
 use std::ops::Range;
 
 const VERBS: [&str; 5] = ["SELECT", "UPDATE", "DELETE", "INSERT", "REPLACE"];
-/// The server keeps this many bytes of a digest's tokens, and does not tell that it dropped more.
+/// The server keeps this many bytes of a digest's tokens, and drops the rest silently.
 const MAX_DIGEST_BYTES: usize = 1024;
-/// What the longest identifier of ASCII characters takes of them.
+/// The bytes that the longest ASCII identifier takes in a digest.
 const MAX_TOKEN_BYTES: usize = 68;
 
 fn is_word_byte(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || !byte.is_ascii()
 }
 
-/// The words, quoted texts and signs, as ranges of bytes. The `...` of a digest is one token.
+/// Returns the byte ranges of the words, quoted strings and punctuation. The `...` of a digest is
+/// one token.
 fn ranges(text: &str) -> Vec<Range<usize>> {
     let bytes = text.as_bytes();
     let mut splitter = Splitter::default();
@@ -57,7 +58,7 @@ pub(super) fn tokens(text: &str) -> Vec<&str> {
     ranges(text).into_iter().map(|range| &text[range]).collect()
 }
 
-/// The only statement of the text, without comments and so without optimizer hints.
+/// Returns the only statement of the text, without comments and so without optimizer hints.
 pub(super) fn single(text: &str) -> Result<String> {
     let mut all = without_comments(text).into_iter().filter(|part| !part.trim().is_empty());
     let statement = all.next().unwrap_or_default();
@@ -70,14 +71,14 @@ pub(super) fn single(text: &str) -> Result<String> {
     Ok(statement.trim().into())
 }
 
-/// Whether the digest is so long that the server may have dropped its end. What is left can be
-/// valid SQL with quite another plan.
+/// Whether the digest is so long that the server may have dropped its end. The remainder can be
+/// valid SQL with a very different plan.
 pub(super) fn may_be_cut(digest: &str) -> bool {
     let size = |token: &str| if token.starts_with('`') { token.len() + 2 } else { 2 };
     tokens(digest).into_iter().map(size).sum::<usize>() + MAX_TOKEN_BYTES > MAX_DIGEST_BYTES
 }
 
-/// A digest has `?` for one value, and `?, ...` or `(...)` for several.
+/// Finds the placeholders. A digest has `?` for one value, and `?, ...` or `(...)` for several.
 pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
     let ranges = ranges(text);
     let tokens = tokens(text);
@@ -95,7 +96,8 @@ pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
     found
 }
 
-/// The query that finds the same rows as the statement, and whether the statement changes them.
+/// Returns the query that finds the same rows as the statement, and whether the statement changes
+/// them.
 pub(super) fn as_query(text: &str) -> Result<(String, bool)> {
     let ranges = ranges(text);
     let tokens = tokens(text);
@@ -103,7 +105,8 @@ pub(super) fn as_query(text: &str) -> Result<(String, bool)> {
         return Err(failures::not_a_query());
     }
     let top = top_level(&tokens);
-    // The first place from `start` on where `first` is followed by `second`, if that is given.
+    // Finds the first top-level token from `start` on that is one of `first`, and is followed by
+    // `second` if that is given.
     let find = |start: usize, first: &[&str], second: Option<&str>| {
         let is_followed = |at: usize| {
             second.is_none_or(|word| tokens.get(at + 1).is_some_and(|next| is_any(next, &[word])))

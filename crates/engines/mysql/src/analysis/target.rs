@@ -4,14 +4,14 @@ use crate::connect::{Session, ident, literal};
 use mainstay_drivers::Result;
 use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
 
-/// Of a longer value, the index gets only the beginning. Three such columns fit into InnoDB's limit
-/// of 3,072 bytes.
+/// A longer column gets a prefix index. Three columns of this length fit into InnoDB's limit of
+/// 3,072 bytes.
 const MAX_KEY_CHARS: u64 = 255;
-/// Types that have no ordinary index, or whose names end so.
+/// The endings of the names of types that cannot have an ordinary index.
 const UNINDEXED: [&str; 8] =
     ["json", "vector", "geometry", "point", "linestring", "polygon", "collection", "set"];
 
-/// `None` if there is no such table.
+/// Reads a table's estimated rows and its indexable columns. `None` if there is no such table.
 pub(super) async fn read(
     session: &mut Session,
     database: &str,

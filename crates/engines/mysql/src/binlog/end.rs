@@ -1,4 +1,4 @@
-//! The last transactions in the binary logs of a data directory.
+//! Reads the last transactions from the binary logs of a data directory.
 
 use super::{
     events::statement,
@@ -8,19 +8,20 @@ use mainstay_drivers::{Result, files};
 use std::path::{Path, PathBuf};
 
 const QUERY: u8 = 2;
-/// A commit, a prepared XA transaction, and a compressed transaction.
+/// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const LAST_EVENTS: [u8; 3] = [16, 38, 40];
 const INSIDE_A_TRANSACTION: [&[u8]; 4] = [b"BEGIN", b"XA START", b"XA END", b"SAVEPOINT"];
 
-/// The types of events that differ between the servers.
+/// The event types that differ between MariaDB and MySQL.
 pub(crate) struct Kinds {
-    /// It lists the transactions of earlier files.
+    /// The type of the event that lists the GTIDs of earlier files.
     pub list: u8,
+    /// The type of the event that begins a transaction.
     pub gtid: u8,
 }
 
-/// Reads the newest log that has its list, and returns that. `note` gets the server and the GTID
-/// event of each whole transaction.
+/// Reads the newest log that has its GTID list, and returns the body of that event. `visit` gets
+/// the server ID and the GTID event of each complete transaction in the log.
 pub(crate) fn read(
     data: &Path,
     kinds: &Kinds,

@@ -8,36 +8,36 @@ use mainstay_model::Error;
 use std::path::Path;
 
 const QUERY: u8 = 2;
-/// Rows of a table follow.
+/// The type of the event that precedes a table's row events.
 const TABLE_MAP: u8 = 19;
-/// A transaction begins.
+/// The type of the event that begins a transaction.
 pub(crate) const GTID: u8 = 162;
-/// The last transaction of each server before this file.
+/// The type of the event with the last GTID of each server before this file.
 pub(crate) const GTID_LIST: u8 = 163;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Transaction {
-    /// Where it begins in the file.
+    /// The offset in the file.
     pub at: u64,
     pub second: i64,
     pub gtid: Gtid,
     /// The error with which its statement failed after it had changed something.
     pub error: Option<u16>,
-    /// `DROP TABLE present, absent` fails, drops one table, and is logged with both names and
-    /// without an error.
+    /// Whether the statement drops several objects. `DROP TABLE present, absent` fails and drops
+    /// one table, but is logged with both names and without an error.
     pub drops_several: bool,
     pub has_rows: bool,
     pub xa: Option<Xa>,
 }
 
-/// An XA transaction is logged in two halves. Each has a checksum of its id here.
+/// The two halves in which an XA transaction is logged, each with a checksum of its XID.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Xa {
     Prepared(u32),
     Ended(u32),
 }
 
-/// A file, or a part of one.
+/// The content of a binary log, or of a part of one.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Events {
     before: Option<Gtid>,
@@ -45,14 +45,14 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// The number of the last transaction before the file. The first file of a server does not know
-    /// it.
+    /// Returns the number of the last transaction before the file. A server's first file has no
+    /// GTID list, so its first transaction is used then.
     pub fn previous_number(&self) -> Option<u64> {
         let first = self.transactions.first().map(|t| t.gtid.number.saturating_sub(1));
         self.before.map(|gtid| gtid.number).or(first)
     }
 
-    /// The last transaction up to its end.
+    /// Returns the last GTID up to the end of these events.
     pub fn last(&self) -> Option<Gtid> {
         self.transactions.last().map(|t| t.gtid).or(self.before)
     }
@@ -65,7 +65,7 @@ impl Events {
     }
 }
 
-/// From one event to the end of another.
+/// Reads the events between two offsets.
 pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
     let mut events = Events::default();
     let noted = walk(path, (from, to), &[QUERY, GTID, GTID_LIST], |event| {
@@ -77,9 +77,9 @@ pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
         .map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
 }
 
-/// Of the body of a [`GTID_LIST`].
+/// Parses the body of a [`GTID_LIST`] event.
 pub(crate) fn listed(body: &[u8]) -> Vec<Gtid> {
-    // Its four highest bits mean something else.
+    // The four highest bits of the count are flags.
     let count = number(body) & 0x0fff_ffff;
     let listed = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
     listed
@@ -105,7 +105,7 @@ fn note(events: &mut Events, event: &Event<'_>) {
         });
     } else if let Some(last) = events.transactions.last_mut() {
         last.has_rows |= event.kind == TABLE_MAP;
-        // After the session, the duration and the length of the database's name.
+        // The error code follows the thread ID, the duration and the length of the database's name.
         if let (QUERY, Some(&[low, high])) = (event.kind, body.get(9..11)) {
             last.error =
                 last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
@@ -114,13 +114,14 @@ fn note(events: &mut Events, event: &Event<'_>) {
     }
 }
 
-/// After the fixed part come the session's variables, and the name of the database with a zero.
+/// Returns the statement of a query event. It follows the fixed part, the session's variables, and
+/// the database's name with a NUL.
 pub(super) fn statement(body: &[u8]) -> Option<&[u8]> {
     let variables = u16::from_le_bytes(*body.get(11..)?.first_chunk()?);
     body.get(13 + usize::from(variables) + usize::from(body[8]) + 1..)
 }
 
-/// A comment may come first.
+/// Whether the statement is a `DROP` with a list of names. A comment may come first.
 fn drops_several(statement: &[u8]) -> bool {
     let text = String::from_utf8_lossy(statement).to_ascii_uppercase();
     text.contains(',')
@@ -130,8 +131,8 @@ fn drops_several(statement: &[u8]) -> bool {
             == Some("DROP")
 }
 
-/// After number and domain come flags, perhaps the id of a group commit, and the XA id: its format,
-/// two lengths and its two parts.
+/// Parses the XA part of a GTID event. After the number and the domain come flags, perhaps the ID
+/// of a group commit, and the XID: its format, two lengths and its two parts.
 fn xa(body: &[u8]) -> Option<Xa> {
     const IN_GROUP: u8 = 2;
     const PREPARED: u8 = 64;
@@ -142,7 +143,7 @@ fn xa(body: &[u8]) -> Option<Xa> {
     Some(if flags & PREPARED == 0 { Xa::Ended(id) } else { Xa::Prepared(id) })
 }
 
-/// Binary logs for tests.
+/// Builds binary logs for tests.
 #[cfg(test)]
 pub(super) mod written {
     use super::{super::walk::written as event, *};

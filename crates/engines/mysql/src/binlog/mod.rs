@@ -34,7 +34,8 @@ use mainstay_model::{
 use spool::{Format, Source, Span, SpoolProgress};
 use std::path::Path;
 
-/// A part of the archive is stored anew as it grows, so its files are to be small.
+/// The size of a binary log while it is archived. A growing log is stored again in each part of the
+/// archive, so it should be small.
 const FILE_BYTES: u64 = 16 << 20;
 
 const GONE: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
@@ -43,8 +44,8 @@ const OTHER_HISTORY: &str =
 
 #[async_trait]
 impl WalArchiver for MariaDb {
-    /// An archive begins with a new file, as the last one may be large. The server knows the size
-    /// until its next start.
+    /// Limits the size of binary logs until the server's next start. A new archive begins with a
+    /// new file, because the current one may be large.
     async fn ensure_archiving(
         &self,
         node: &Node,
@@ -110,7 +111,7 @@ impl WalArchiver for MariaDb {
     }
 }
 
-/// Each transaction has its number in the log.
+/// MariaDB's log has the sequence number of each transaction, so nothing needs to be counted.
 impl Format for MariaDb {
     fn read(&self, log: &Path, from: u64, to: u64, _before: Option<u64>) -> Result<Span> {
         let events = events::read(log, from, to)?;
@@ -118,20 +119,21 @@ impl Format for MariaDb {
     }
 }
 
-/// How far the spool has the log of the cluster's primaries.
+/// Returns the position up to which the spool has the binary logs of the cluster's primaries.
 pub(super) fn reached(spool: &Path) -> Result<Option<WalPosition>> {
     Ok(spool::list(spool)?.pop().or(spool::archived(spool)?).map(|log| log.last))
 }
 
+/// Reports that the archive cannot continue, because the primary's history has diverged.
 pub(super) fn other_history(position: WalPosition) -> SpoolEnd {
     SpoolEnd { position, at: None, broken: Some(OTHER_HISTORY.into()) }
 }
 
-/// The logs of a running server.
+/// The binary logs of a running server.
 pub(super) struct Logs {
-    /// All that was acknowledged until then is in them.
+    /// The logs have every transaction that was acknowledged by this time.
     at: Time,
-    /// Oldest first. The size of the last one ends with a transaction.
+    /// The files, oldest first. The size of the last one is at the end of a transaction.
     pub sources: Vec<Source>,
 }
 
@@ -146,7 +148,7 @@ impl Logs {
     }
 }
 
-/// Copies what is new in the logs, which are of this format.
+/// Copies the new part of the logs into the spool.
 pub(super) async fn take_over(
     node: &Node,
     spool: &Path,
@@ -175,7 +177,8 @@ pub(super) async fn take_over(
     }
 }
 
-/// A replay leaves the transactions their ids, and for that the isolated server has to have a log.
+/// Returns the node as it must be started. A replay keeps the GTIDs of its transactions, so an
+/// isolated server needs a binary log for it.
 pub(super) fn startable(node: &Node) -> Node {
     let archives_wal = match node.exposure {
         Exposure::Served => node.plan.archives_wal,

@@ -27,7 +27,8 @@ struct BinaryLog {
     bytes: u64,
 }
 
-/// Returns a sentence if logs were deleted that a reader needs.
+/// Purges logs down to the limit for the request's goal. Returns a message if a consumer may still
+/// need a purged log.
 pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
     if request.goal == CleanupLevel::DeleteSpare {
         admin(node).await?.run(DOING, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
@@ -65,7 +66,8 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     }
 }
 
-/// Oldest first. They are read from the disk, as a server that waits for space does not list them.
+/// Lists the logs, oldest first. They are read from the disk, because a server that waits for space
+/// does not list them.
 fn list(data: &Path) -> Result<Vec<BinaryLog>> {
     let index = files::read_to_string(data.join("binlog.index"))?;
     let log = |line: &str| {
@@ -75,8 +77,8 @@ fn list(data: &Path) -> Result<Vec<BinaryLog>> {
     Ok(index.lines().filter_map(log).collect())
 }
 
-/// How many of the oldest logs have to go so that the others fit into `limit`. The newest stays, as
-/// the server writes it.
+/// Returns how many of the oldest logs must be purged so that the others fit into `limit`. The
+/// newest stays, because the server is writing it.
 fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
     let mut rest: u64 = logs.iter().map(|log| log.bytes).sum();
     let mut count = 0;
@@ -87,6 +89,7 @@ fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
     count
 }
 
+/// Returns the consumers of the logs. The archive counts as having everything that is in its spool.
 fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
     let spooled =
         request.spool.map(super::reached).transpose()?.flatten().map(|position| position.bytes);
@@ -97,7 +100,7 @@ fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
     Ok(request.readers.iter().map(with_spool).collect())
 }
 
-/// How many of the oldest of these logs end at or before `reached`. The last one is not counted.
+/// Returns how many of the oldest logs end at or before `reached`. The last one is not counted.
 async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<usize> {
     let mut session = admin(node).await?;
     let mut count = 0;
@@ -108,7 +111,7 @@ async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<us
     Ok(count)
 }
 
-/// The position before the first transaction of a log.
+/// Returns the position before the first transaction of a log.
 async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result<u64> {
     let unknown = || {
         Error::unavailable(
@@ -134,8 +137,8 @@ async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result
     Ok(mysql::gtid::transactions(&session.one(DOING, &union).await?) * TRANSACTION_BYTES)
 }
 
-/// Names the readers that have not reached the oldest log, or all if the server does not tell where
-/// that begins.
+/// Returns a message that names the consumers that have not reached the oldest log. It names all if
+/// the server does not report where that log begins.
 async fn loss(node: &Node, oldest: &BinaryLog, readers: &[WalConsumer]) -> Option<String> {
     let start = match admin(node).await {
         Ok(mut session) => start_of(node, &mut session, oldest).await.unwrap_or(u64::MAX),

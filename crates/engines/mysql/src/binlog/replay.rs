@@ -31,17 +31,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Beside the restored databases until it was replayed.
+/// The directory inside the restored data where the logs are staged until they were replayed.
 const LAID: &str = "mainstay_replay";
 
-/// A transaction that changes nothing in a replay is not logged, and leaves its number to the next
-/// statement that is.
+/// Uses up a pending sequence number. A transaction that changes nothing in a replay is not logged,
+/// and would leave its number to the next logged statement.
 const USE_LAST_NUMBER: &str =
     "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
 
 pub(crate) const DOING: &str = "replaying its binary log";
 
-/// Where the logs lie that are to be replayed.
+/// Returns the directory of the logs that are to be replayed.
 pub(crate) fn laid(node: &Node) -> PathBuf {
     node.paths.data.join(LAID)
 }
@@ -50,8 +50,8 @@ pub(super) fn is_laid(node: &Node) -> bool {
     files::is_dir(laid(node))
 }
 
-/// Puts the newest state of each log into one directory. A part has whatever was in the one before
-/// it and grew.
+/// Moves the fetched logs into one directory. A later part of the archive has a longer copy of a
+/// log that grew, which replaces the earlier one.
 pub(super) async fn lay(node: &Node, fetched: &Path) -> Result<()> {
     let laid = laid(node);
     node.put_dir(&laid).await?;
@@ -75,21 +75,22 @@ fn move_all(fetched: &Path, laid: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What of a log is replayed: from one event to another, or to its end.
+/// A range of one log that is replayed. Without `to`, it goes to the end of the log.
 #[derive(Debug, PartialEq)]
 struct Step {
     log: PathBuf,
     from: u64,
     to: Option<u64>,
-    /// The errors that it may have. A step with any is one transaction.
+    /// The error codes that are ignored. A step with any is a single transaction.
     harmless: Vec<u16>,
 }
 
 #[derive(Debug, PartialEq)]
 struct BinlogReplayPlan {
     steps: Vec<Step>,
-    /// The last transaction that is in the data then, and when it was written, if it was replayed.
+    /// The last transaction in the data after the replay.
     last: Gtid,
+    /// The time of that transaction, or `None` if it is already in the backup.
     written: Option<Time>,
 }
 
@@ -101,7 +102,7 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let plan = tokio::task::spawn_blocking(move || plan(&from, base, goal.until))
         .await
         .map_err(Error::internal)??;
-    // Numbers go on from the backup's. The largest rows make the largest statements.
+    // Sequence numbers continue from the backup's. The largest rows need the largest statements.
     let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
     session
         .run_all(
@@ -140,7 +141,7 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     ))
 }
 
-/// The warning for a target within the `second` of the last transaction.
+/// Returns a warning if the target is within the `second` of the last transaction.
 fn past_the_target(second: Time, until: Time) -> Option<String> {
     let sentence = || {
         format!(
@@ -150,15 +151,15 @@ fn past_the_target(second: Time, until: Time) -> Option<String> {
     (until < second.plus_seconds(1)).then(sentence)
 }
 
-/// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The
-/// servers can pass over such changes only for all tables at once. That the log has no gap is
-/// checked in either case.
+/// Whether the replay must ignore missing rows. A backup has no rows of `MEMORY` tables, so the log
+/// may change rows that do not exist. The servers can ignore that only for all tables at once. The
+/// log is checked for gaps in either case.
 pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
     Ok(!crate::counts::memory_tables(session).await?.is_empty())
 }
 
-/// The ids of XA transactions that are prepared, as statements take them. Only their coordinator
-/// knows how they end.
+/// Returns the XIDs of the prepared XA transactions, as statements take them. Only their
+/// coordinator knows whether to commit them.
 async fn prepared(session: &mut Session) -> Result<Vec<String>> {
     let rows =
         session.rows(DOING, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
@@ -171,7 +172,7 @@ async fn prepared(session: &mut Session) -> Result<Vec<String>> {
     Ok(rows.iter().filter_map(id).collect())
 }
 
-/// All went well, up to this transaction of that time.
+/// Returns the check for a successful replay. `last` is the last replayed transaction and its time.
 pub(crate) async fn replayed(
     session: &mut Session,
     goal: ReplayTarget,
@@ -191,7 +192,8 @@ pub(crate) async fn replayed(
     Ok(Check::new("replay", true, detail))
 }
 
-/// The backup's last transaction. A replica that was seeded just before has it in a table only.
+/// Returns the backup's last GTID. A replica that was seeded just before the backup has it only in
+/// `gtid_slave_pos`.
 async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
     let applied = gtid::parse(&session.one(DOING, "SELECT @@gtid_slave_pos").await?);
     let known = last_of_copy(&node.paths.data).await.into_iter().chain(applied);
@@ -200,11 +202,11 @@ async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
     })
 }
 
-/// The server notes seconds. What was written in the last one before `until` is taken, and nothing
-/// of a later one.
+/// Plans the replay. The log has whole seconds, so the last second that begins before `until` is
+/// replayed in full, and nothing later.
 ///
-/// A log is replayed up to where the next one begins. A crash may leave a piece of a transaction at
-/// its end, and after a promotion the new primary's log begins with what the old one's ended with.
+/// A log is replayed up to where the next one begins. A crash may leave a partial transaction at
+/// its end, and after a promotion the new primary's log overlaps the end of the old one's.
 fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
     let end = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
     let logs = logs(laid)?;
@@ -253,11 +255,11 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
     Ok(plan)
 }
 
-/// The errors that a replay of this transaction may have: the one that it had at first, or that
-/// there is nothing to commit. That is so for an XA transaction `without_rows`, which has changed
-/// only tables without transactions: their rows are logged apart from it.
+/// Returns the errors that a replay of this transaction may have: its original error, or that there
+/// is nothing to commit. The latter happens to an XA transaction in `without_rows`. It has changed
+/// only non-transactional tables, whose rows are logged separately.
 fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
-    /// There is no table, view or sequence of that name, or it is of another kind.
+    /// The errors for a table, view or sequence that does not exist or is of another kind.
     const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
     const XA_UNKNOWN: u16 = 1397;
     const XA_ROLLED_BACK: u16 = 1402;
@@ -278,7 +280,7 @@ fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
     Ok((log, events))
 }
 
-/// Oldest first.
+/// Lists the binary logs in a directory, oldest first.
 pub(crate) fn logs(laid: &Path) -> Result<Vec<PathBuf>> {
     let mut logs =
         files::read_dir(laid)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
@@ -292,7 +294,8 @@ pub(crate) fn missing(after: &str) -> Error {
     Error::integrity(sentence).with_code(ErrorCode::LogMissing)
 }
 
-/// The backup was made of a primary that was lost right after, with its last transactions.
+/// Returns the error for a backup of a primary that failed right afterwards, and whose last
+/// transactions the cluster lost.
 pub(crate) fn lost(last: &str) -> Error {
     let sentence = format!(
         "the backup has transaction {last}, which its cluster lost when another node became the primary"
@@ -302,8 +305,8 @@ pub(crate) fn lost(last: &str) -> Error {
         .with_code(ErrorCode::LogDoesNotFollow)
 }
 
-/// One client for these steps, which have the same harmless errors. Its error is the one that says
-/// what went wrong.
+/// Replays steps that have the same harmless errors through one client. The client's error is
+/// reported first, because it explains a failure of `mariadb-binlog`.
 async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
     let login = LoginFile::for_admin(node).await?;
     let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
@@ -331,6 +334,7 @@ async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
     read
 }
 
+/// Writes the steps as SQL with `mariadb-binlog`.
 async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
     for step in steps {
         let mut args = vec![
@@ -369,7 +373,7 @@ mod tests {
         Time::from_micros(micros)
     }
 
-    /// Transactions are written in the second of their number.
+    /// Writes three logs. Each transaction is written in the second of its number.
     fn logs() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let old = log(&gtids(7, 2..=2), &gtids(7, 3..=5));

@@ -15,19 +15,23 @@ use std::{
 };
 
 const LIST: &str = "list.json";
-/// In a spool that continues an archive: the last log of that, without its file.
+/// In a spool that continues an archive, this file describes the archive's last log, which is not
+/// in the spool.
 const ARCHIVED: &str = "archived.json";
-/// A look takes over about as much, so that it ends.
+/// One call copies about this many bytes at most, so that it ends soon.
 const AT_ONCE: u64 = 1 << 30;
 
+/// A copy of a binary log in the spool, as `list.json` stores it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Log {
     number: u32,
-    /// Where it comes from, and what it is called there.
+    /// The node that the log comes from.
     node: NodeId,
+    /// The log's name on that node.
     file: String,
-    /// How many transactions come before it, and the last one in it.
+    /// The number of transactions before the log.
     pub from: u64,
+    /// The last transaction up to the log's end.
     pub last: WalPosition,
     pub bytes: u64,
 }
@@ -37,12 +41,12 @@ impl Log {
         name(self.number)
     }
 
-    /// How many transactions there are up to its end.
+    /// Returns the number of transactions up to the log's end.
     fn to(&self) -> u64 {
         self.last.bytes / TRANSACTION_BYTES
     }
 
-    /// Whether it is a copy of this one, or of its beginning.
+    /// Whether this is a copy of `source`, or of its beginning.
     fn is_of(&self, node: &NodeId, source: &Source) -> bool {
         self.node == *node && self.file == source.file && self.bytes <= source.bytes
     }
@@ -59,33 +63,33 @@ pub(crate) struct Source {
     pub bytes: u64,
 }
 
-/// What a part of a log has. Transactions are counted through, from the first one that the cluster
-/// ever had.
+/// The transactions in a part of a log. They are counted from the cluster's first transaction.
 pub(crate) struct Span {
-    /// How many transactions come before it; `None` where the log does not tell.
+    /// The number of transactions before the part, or `None` if the log does not show it.
     pub from: Option<u64>,
-    /// The last one up to its end.
+    /// The last transaction up to the part's end.
     pub last: Option<WalPosition>,
 }
 
-/// How a server writes its logs.
+/// Reads one vendor's binary logs.
 pub(crate) trait Format {
-    /// From one event to the end of another. `before` is how many transactions come before it,
-    /// where it is not the first event.
+    /// Reads the events between two offsets. `before` is the number of transactions before `from`,
+    /// unless that is the start of the log.
     fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span>;
 }
 
 #[derive(Debug, PartialEq)]
 pub(super) enum SpoolProgress {
-    /// Up to that transaction, which is the node's last one, or not yet.
+    /// The spool has the logs up to `to`. `is_all` says whether that is the node's last
+    /// transaction.
     Up { to: WalPosition, is_all: bool },
-    /// What comes after the spool's last transaction is not in these logs.
+    /// The node's logs lack the transactions that follow the spool's last one.
     Gone,
-    /// The node has less of a log than was copied: a crash of its host took the end.
+    /// A log on the node is shorter than its copy, because a crash of the host lost its end.
     Cut,
 }
 
-/// Those that are still there, oldest first.
+/// Returns the logs that are still in the spool, oldest first.
 pub(super) fn list(spool: &Path) -> Result<Vec<Log>> {
     Ok(read(spool, LIST)?
         .into_iter()
@@ -97,7 +101,8 @@ pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
     Ok(read(spool, ARCHIVED)?.pop())
 }
 
-/// Logs are numbered on from the archive's last one, as a replay takes them in that order.
+/// Makes the spool continue an archive. Its logs are numbered on from the archive's last one,
+/// because a replay takes them in that order.
 pub(super) fn resume(
     spool: &Path,
     node: &NodeId,
@@ -128,7 +133,7 @@ fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
     }
 }
 
-/// Takes over what is new in the node's logs, which lie in `data` and are in order.
+/// Copies the new part of the node's logs into the spool. `sources` are in `data`, oldest first.
 pub(super) fn take_over(
     spool: &Path,
     node: &NodeId,
@@ -185,8 +190,8 @@ pub(super) fn take_over(
     Ok(SpoolProgress::Up { to: last.last.clone(), is_all })
 }
 
-/// The first of the node's logs that holds anything new. A spool begins with the newest one. After
-/// a promotion the logs of the new primary overlap with those of the old one.
+/// Returns the index of the node's first log that has anything new. A new spool begins with the
+/// newest log. After a promotion, the new primary's logs overlap those of the old one.
 fn go_on(
     last: Option<&Log>,
     node: &NodeId,
@@ -207,8 +212,8 @@ fn go_on(
     Ok(None)
 }
 
-/// How many transactions come before a copied log, and the last one in it. What of it was `known`
-/// is not read again.
+/// Returns the number of transactions before a copied log, and the last one in it. The part that is
+/// already `known` is not read again.
 fn span(
     copy: &Path,
     source: &Source,
@@ -229,7 +234,8 @@ fn span(
     Ok((known.from, found.last.unwrap_or(known.last)))
 }
 
-/// What an interrupted call has written beyond `from` is written again.
+/// Appends the bytes between two offsets to the copy. Anything that an interrupted call wrote
+/// beyond `from` is overwritten.
 fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
     let mut source = files::open(source)
         .map_err(|e| Error::from(e).context(format!("opening {}", source.display())))?;

@@ -8,23 +8,23 @@ use std::{
     path::Path,
 };
 
-/// Where the first event is, after the magic number.
+/// The offset of the first event, after the magic number.
 pub(crate) const START: u64 = 4;
 
 const HEAD: usize = 19;
 
 pub(crate) struct Event<'a> {
-    /// Where it begins in the file.
+    /// The offset in the file.
     pub at: u64,
     pub second: u32,
     pub kind: u8,
     pub server: u32,
-    /// Empty where its kind was not asked for. A checksum may be at its end.
+    /// Empty unless the event's type was requested. It may end with a checksum.
     pub body: &'a [u8],
 }
 
-/// Passes on all events from one place to another, until `note` wants no more. Those of the kinds
-/// in `wanted` have their bodies.
+/// Calls `visit` for each event between two offsets, until it returns `false`. Only events of the
+/// types in `wanted` have their bodies.
 pub(crate) fn walk(
     path: &Path,
     (from, to): (u64, u64),
@@ -39,7 +39,7 @@ pub(crate) fn walk(
         let mut head = [0; HEAD];
         log.read_exact(&mut head)?;
         let size = u64::from(number(&head[9..]));
-        // A crash of the server leaves a piece of an event at the end of the file.
+        // A crash of the server may leave a partial event at the end of the file.
         if size < HEAD as u64 || at + size > to {
             break;
         }
@@ -72,7 +72,7 @@ pub(crate) fn long(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// Events for tests.
+/// Encodes an event, for tests.
 #[cfg(test)]
 pub(crate) fn written(kind: u8, second: u32, server: u32, body: &[u8]) -> Vec<u8> {
     let size = (HEAD + body.len()) as u32;

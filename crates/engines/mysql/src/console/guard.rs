@@ -20,7 +20,7 @@ End each statement with a semicolon; it can span several lines. DELIMITER // cha
   \\l, SHOW DATABASES;            lists databases
   \\c NAME, USE NAME;             changes to another database";
 
-/// Why a statement is not asked.
+/// Returns the reason if the statement is refused.
 pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -48,7 +48,7 @@ pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
     }
 }
 
-/// A line of its own that is no SQL.
+/// Whether the line is a console command and not SQL.
 pub(super) fn is_command(line: &str) -> bool {
     line.trim_start().starts_with('\\') || ["exit", "quit", "help"].contains(&word(line).as_str())
 }
@@ -75,6 +75,7 @@ fn word(line: &str) -> String {
     line.trim().trim_end_matches(';').trim_end().to_ascii_lowercase()
 }
 
+/// Runs a console command.
 pub(super) async fn command(line: &str, to: &mut dyn ConsoleSink) -> Result<()> {
     match word(line).as_str() {
         "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
@@ -89,7 +90,8 @@ pub(super) async fn command(line: &str, to: &mut dyn ConsoleSink) -> Result<()> 
     }
 }
 
-/// All of a table or more than that. Changes of tables end a transaction and cannot be rolled back.
+/// Whether the statement irreversibly deletes a whole table or database. DDL commits implicitly and
+/// cannot be rolled back.
 pub(super) fn deletes(statement: &str, in_transaction: bool) -> bool {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -100,7 +102,7 @@ pub(super) fn deletes(statement: &str, in_transaction: bool) -> bool {
     }
 }
 
-/// The words of a statement in lower case, without its comments.
+/// Returns the words of a statement in lower case, without its comments.
 fn words(statement: &str) -> Vec<String> {
     let text = split::without_comments(statement).join(" ").to_ascii_lowercase();
     text.split(|c: char| !c.is_alphanumeric() && c != '_')

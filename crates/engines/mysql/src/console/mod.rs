@@ -33,10 +33,10 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// Rows and bytes that are passed on together.
+/// Rows are sent in batches of at most about this many rows and [`BATCH_BYTES`].
 const BATCH_ROWS: usize = 100;
 const BATCH_BYTES: usize = 64 << 10;
-/// A row that is larger is passed over.
+/// A larger row is skipped.
 const ROW_BYTES: usize = 2 << 20;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
@@ -142,7 +142,7 @@ impl ConsoleSession for MySqlConsole {
         self.splitter.clear();
     }
 
-    /// What can still be rolled back is not asked about.
+    /// A `DELETE` that can still be rolled back needs no confirmation.
     fn is_destructive(&self, statement: &str) -> bool {
         guard::deletes(statement, self.in_transaction)
     }
@@ -182,7 +182,8 @@ impl ConsoleSession for MySqlConsole {
         to.send(end).await
     }
 
-    /// The server says nothing between statements, not even that it goes; so it is looked at.
+    /// Polls whether the session still exists, because the server sends nothing between statements,
+    /// not even when it disconnects.
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
             sleep(LOOK_EVERY).await;
@@ -209,13 +210,13 @@ impl ConsoleSession for MySqlConsole {
     }
 }
 
-/// What only MariaDB says of itself.
+/// Reads `@@in_transaction`, which only MariaDB has.
 async fn says_transaction(conn: &mut MySqlConnection) -> Result<bool> {
     const INTERRUPTED: u16 = 1317;
     loop {
         match raw_sql("SELECT @@in_transaction").fetch_one(&mut *conn).await {
             Ok(state) => return Ok(cells(&state).first().and_then(Option::as_deref) == Some("1")),
-            // A request to cancel that came too late for the statement before.
+            // A cancel request came too late for the previous statement, and hit this query.
             Err(e) if server_error(&e).is_some_and(|(code, _)| code == INTERRUPTED) => {}
             Err(e) => return Err(lost(e)),
         }
@@ -239,7 +240,8 @@ impl From<Error> for StatementFailure {
     }
 }
 
-/// Passes on what a statement says, as it comes. A procedure may give several results.
+/// Runs a statement and sends its results as they arrive. A procedure may return several result
+/// sets.
 async fn answer(
     conn: &mut MySqlConnection,
     statement: &str,
@@ -284,8 +286,8 @@ async fn answer(
     }
     drop(parts);
     if counted.is_none() && affected == 0 {
-        // A result without rows says nothing of its columns; the statement does, where it can be
-        // prepared.
+        // An empty result set shows no columns, so they are taken from the prepared statement if
+        // possible.
         let prepared = conn.prepare(statement).await.ok().filter(|s| !s.columns().is_empty());
         if let Some(prepared) = prepared {
             to.send(ConsoleOutput::Columns {
@@ -314,7 +316,7 @@ fn column(of: &MySqlColumn) -> ConsoleColumn {
     ConsoleColumn { name: of.name().into(), r#type: Some(name), numeric }
 }
 
-/// Shortened for a screen, where a value that is longer says so, or in full.
+/// Returns a row's values. Unless `is_full`, a long value is shortened and shows its full size.
 fn values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
     let short = |value: String| match value.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) if !is_full => {
@@ -325,14 +327,15 @@ fn values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
     cells(row).into_iter().map(|value| value.map(short)).collect()
 }
 
-/// A way to the statement that runs.
+/// Identifies the console's connection, so that an administrator session can inspect it or cancel
+/// its statement.
 struct Handle {
     node: Node,
     id: String,
 }
 
 impl Handle {
-    /// MySQL tells that to its administrator alone.
+    /// Whether the session has an open transaction. MySQL shows that only to its administrator.
     async fn is_in_transaction(&self, conn: &mut MySqlConnection) -> Result<bool> {
         if dialect(&self.node).has_in_transaction {
             return says_transaction(conn).await;

@@ -53,7 +53,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
     Ok(BackupContents { partial: false, databases, items })
 }
 
-/// Readers of the file learn from the error that it is not complete.
+/// Writes a table to `output`. After an error the file is incomplete, which only that error shows.
 pub(super) async fn export(
     source: &Node,
     name: &str,
@@ -69,7 +69,7 @@ pub(super) async fn export(
     }
 }
 
-/// What a file begins and ends with.
+/// The statements at the start and at the end of an SQL file.
 const FILE_SETTINGS: [&str; 2] = [
     "SET NAMES utf8mb4;
 SET @old_sql_mode = @@sql_mode, @old_time_zone = @@time_zone, @old_foreign_key_checks = @@foreign_key_checks;
@@ -78,7 +78,8 @@ SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00'
 SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @old_foreign_key_checks;\n",
 ];
 
-/// For the engine's client. Triggers belong to whoever loads the file.
+/// Writes a table as SQL for the engine's client. Its triggers will belong to the user who loads
+/// the file.
 async fn statements(
     session: &mut Session,
     source: &Node,
@@ -110,7 +111,8 @@ async fn statements(
             .stream(select(columns.iter().map(Column::exact), &full(database, name)))
             .map_err(unread)?;
         while let Some(row) = rows.try_next().await.map_err(unread)? {
-            // Only texts have these. The client refuses a NUL, and drops a CR before a line end.
+            // Only strings contain these characters. The client refuses a NUL, and drops a CR
+            // before a line end.
             let row = written(&row, &columns)
                 .replace('\0', "\\0")
                 .replace('\r', "\\r")
@@ -156,7 +158,7 @@ async fn rows(session: &mut Session, table: &Table<()>, output: File) -> Result<
     Ok(output.flush().await?)
 }
 
-/// Nothing is null, and an empty text is in quotes.
+/// Formats a line of CSV. NULL is an empty field, and an empty string is in quotes.
 fn line<'a>(values: impl Iterator<Item = Option<Cow<'a, [u8]>>>) -> Vec<u8> {
     let mut line = vec![];
     for value in values {

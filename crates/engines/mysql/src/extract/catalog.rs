@@ -16,25 +16,26 @@ const DOING: &str = "reading the definitions";
 pub(crate) struct Table {
     pub engine: String,
     pub is_sequence: bool,
-    /// It keeps the history of its rows.
+    /// Whether the table is system-versioned, and so keeps the history of its rows.
     pub is_versioned: bool,
-    /// As the server estimates it.
+    /// The size, as the server estimates it.
     pub bytes: u64,
     /// The next value of its auto-increment column.
     pub counter: Option<u64>,
-    /// When it was last written to or redefined, in seconds of the server's clock. The server may
+    /// The time of the last write or redefinition, in seconds of the server's clock. The server may
     /// have forgotten a write.
     pub changed_at: u64,
 }
 
 impl Table {
-    /// Tables of these engines show the rows of other tables, and write to those.
+    /// Whether the table stores rows itself. MERGE and FEDERATED tables read and write those of
+    /// other tables.
     pub fn has_rows(&self) -> bool {
         !["MRG_MyISAM", "FEDERATED"].iter().any(|engine| self.engine.eq_ignore_ascii_case(engine))
     }
 }
 
-/// Those of a database by their names, or `only` one.
+/// Returns the tables of a database by name, or `only` one of them.
 pub(crate) async fn tables(
     session: &mut Session,
     database: &str,
@@ -61,6 +62,7 @@ pub(crate) async fn tables(
     Ok(session.rows("listing the tables", &all).await?.into_iter().filter_map(table).collect())
 }
 
+/// Returns the condition that selects a database, or `only` one table of it.
 pub(super) fn within(schema: &str, database: &str, table: &str, only: Option<&str>) -> String {
     format!(
         "{schema} = {}{}",
@@ -69,12 +71,13 @@ pub(super) fn within(schema: &str, database: &str, table: &str, only: Option<&st
     )
 }
 
-/// Where the objects of a kind are listed.
+/// Describes where `information_schema` lists the objects of one kind.
 struct CatalogQuery {
     name: &'static str,
     from: &'static str,
-    /// The columns with their database, their table and their own name.
+    /// The columns with an object's database, table and name.
     keys: [&'static str; 3],
+    /// The columns that are compared.
     definition: &'static str,
 }
 
@@ -98,8 +101,8 @@ const fn of_database(
     CatalogQuery { name, from, keys: [schema, NONE, key], definition }
 }
 
-/// Definers are not compared, as everything belongs to the cluster's user. Nor are the names of
-/// checks, which follow their table's.
+/// The objects that are compared. Definers are left out, because everything belongs to the
+/// cluster's user. So are the names of checks, which are derived from their table's name.
 const KINDS: [CatalogQuery; 12] = [
     of_table("table", "TABLES WHERE TABLE_TYPE <> 'VIEW' AND", NONE, "TABLE_TYPE, ENGINE, TABLE_COLLATION, TABLE_COMMENT"),
     of_table(
@@ -176,7 +179,7 @@ const CHECKS_OF_MYSQL: CatalogQuery = of_table(
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Object {
-    /// Empty for what belongs to no table.
+    /// Empty for an object that belongs to no table.
     pub table: String,
     pub kind: &'static str,
     pub name: String,
@@ -194,13 +197,13 @@ impl std::fmt::Display for Object {
     }
 }
 
-/// Each object with the parts of its definition.
+/// The objects of a database, each with the parts of its definition.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Catalog(pub BTreeMap<Object, BTreeSet<String>>);
 
 impl Catalog {
-    /// Of a whole database, or `only` of one table, which is then listed under the second name.
-    /// `node` tells the engine.
+    /// Reads a whole database. With `only`, it reads the table of the first name, and lists it
+    /// under the second. `node` selects the dialect.
     pub async fn read(
         session: &mut Session,
         node: &Node,
@@ -241,7 +244,7 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// A sentence for each object that the `copy` lacks or defines in another way.
+    /// Returns a message for each object that `copy` lacks or defines differently.
     pub fn lacking_in(&self, copy: &Catalog) -> Vec<String> {
         let sentence = |(object, theirs): (&Object, &BTreeSet<String>)| {
             let Some(ours) = copy.0.get(object) else {
@@ -249,7 +252,7 @@ impl Catalog {
             };
             let [theirs, ours] =
                 [theirs, ours].map(|parts| parts.iter().cloned().collect::<Vec<_>>().join(", "));
-            // Of long definitions, the part where they begin to differ.
+            // A long definition is shown from just before its first difference.
             let same = theirs
                 .chars()
                 .zip(ours.chars())
@@ -268,7 +271,7 @@ impl Catalog {
         self.0.iter().filter_map(sentence).collect()
     }
 
-    /// What this has and the `other` does not.
+    /// Returns the objects that `other` lacks.
     pub fn beyond<'a>(&'a self, other: &'a Catalog) -> impl Iterator<Item = &'a Object> {
         self.0.keys().filter(|object| !other.0.contains_key(object))
     }

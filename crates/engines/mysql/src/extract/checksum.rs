@@ -1,8 +1,9 @@
-//! A checksum of the rows of a table, in whatever order they are: the sum of the first 64 bits of
-//! each row's SHA-256.
+//! A checksum of a table's rows that does not depend on their order: the sum of the first 64 bits
+//! of each row's SHA-256.
 //!
-//! The server computes it, in a session with [`SETTINGS`](super::SETTINGS), from texts that are the
-//! same in all versions. `CHECKSUM TABLE` depends on the version and on the row format.
+//! The server computes it, in a session with [`COPY_SETTINGS`](super::COPY_SETTINGS), from strings
+//! that are the same in all versions. `CHECKSUM TABLE` depends on the version and on the row
+//! format.
 
 use super::{
     full,
@@ -17,7 +18,7 @@ const DOING: &str = "comparing the rows";
 pub(crate) struct Checksum {
     pub rows: u64,
     sum: String,
-    /// With the database, in quotes.
+    /// The quoted name with the database.
     table: String,
     columns: Vec<Column>,
 }
@@ -41,7 +42,7 @@ impl Checksum {
         Ok(Checksum { rows, sum: answer.next().unwrap_or_default(), table, columns })
     }
 
-    /// How the `copy` differs from this original, as the rest of a sentence about the table.
+    /// Describes how `copy` differs from this original, as the rest of a sentence about the table.
     pub fn brief_difference(&self, copy: &Checksum) -> Option<String> {
         let theirs = self.names();
         let ours = copy.names();
@@ -60,8 +61,8 @@ impl Checksum {
         (self.sum != copy.sum).then(|| "has other values than its copy".into())
     }
 
-    /// The same with the columns that differ, for which both tables are read again in the sessions
-    /// of their checksums.
+    /// Describes the difference, and names the columns that differ. For that, both tables are read
+    /// again in the sessions of their checksums.
     pub async fn difference(
         &self,
         copy: &Checksum,
@@ -103,8 +104,8 @@ fn sum(columns: &[Column]) -> String {
     format!("SUM(CAST(CONV(LEFT(SHA2(CONCAT_WS(',', ''{values}), 256), 16), 16, 10) AS UNSIGNED))")
 }
 
-/// Has no comma, and is short: functions return null in place of a text that is longer than
-/// `max_allowed_packet`.
+/// Returns an expression for a column's value as a string without commas. The string is short,
+/// because functions return NULL for a result that is longer than `max_allowed_packet`.
 fn text(column: &Column) -> String {
     let name = ident(&column.name);
     match column.kind.as_str() {
@@ -112,8 +113,8 @@ fn text(column: &Column) -> String {
         | "time" | "datetime" | "timestamp" | "inet4" | "inet6" | "uuid" => {
             format!("CAST({name} AS CHAR)")
         }
-        // All eight bytes: MySQL rounds a long number that it casts to a text. The sum has no
-        // negative zero.
+        // This gives all eight bytes, whereas MySQL rounds a long number that it casts to a string.
+        // Adding zero removes a negative zero.
         "float" | "double" => format!("HEX(ST_AsBinary(POINT({name} + 0e0, 0)))"),
         "bit" => format!("CAST(CAST({name} AS UNSIGNED) AS CHAR)"),
         "enum" | "set" => format!("CONCAT(CAST({name} AS UNSIGNED), ':', HEX(CONCAT({name})))"),

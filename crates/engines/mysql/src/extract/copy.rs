@@ -23,15 +23,15 @@ use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often a lock is waited for that a client has, and how long others may use the table in
-/// between.
+/// How often a statement is tried while a client holds a lock on its table.
 const LOCK_TRIES: usize = 10;
+/// The pause between those tries, in which clients can use the table.
 const BETWEEN: Duration = Duration::from_secs(3);
 
-/// What is added to a copy when all tables have their rows, perhaps under another name.
+/// The kinds of objects that are added once all tables have their rows, perhaps under another name.
 const LATER: [&str; 2] = ["foreign key", "trigger"];
 
-/// What a database has beside tables, and where it is listed.
+/// The kinds of objects that are not copied, each with the query that lists them.
 const OTHERS: [(&str, &str); 4] = [
     ("views", "SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA ="),
     (
@@ -42,18 +42,18 @@ const OTHERS: [(&str, &str); 4] = [
     ("events", "SELECT EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA ="),
 ];
 
-/// A table of the backup, the name that it is copied under, and the one that it gets.
+/// A table's name in the backup, the name of its copy while that is staged, and its final name.
 struct TableNames {
     table: String,
     copy: String,
     place: String,
 }
 
+/// Copies tables from one database of the backup into one database of the cluster.
 struct TableCopier<'a> {
     there: Session,
     here: Session,
     target: &'a Node,
-    /// The database in the backup, and the one that the copies are in.
     from: String,
     into: String,
     part: &'a ExtractSpec,
@@ -66,7 +66,7 @@ pub(super) async fn copy(
     part: &ExtractSpec,
     progress: &Progress,
 ) -> Result<CopiedItem> {
-    // What an interrupted call has left.
+    // An interrupted call may have left a partial copy.
     final_names::withdraw(target, part).await?;
     let mut there = there(source).await?;
     let (name, from, tables) = wanted(&mut there, database(target, part), part).await?;
@@ -98,7 +98,7 @@ pub(super) async fn copy(
     Ok(CopiedItem { name, rows, left_out })
 }
 
-/// What is copied, by its full name, the database that it is in, and its tables.
+/// Returns the full name of the requested table or database, its database, and the tables to copy.
 async fn wanted(
     there: &mut Session,
     own: &str,
@@ -133,7 +133,7 @@ async fn wanted(
     }
 }
 
-/// That a name is no table's, but a view's.
+/// Returns the error to report if the typed name is that of a view.
 async fn view(there: &mut Session, typed: &str) -> Result<Option<Error>> {
     let name = literal(&unquoted(typed));
     let views = format!(
@@ -147,6 +147,7 @@ async fn view(there: &mut Session, typed: &str) -> Result<Option<Error>> {
 }
 
 impl TableCopier<'_> {
+    /// Creates the target database if it is missing, and the copy's list table.
     async fn begin(&mut self) -> Result<()> {
         let database = ident(&self.into);
         let is_there = format!(
@@ -173,7 +174,8 @@ impl TableCopier<'_> {
         self.here.run(DOING, &format!("USE {database}")).await
     }
 
-    /// Returns the number of rows, which are the same on both sides.
+    /// Creates and fills the copy of a table, and compares both by checksum. Returns the number of
+    /// rows.
     async fn copy_table(&mut self, table: &TableNames, left_out: &mut Vec<String>) -> Result<u64> {
         let name = table.table.as_str();
         let to = full(&self.into, &table.copy);
@@ -230,8 +232,8 @@ impl TableCopier<'_> {
         }
     }
 
-    /// What the copy lacks of the table in the backup, and of the one that it replaces. Foreign
-    /// keys and triggers come later.
+    /// Returns a message for each definition that the copy lacks, compared with the backup's table
+    /// and with the table that it replaces. Foreign keys and triggers come later.
     async fn definitions(&mut self, table: &TableNames) -> Result<Vec<String>> {
         let name = table.table.as_str();
         let mut original =
@@ -241,7 +243,8 @@ impl TableCopier<'_> {
             let current =
                 Catalog::read(&mut self.here, self.target, &self.into, Some([&table.place, name]))
                     .await?;
-            // An earlier copy has given those other names.
+            // An earlier copy may have renamed the foreign keys and triggers, so only their number
+            // counts.
             let is_renamed = |kind: &str| {
                 let [now, then] = [&current, &original]
                     .map(|all| all.0.keys().filter(|object| object.kind == kind).count());
@@ -260,8 +263,9 @@ impl TableCopier<'_> {
         Ok(left_out)
     }
 
-    /// The statement that creates the copy. A table that is made like another one has all but its
-    /// foreign keys, and names of its own for constraints, which have to differ within a database.
+    /// Returns the statement that creates the copy. It is read from a table made with `CREATE TABLE
+    /// … LIKE`, which has no foreign keys and has its own constraint names. Those must be unique in
+    /// a database.
     async fn create_statement(&mut self, table: &TableNames, from: &str) -> Result<String> {
         let like = full(&self.from, &table.copy);
         let drop = format!("DROP TABLE IF EXISTS {like}");
@@ -273,7 +277,8 @@ impl TableCopier<'_> {
         Ok(created)
     }
 
-    /// Those that refer to a copied table refer to its copy. The reply is what does not fit.
+    /// Adds the table's foreign keys. A key that refers to a copied table refers to its copy.
+    /// Returns a message for each key that the cluster refuses.
     async fn foreign_keys(
         &mut self,
         table: &TableNames,
@@ -297,7 +302,7 @@ impl TableCopier<'_> {
                 .find(|t| is_own && t.table == *referred)
                 .map_or(referred, |t| &t.copy);
             let to = full(if is_own { &self.into } else { schema }, copy);
-            // A name that the server made follows the table's.
+            // A generated name is derived from the table's name, so the server generates a new one.
             let keeps_name = !name.contains("_ibfk_") && !taken.contains(name);
             let constraint =
                 if keeps_name { format!("CONSTRAINT {} ", ident(name)) } else { String::new() };
@@ -310,7 +315,7 @@ impl TableCopier<'_> {
             ));
         }
         let alter = format!("ALTER TABLE {}", full(&self.into, &table.copy));
-        // Each change reads all rows, so one for all is tried first.
+        // Each `ALTER TABLE` reads all rows, so one statement for all keys is tried first.
         if keys.len() > 1 {
             let all: Vec<&str> = keys.iter().map(|(_, key)| key.as_str()).collect();
             if self.here.try_rows(&format!("{alter} {}", all.join(", "))).await.is_ok() {
@@ -326,7 +331,8 @@ impl TableCopier<'_> {
         Ok(left_out)
     }
 
-    /// They belong to the cluster's user, whoever defined them.
+    /// Creates the table's triggers for the cluster's user, whoever their definer was. Returns a
+    /// message for each that is left out.
     async fn triggers(&mut self, table: &TableNames) -> Result<Vec<String>> {
         let taken = format!(
             "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
@@ -357,7 +363,7 @@ impl TableCopier<'_> {
         Ok(left_out)
     }
 
-    /// What the cluster has against a statement that may fail.
+    /// Runs a statement that is allowed to fail, and returns a message if the cluster refuses it.
     async fn refused(&mut self, what: &str, statement: &str) -> Result<Option<String>> {
         let mut tries = 0;
         let e = loop {
@@ -378,7 +384,8 @@ impl TableCopier<'_> {
         }
     }
 
-    /// What else is in the database stays there.
+    /// Returns messages that name the database's views, sequences, routines and events, which are
+    /// not copied.
     async fn others(&mut self) -> Result<Vec<String>> {
         let mut left_out = vec![];
         for (what, query) in OTHERS {
@@ -392,8 +399,8 @@ impl TableCopier<'_> {
     }
 }
 
-/// Name, columns, the table and the columns that they refer to, and what happens when those change
-/// or go.
+/// Returns the query for a table's foreign keys: name, columns, the referenced database, table and
+/// columns, and the rules for updates and deletes.
 fn all_keys(database: &str, table: &str) -> String {
     let columns = |name: &str| {
         format!(

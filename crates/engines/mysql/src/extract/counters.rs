@@ -40,7 +40,7 @@ pub(super) async fn raise(
     }
 }
 
-/// The same for all tables and sequences of a database that both sides have.
+/// Advances the counters of all tables and sequences that both the source and the cluster have.
 pub(crate) async fn raise_all(
     there: &mut Session,
     here: &mut Session,
@@ -65,7 +65,7 @@ pub(crate) async fn raise_all(
             .filter_map(|number| number.parse::<i128>().ok())
             .collect::<Vec<_>>()[..]
         {
-            // It never sets a sequence back.
+            // `SETVAL` never moves a sequence back.
             here.run(DOING, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
         }
     }

@@ -13,17 +13,18 @@ use std::collections::BTreeMap;
 
 const DOING: &str = "reading the definitions";
 
-/// What may be printed wrongly of a column, in hexadecimal literals.
+/// The parts of a column's definition that the server may print wrongly, as hexadecimal literals.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ExactColumn {
     members: Option<String>,
     default: Option<String>,
 }
 
-/// Those columns of a table, by name.
+/// The columns of a table that have such parts, by name.
 pub(crate) type Columns = BTreeMap<String, ExactColumn>;
 
-/// By the names of the tables of a database, or of `only` one. `node` tells the engine.
+/// Reads the exact members and defaults by table name, for a database or `only` one table of it.
+/// `node` selects the dialect.
 pub(crate) async fn exact(
     session: &mut Session,
     node: &Node,
@@ -77,7 +78,7 @@ fn not_exact(table: &str, column: &str) -> Error {
         .with_hint("give the column a type and a default without emoji, binary values or '?'")
 }
 
-/// An error that names a column of the `table` which its copy has in another way.
+/// Fails if the members or the default of a column differ in the copy.
 pub(crate) fn refuse_inexact(
     table: &str,
     original: &Columns,
@@ -88,8 +89,8 @@ pub(crate) fn refuse_inexact(
     differing.map_or(Ok(()), |(column, _)| Err(not_exact(table, column)))
 }
 
-/// The column of a recursive query has the type of its first row, so each number that is put there
-/// becomes a member.
+/// Reads the members of an `ENUM` or `SET`. The column of a recursive query has the type of its
+/// first row, so each number that is put there becomes a member.
 async fn members(
     session: &mut Session,
     table: &str,
@@ -104,12 +105,12 @@ async fn members(
     );
     let found: Vec<String> =
         session.rows(DOING, &all).await?.into_iter().flatten().filter_map(hexadecimal).collect();
-    // A server that made it a text would return the number.
+    // A server that converted the column to a string would return the number itself.
     let is_of_members = found.len() == count && (found[0] != "x'31'" || kind.contains("('1'"));
     Ok(is_of_members.then(|| found.join(",")))
 }
 
-/// `DEFAULT()` needs a row, which an empty table gets from the join.
+/// Reads a column's default. `DEFAULT()` needs a row, which the join provides for an empty table.
 async fn default(session: &mut Session, table: &str, column: &str) -> Result<Option<String>> {
     let value = format!(
         "SELECT HEX(DEFAULT({column})) FROM (SELECT 1) one LEFT JOIN (SELECT {column} FROM {table} LIMIT 1) t ON TRUE"
@@ -123,8 +124,8 @@ fn hexadecimal(digits: Option<String>) -> Option<String> {
         .map(|digits| format!("x'{digits}'"))
 }
 
-/// The places of the bytes outside of texts and quoted names. A doubled quote ends a text and
-/// begins another.
+/// Returns the offsets of the bytes outside of strings and quoted names. A doubled quote is read as
+/// the end of one string and the start of another.
 fn unquoted(text: &[u8]) -> impl Iterator<Item = usize> {
     let mut quote = None;
     (0..text.len()).filter(move |at| {
@@ -138,7 +139,7 @@ fn unquoted(text: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-/// A line of `SHOW CREATE TABLE`, with what is known better of its column.
+/// Returns a line of `SHOW CREATE TABLE` with the exact members and default of its column.
 pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
     let mut line = line.to_vec();
     let Some((_, exact)) =
@@ -164,7 +165,7 @@ pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
     line
 }
 
-/// The statement that creates a table of the session's server anew.
+/// Returns the exact `CREATE TABLE` statement of a table.
 pub(super) async fn create_table(
     session: &mut Session,
     node: &Node,
@@ -196,25 +197,25 @@ pub(super) async fn create_table(
 #[derive(Clone)]
 pub(super) struct Trigger {
     pub name: String,
-    /// The statement under which its code means what it meant.
+    /// The `SET` statement for the SQL mode and collation with which the trigger was created.
     pub settings: String,
-    /// Such as `BEFORE INSERT`.
+    /// The timing and event, such as `BEFORE INSERT`.
     when: String,
     pub body: String,
 }
 
 impl Trigger {
-    /// Both names are in quotes.
+    /// Returns the `CREATE TRIGGER` statement. Both names must be quoted.
     pub fn create(&self, name: &str, table: &str) -> String {
         format!("CREATE TRIGGER {name} {} ON {table} FOR EACH ROW{}", self.when, self.body)
     }
 }
 
-/// So many characters of a trigger's name are in its other name.
+/// How many characters of a trigger's name its staging name keeps.
 const STEM: usize = 50;
 
-/// Names of triggers differ within a database, so that of a copy gets another one where its own is
-/// in use.
+/// Returns the name for a copied trigger whose own name is in use. Trigger names are unique in a
+/// database.
 pub(super) fn other_name(name: &str, stage: &str) -> String {
     format!(
         "{}_{}",
@@ -223,8 +224,8 @@ pub(super) fn other_name(name: &str, stage: &str) -> String {
     )
 }
 
-/// Gives the triggers of a table their own names, once the table that had those is gone. Each
-/// exists under at least one name all the time, and writers wait while it has two.
+/// Gives a table's triggers their original names, once the table that had those names is dropped.
+/// Each trigger exists under at least one name all the time, and writers wait while it has two.
 pub(super) async fn rename_triggers(
     session: &mut Session,
     database: &str,
@@ -283,11 +284,12 @@ pub(super) fn names_database(code: &str, database: &str) -> bool {
     let plain = code
         .match_indices(&format!("{database}."))
         .any(|(at, _)| !code[..at].ends_with(is_of_a_name));
-    // In a trigger, those two are its rows.
+    // In a trigger, `old` and `new` are its rows.
     code.contains(&format!("{}.", ident(database))) || plain && !["old", "new"].contains(&database)
 }
 
-/// In the order in which they run. `information_schema` has their code without escapes and emoji.
+/// Reads a table's triggers in the order in which they run. It uses `SHOW CREATE TRIGGER`, because
+/// `information_schema` has their code without escapes and emoji.
 pub(super) async fn triggers(
     session: &mut Session,
     database: &str,
@@ -322,7 +324,7 @@ pub(super) async fn triggers(
     Ok(triggers)
 }
 
-/// What is between the name and `ON`, and what follows `FOR EACH ROW`.
+/// Splits a `CREATE TRIGGER` into its timing and event, and its body after `FOR EACH ROW`.
 fn trigger_parts(statement: &str) -> Option<(&str, &str)> {
     let bytes = statement.as_bytes();
     let is_of_a_name = |at: usize| {

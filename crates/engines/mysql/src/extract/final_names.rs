@@ -26,8 +26,9 @@ const LONGEST_NAME: usize = 64;
 /// The comment of a list whose database was created for the copy.
 const CREATED: &str = "database created for this copy";
 
-/// Which table is meant is certain only when the backup runs. Until then its facts, which list the
-/// tables, have to do.
+/// Checks that the copy can get its final name, and returns the estimated number of rows. Which
+/// table is meant is certain only once the backup runs, so this relies on the tables that its
+/// metadata lists.
 pub(super) async fn check(
     target: &Node,
     facts: &BackupMetadata,
@@ -71,7 +72,8 @@ pub(super) async fn check(
     Ok(listed.map(|(_, rows)| rows))
 }
 
-/// Counted as `live_rows.<database>.<table>`, each partition for itself behind a `#`.
+/// Returns a table's estimated rows. Their key is `live_rows.<database>.<table>`, followed by `#`
+/// and a name for each partition.
 fn rows(facts: &BackupMetadata, full: &str) -> Option<u64> {
     let is_of = |key: &str| {
         key.strip_prefix("live_rows.").and_then(|name| name.split('#').next()) == Some(full)
@@ -81,7 +83,7 @@ fn rows(facts: &BackupMetadata, full: &str) -> Option<u64> {
     (!counts.is_empty()).then(|| counts.iter().sum())
 }
 
-/// What has that name, in the server's words; empty where nothing has.
+/// Returns the `TABLE_TYPE` of the table or view with this name. It is empty if there is none.
 async fn kind(session: &mut Session, database: &str, name: &str) -> Result<String> {
     let database = literal(database);
     let name = literal(name);
@@ -91,7 +93,7 @@ async fn kind(session: &mut Session, database: &str, name: &str) -> Result<Strin
     session.one("looking for the table", &kind).await
 }
 
-/// All tables and views of a database, which may not exist.
+/// Returns the names of all tables and views of a database, which may not exist.
 pub(super) async fn names(session: &mut Session, database: &str) -> Result<Vec<String>> {
     let all = format!(
         "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
@@ -100,10 +102,10 @@ pub(super) async fn names(session: &mut Session, database: &str) -> Result<Vec<S
     Ok(session.rows("listing the tables", &all).await?.into_iter().flatten().flatten().collect())
 }
 
-/// The list of a copy.
+/// The list table of a copy.
 struct List {
     database: String,
-    /// Whether the tables have their names.
+    /// Whether the tables have their final names.
     is_published: bool,
     /// Whether the database was created for the copy.
     is_created: bool,
@@ -117,7 +119,7 @@ fn old_name(stage: &str) -> String {
     format!("{stage}_old")
 }
 
-/// Before anything else of a copy: its list, still without names.
+/// Creates the empty list table. This is the first step of a copy.
 pub(super) async fn begin(
     session: &mut Session,
     database: &str,
@@ -135,7 +137,7 @@ pub(super) async fn begin(
     session.run(DOING, &create).await
 }
 
-/// After everything else: the name that each table has now, and the one that it is to have.
+/// Fills the list with each table's staging name and final name. This is the last step of a copy.
 pub(super) async fn complete(
     session: &mut Session,
     database: &str,
@@ -168,7 +170,7 @@ async fn find(session: &mut Session, stage: &str) -> Result<Option<List>> {
     Ok(session.rows("looking for the copy", &all).await?.into_iter().find_map(list))
 }
 
-/// The statement that gives tables of the list's database other names, all at once.
+/// Returns the statement that renames tables of one database atomically.
 fn renamed(database: &str, names: &[(String, String)]) -> String {
     let one = |(from, to): &(String, String)| {
         format!("{} TO {}", full(database, from), full(database, to))
@@ -176,6 +178,7 @@ fn renamed(database: &str, names: &[(String, String)]) -> String {
     format!("RENAME TABLE {}", names.iter().map(one).collect::<Vec<_>>().join(", "))
 }
 
+/// Reads each table's staging name and final name from the list.
 async fn listed(session: &mut Session, list: &List, stage: &str) -> Result<Vec<(String, String)>> {
     let table = full(&list.database, &list_name(stage, list.is_published));
     let all = format!("SELECT copy_name, table_name FROM {table} ORDER BY copy_name");
@@ -187,7 +190,8 @@ async fn listed(session: &mut Session, list: &List, stage: &str) -> Result<Vec<(
         .collect())
 }
 
-/// Clients see the old table until then, and the new one from then on.
+/// Gives the copies their final names. Clients see the old table before that, and the new one
+/// afterwards.
 pub(super) async fn publish(target: &Node, part: &ExtractSpec) -> Result<()> {
     let mut session = here(target).await?;
     let stage = part.stage.as_str();
@@ -208,7 +212,7 @@ pub(super) async fn publish(target: &Node, part: &ExtractSpec) -> Result<()> {
         return Err(Error::conflict(ErrorCode::CopyIncomplete, why));
     }
     for (copy, place) in names {
-        // A whole database is a new one.
+        // A whole database is copied into an empty one, so it replaces no table.
         if part.name.is_some()
             && is_replaced(&mut session, &list.database, &place, part.replace).await?
         {
@@ -221,12 +225,12 @@ pub(super) async fn publish(target: &Node, part: &ExtractSpec) -> Result<()> {
     swap(target, &mut session, &list.database, &renames, replaced).await
 }
 
-/// Renames the tables. `replaced` is a table that gives up its name, and the one that gets it and
-/// goes on with its counter.
+/// Renames the tables. `replaced` has the table that gives up its name, and the one that takes it
+/// and continues its auto-increment counter.
 ///
-/// No id may be given out between the two statements. MariaDB renames nothing under `LOCK TABLES`,
-/// so another session holds the lock until the renaming waits for it, ahead of all writers. With
-/// several primaries a lock holds back only the writers of one.
+/// No ID may be assigned between raising the counter and the rename. MariaDB renames nothing under
+/// `LOCK TABLES`, so another session holds the lock until the rename waits for it, ahead of all
+/// writers. With several primaries, a lock holds back only the writers on one node.
 async fn swap(
     target: &Node,
     session: &mut Session,
@@ -280,8 +284,8 @@ async fn swap(
     }
 }
 
-/// Whether a table with that name has to make way. An error if it may not or cannot: keys that
-/// refer to it would go with it.
+/// Whether a table with this name exists and is to be replaced. Fails if that is not allowed, if it
+/// is a view, or if foreign keys refer to it, because they would follow the old table.
 async fn is_replaced(
     session: &mut Session,
     database: &str,
@@ -323,7 +327,7 @@ async fn is_replaced(
     }
 }
 
-/// Whatever there is of the copy goes. What it replaced has its name again.
+/// Deletes the copy, however far it got, and gives a replaced table its name back.
 pub(super) async fn withdraw(target: &Node, part: &ExtractSpec) -> Result<()> {
     let mut session = here(target).await?;
     let stage = part.stage.as_str();
@@ -348,8 +352,8 @@ pub(super) async fn withdraw(target: &Node, part: &ExtractSpec) -> Result<()> {
     clear(&mut session, &list, stage, list.is_created).await
 }
 
-/// A failover may have taken the final names back. The copy gets them again before anything is
-/// deleted.
+/// Deletes the replaced table and the list. A failover may have undone the rename, so that is
+/// repeated first if necessary.
 pub(super) async fn finish(target: &Node, part: &ExtractSpec) -> Result<()> {
     let mut session = here(target).await?;
     let Some(list) = find(&mut session, &part.stage).await? else { return Ok(()) };
@@ -371,8 +375,8 @@ pub(super) async fn finish(target: &Node, part: &ExtractSpec) -> Result<()> {
     clear(&mut session, &list, &part.stage, false).await
 }
 
-/// Deletes all tables that are named after the copy, the list last, and a database that has no
-/// others, if that is to go too.
+/// Drops the tables with staging names, the list last. With `with_database`, it drops the database
+/// instead if that has no other tables.
 async fn clear(session: &mut Session, list: &List, stage: &str, with_database: bool) -> Result<()> {
     const DOING: &str = "deleting what the copy has left";
     let (mut ours, others): (Vec<_>, Vec<_>) =

@@ -1,13 +1,14 @@
-//! MySQL's JSON values with their numbers as they are. From a text the server reads every fraction
-//! as a `DOUBLE`, and not always as the nearest: the decimal `1.50` would become `1.5`.
+//! Copies MySQL's JSON values without changing their numbers. In JSON text, the server reads every
+//! fraction as a `DOUBLE`, and not always as the nearest one: the decimal `1.50` would become
+//! `1.5`.
 
 use crate::connect::literal;
 
-/// A `DOUBLE` keeps so many digits.
+/// The number of decimal digits that a `DOUBLE` always keeps.
 const DIGITS: usize = 15;
 
-/// An expression that builds the value which the server printed as `text`. `None` if the text
-/// itself will do.
+/// Returns an SQL expression that builds the value which the server printed as `text`. `None` if
+/// the text itself is exact.
 pub(super) fn expression(text: &str) -> Option<String> {
     let is_number = |token: &str| token.starts_with(|c: char| c == '-' || c.is_ascii_digit());
     if !tokens(text).any(|token| is_number(token) && exact(token).is_some()) {
@@ -29,7 +30,7 @@ pub(super) fn expression(text: &str) -> Option<String> {
     Some(tokens(text).map(part).collect())
 }
 
-/// The number in SQL, if it would not come back from a text.
+/// Returns the number as an SQL literal if parsing it as JSON text would change it.
 fn exact(number: &str) -> Option<String> {
     let double: f64 = number
         .parse()
@@ -42,7 +43,7 @@ fn exact(number: &str) -> Option<String> {
         return (number.parse::<i64>().is_err() && number.parse::<u64>().is_err())
             .then(|| number.into());
     }
-    // How the server prints a `DOUBLE` of a usual size.
+    // The server prints a `DOUBLE` of ordinary size like this.
     let printed = if double.fract() == 0.0 { format!("{double:.1}") } else { double.to_string() };
     let is_double =
         printed == number && double.abs() < 1e15 && (double == 0.0 || double.abs() >= 1e-15);
@@ -52,7 +53,7 @@ fn exact(number: &str) -> Option<String> {
     }
 }
 
-/// Strings, other values, and the signs between them.
+/// Splits JSON text into strings, other values and punctuation.
 fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     const SIGNS: [char; 6] = ['{', '}', '[', ']', ':', ','];
     std::iter::from_fn(move || {

@@ -29,53 +29,54 @@ use mainstay_model::{Error, ErrorCode, ErrorKind};
 
 const DOING: &str = "copying tables";
 
-/// Rows are read and written as they are: keys of 0, dates that do not exist, and times by one
-/// clock.
+/// Makes a session read and write rows unchanged: zero in an auto-increment column, invalid dates,
+/// and all times in UTC.
 const SETTINGS: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', lock_wait_timeout = 7, \
                         wait_timeout = 31536000 /*M! , max_statement_time = 0 */ /*!80000 , max_execution_time = 0 */";
 
-/// A reader waits while the cluster writes. Counters are read and not remembered, and an `ENUM` may
-/// have 65535 members.
+/// Lifts the limits that would disturb reading. A reader waits while the cluster writes, counters
+/// must not be cached, and an `ENUM` may have 65535 members.
 const OF_READER: &str = "SET SESSION net_write_timeout = 86400, group_concat_max_len = 1048576, sql_select_limit = 18446744073709551615, \
                          sql_big_selects = 1, sql_quote_show_create = 1 \
                          /*M! , max_recursive_iterations = 65536, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */ \
                          /*!80003 , information_schema_stats_expiry = 0, cte_max_recursion_depth = 65536 */";
 
-/// The end of a query of users' tables. More conditions may follow.
+/// The `FROM` and `WHERE` clauses that select the user tables. More conditions may follow.
 const OF_TABLES: &str =
     "FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
  AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
-/// In the cluster, as its user.
+/// Opens a session in the running cluster, as the cluster's user.
 pub(super) async fn here(target: &Node) -> Result<Session> {
     let mut session = connect::user(target, SETTINGS).await?.patient();
     session.run(DOING, OF_READER).await?;
     Ok(session)
 }
 
-/// Whatever is set for everybody, the session reads all values and definitions, and as any other
-/// such session does.
+/// Makes a session read all values and definitions in the same way on every server, whatever the
+/// global settings are.
 pub(super) async fn prepare_reading(session: &mut Session) -> Result<()> {
     session.run_all("preparing the session", &[SETTINGS.into(), OF_READER.into()]).await
 }
 
-/// In the backup.
+/// Opens an administrator session in the isolated instance of the backup.
 async fn there(source: &Node) -> Result<Session> {
     let mut session = admin(source).await?.patient();
     prepare_reading(&mut session).await?;
     Ok(session)
 }
 
-/// The database that is meant where none is named.
+/// Returns the requested database, or else the cluster's default one.
 fn database<'a>(node: &'a Node, part: &'a ExtractSpec) -> &'a str {
     part.database.as_deref().or(node.plan.accounts.user.database.as_deref()).unwrap_or(USER)
 }
 
+/// Returns the quoted name of a table with its database.
 fn full(database: &str, table: &str) -> String {
     format!("{}.{}", ident(database), ident(table))
 }
 
-/// The users' tables, in one database or in all.
+/// Lists the user tables of one database, or of all.
 async fn listed(session: &mut Session, within: Option<&str>) -> Result<Vec<Table<()>>> {
     let all =
         format!("SELECT TABLE_SCHEMA, TABLE_NAME {OF_TABLES} ORDER BY TABLE_SCHEMA, TABLE_NAME");
@@ -92,7 +93,7 @@ fn table(schema: &str, name: &str) -> Table<()> {
     Table { id: (), schema: schema.into(), name: name.into(), quoted: (ident(schema), ident(name)) }
 }
 
-/// As people write it: with its database or without, and with quotes where it needs some.
+/// Finds a table by the name that a user typed, with or without its database and backticks.
 fn find<'a>(typed: &str, all: &'a [Table<()>], own: &str) -> Result<&'a Table<()>> {
     match tables::find(typed, all, own) {
         Err(e) if typed.contains('`') => tables::find(&unquoted(typed), all, own).map_err(|_| e),
@@ -100,7 +101,7 @@ fn find<'a>(typed: &str, all: &'a [Table<()>], own: &str) -> Result<&'a Table<()
     }
 }
 
-/// Without the quotes around names. One that is in a name is written twice.
+/// Removes the backticks around names. A backtick inside a name is written twice.
 fn unquoted(typed: &str) -> String {
     let mut text = String::new();
     let mut rest = typed.chars().peekable();
@@ -112,7 +113,7 @@ fn unquoted(typed: &str) -> String {
     text
 }
 
-/// What the cluster says to a part of the copy.
+/// Converts an error of the cluster about a statement of the copy.
 fn refused(target: &Node, e: &sqlx::Error) -> Error {
     const FULL: [u16; 2] = [1021, 1114];
     let name = &target.plan.name;

@@ -13,31 +13,33 @@ use sqlx::Row;
 use sqlx_mysql::MySqlRow;
 use std::{borrow::Cow, collections::BTreeSet};
 
-/// About how long a statement gets.
+/// The approximate size of one `INSERT` statement.
 pub(super) const BATCH: usize = 1 << 20;
 
-/// A value that does not fit is an error. Dates that do not exist, and rows from before a check,
-/// are copied as they are.
+/// Makes a value that does not fit an error. Invalid dates, and rows that are older than a check
+/// constraint, are still copied unchanged.
 const STRICT: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES' \
                       /*M! , check_constraint_checks = 0 */";
 
-/// What names of types have in them whose values are not text, and of those whose values are
-/// places.
+/// Substrings that identify binary types.
 const BYTES: [&str; 4] = ["blob", "binary", "bit", "vector"];
+/// Substrings that identify spatial types.
 const PLACES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
 
-/// Character sets whose texts come back from UTF-8 as they were. Others have characters twice, or
-/// some that it lacks.
+/// The character sets that survive a round trip through UTF-8. Others have duplicate characters, or
+/// characters that Unicode lacks.
 const SAFE: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
 
 pub(crate) struct Column {
     pub name: String,
+    /// The `DATA_TYPE` in lower case, such as `varchar`.
     pub kind: String,
-    /// The server computes its values.
+    /// Whether the server computes the column's values.
     pub is_generated: bool,
-    /// Its values are not computed at each read, and are not the times of a row's version.
+    /// False for a virtual column, and for the row start and row end of a system-versioned table.
     pub is_stored: bool,
-    /// Its texts are copied as bytes.
+    /// Whether its character set is not in [`ROUND_TRIP_CHARSETS`], so that its strings are copied
+    /// as bytes.
     is_encoded: bool,
 }
 
@@ -46,7 +48,7 @@ impl Column {
         parts.iter().any(|part| self.kind.contains(part))
     }
 
-    /// People read its values in hexadecimal.
+    /// Whether the values are shown to people in hexadecimal.
     pub fn is_bytes(&self) -> bool {
         self.kind != "bit" && self.is_one_of(&BYTES)
     }
@@ -55,20 +57,22 @@ impl Column {
         !self.is_encoded && ![BYTES, PLACES].iter().any(|parts| self.is_one_of(parts))
     }
 
-    /// To be written again. The server shows fewer digits of a `FLOAT` than it has. Members of an
-    /// `ENUM` go by their numbers, as two may have the same name, and one the empty name of the
-    /// value 0.
+    /// Returns an expression that selects the value without loss, for an `INSERT`. The server
+    /// prints fewer digits of a `FLOAT` than it stores. `ENUM` members are selected by number,
+    /// because two may have the same name, and one may be empty like the value 0.
     pub fn exact(&self) -> String {
         let name = ident(&self.name);
         match self.kind.as_str() {
             "float" => format!("CAST({name} AS DOUBLE)"),
             "enum" | "set" => format!("CAST({name} AS UNSIGNED)"),
-            // The library does not know the type of vectors.
+            // sqlx does not know the type `VECTOR`.
             kind if self.is_encoded || kind == "vector" => format!("CAST({name} AS BINARY)"),
             _ => name,
         }
     }
 
+    /// Returns an expression that selects the value for people. [`Column::display_value`] formats
+    /// its result.
     pub fn readable(&self) -> String {
         let name = ident(&self.name);
         match self.kind.as_str() {
@@ -79,7 +83,8 @@ impl Column {
         }
     }
 
-    /// At least the first `chars` characters of its values as text.
+    /// Returns an expression that selects at least the first `chars` characters of the value as
+    /// text.
     pub fn beginning(&self, chars: usize) -> String {
         match self.kind.as_str() {
             "float" => ident(&self.name),
@@ -90,8 +95,8 @@ impl Column {
         }
     }
 
-    /// What people read of a value of `readable`. Of large bytes the server's own functions would
-    /// make nothing at all.
+    /// Formats a value that [`Column::readable_expression`] has selected. Bytes are converted to
+    /// hexadecimal here, because the server's `HEX()` returns NULL for large values.
     pub fn shown<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
         let float = value
             .filter(|_| self.kind == "float")
@@ -109,6 +114,7 @@ impl Column {
     }
 }
 
+/// Reads a table's columns in their order.
 pub(crate) async fn columns(
     session: &mut Session,
     database: &str,
@@ -135,8 +141,8 @@ pub(crate) async fn columns(
     Ok(session.rows("reading the columns", &all).await?.into_iter().filter_map(column).collect())
 }
 
-/// The library takes a first value of more than 16 MB for the end of the rows, so an empty one is
-/// before those of the columns.
+/// Returns the query for these columns. It selects an empty string first, because sqlx mistakes a
+/// first value of more than 16 MB for the end of the rows.
 pub(super) fn select(columns: impl Iterator<Item = String>, table: &str) -> String {
     format!(
         "SELECT ''{} FROM {table}",
@@ -144,7 +150,7 @@ pub(super) fn select(columns: impl Iterator<Item = String>, table: &str) -> Stri
     )
 }
 
-/// The value of a column, counted from 0.
+/// Returns a column's value from a row of [`select_query`]. The first column has the index 0.
 pub(super) fn value(row: &MySqlRow, at: usize) -> Option<&[u8]> {
     row.try_get_unchecked::<Option<&[u8]>, _>(at + 1).ok().flatten()
 }
@@ -156,18 +162,19 @@ pub(super) fn unread(e: sqlx::Error) -> Error {
     )
 }
 
-/// The side that gets the rows.
+/// Inserts the rows of a table into a table of the cluster.
 pub(crate) struct Writer<'a> {
     pub session: &'a mut Session,
     pub target: &'a Node,
-    /// With its database, in quotes.
+    /// The quoted name of the target table, with its database.
     pub table: String,
-    /// What it means that the other side cannot be read.
+    /// Converts an error that occurs while the source is read.
     pub unread: fn(sqlx::Error) -> Error,
 }
 
 impl Writer<'_> {
-    /// Each statement is a transaction, so replicas keep up.
+    /// Copies all rows of the source's table. Each `INSERT` is its own transaction, so that
+    /// replicas keep up.
     pub async fn copy_rows(
         &mut self,
         from: &mut Session,
@@ -189,7 +196,7 @@ impl Writer<'_> {
         while let Some(values) = rows.try_next().await.map_err(self.unread)? {
             let row = written(&values, &columns);
             if statement.len() > head.len() {
-                // A large row is alone.
+                // The batch is sent before it gets too large, so a large row has its own statement.
                 if statement.len() + row.len() > BATCH.min(longest / 2) {
                     self.write(&statement, std::mem::take(&mut empty_enums), longest, progress)
                         .await?;
@@ -211,8 +218,8 @@ impl Writer<'_> {
         self.session.run(DOING, SETTINGS).await
     }
 
-    /// The value 0 of an `ENUM` can be written only without strict mode, and gives one warning. Any
-    /// other warning is an error.
+    /// Runs one `INSERT`. The `ENUM` value 0 can be written only without strict mode, and causes
+    /// one warning each time. Any other warning is an error.
     async fn write(
         &mut self,
         statement: &str,
@@ -223,7 +230,7 @@ impl Writer<'_> {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "copying the table was cancelled"));
         }
-        // The server would only close the connection.
+        // The server would close the connection without an explanation.
         if statement.len() >= longest {
             let why = format!(
                 "a row needs a statement of {} MB, and {} takes {} MB; increase max_allowed_packet for the copy",
@@ -249,7 +256,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The server's warnings about the last statement, which name the columns.
+    /// Builds an error from the warnings of the last statement, which name the changed columns.
     async fn changed_value(&mut self) -> Result<Error> {
         let mut warnings = BTreeSet::new();
         for warning in self
@@ -276,7 +283,7 @@ impl Writer<'_> {
     }
 }
 
-/// What comes before the rows.
+/// Returns the start of an `INSERT`, up to `VALUES`.
 pub(super) fn insert(table: &str, columns: &[Column]) -> String {
     format!(
         "INSERT INTO {table} ({}) VALUES ",
@@ -284,12 +291,14 @@ pub(super) fn insert(table: &str, columns: &[Column]) -> String {
     )
 }
 
+/// Formats a row as a tuple for an `INSERT`.
 pub(super) fn written(row: &MySqlRow, columns: &[Column]) -> String {
     let values =
         columns.iter().enumerate().map(|(at, column)| in_statement(value(row, at), column));
     format!("({})", values.collect::<Vec<_>>().join(", "))
 }
 
+/// Formats a value as an SQL literal.
 fn in_statement(value: Option<&[u8]>, column: &Column) -> String {
     let Some(bytes) = value else { return "NULL".into() };
     match std::str::from_utf8(bytes) {

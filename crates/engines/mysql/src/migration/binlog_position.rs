@@ -4,15 +4,16 @@ use crate::connect::{Rows, Session};
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 
-/// The account, the database with the place, and the lock of whoever applies changes.
+/// The name of the account that applies changes, of the database that records the position, and of
+/// the lock that the applying session holds.
 pub(super) const NAME: &str = "mainstay_migration";
 
 pub(crate) const DOING: &str = "following the source";
 
-/// The row with the place that was reached in the source's log.
+/// The ID of the row that records how far the source's binary log was applied.
 pub(super) const REACHED: u8 = 1;
 
-/// A place in a binary log.
+/// A file and an offset in a binary log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BinlogPosition {
     pub file: String,
@@ -20,22 +21,25 @@ pub(super) struct BinlogPosition {
 }
 
 impl BinlogPosition {
-    /// The name goes into statements and arguments.
+    /// Returns `None` unless the file name is safe to use in statements and arguments.
     pub fn new(file: &str, at: u64) -> Option<BinlogPosition> {
         let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
             && !file.starts_with('-');
         (is_plain && !file.is_empty()).then(|| BinlogPosition { file: file.into(), at })
     }
 
+    /// Parses a row that begins with the file and the offset.
     pub fn read(row: &[Option<String>]) -> Option<BinlogPosition> {
         BinlogPosition::new(row.first()?.as_ref()?, row.get(1)?.as_ref()?.parse().ok()?)
     }
 
-    /// The numbers in the names of logs get longer after 999999.
+    /// Returns a key for comparing positions. The length comes first, because the number in a log's
+    /// name gets longer after 999999.
     pub(crate) fn order(&self) -> (usize, &str, u64) {
         (self.file.len(), &self.file, self.at)
     }
 
+    /// Returns the statement that records this position as applied.
     pub fn noted(&self) -> String {
         self.noted_in(REACHED)
     }
@@ -52,9 +56,9 @@ pub(super) fn no_place() -> Error {
     )
 }
 
-/// File, position, `binlog_do_db` and `binlog_ignore_db`.
+/// Returns the binary log's status: file, position, `binlog_do_db` and `binlog_ignore_db`.
 pub(super) async fn log_status(from: &mut Session) -> Result<Rows> {
-    // The first is not known before MySQL 8.2, the second no longer from 8.4 on.
+    // The first statement exists from MySQL 8.2 on, and the second was removed in 8.4.
     match from.rows(DOING, "SHOW BINARY LOG STATUS").await {
         Err(_) => from.rows(DOING, "SHOW MASTER STATUS").await,
         status => status,

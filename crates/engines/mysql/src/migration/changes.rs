@@ -7,19 +7,20 @@ use super::{
 };
 use std::io::{self, Write};
 
-/// What the tool prints of a log. Statements are passed on whole or not at all: a part of one may
-/// be another statement.
+/// Filters the tool's output for one binary log. A statement is passed on whole or not at all,
+/// because a part of one may be another valid statement.
 pub(super) struct BinlogFilter {
-    /// Where the event that is being read ends.
+    /// The end of the event that is being read.
     place: BinlogPosition,
-    /// Nothing after this is passed on. The tool's own `--stop-position` is not exact for the log
-    /// of another server.
+    /// Nothing after this offset is passed on. The tool's `--stop-position` is not exact for a
+    /// remote server's log.
     end: u64,
-    /// Follows the event that describes the log, after which MySQL expects to be told the id of
-    /// each transaction.
+    /// The statement to add after the format description event, after which MySQL would expect a
+    /// GTID for each transaction.
     after_head: &'static str,
     statement: Vec<u8>,
-    /// Rows are passed on as they come, as they take effect only with their commit.
+    /// Whether a `BINLOG` statement is open. Its lines are passed on at once, because rows take
+    /// effect only with their commit.
     is_in_rows: bool,
     is_in_transaction: bool,
 }
@@ -78,8 +79,8 @@ impl Filter for BinlogFilter {
             Some("COMMIT" | "ROLLBACK") if !words.starts_with("ROLLBACK TO") => {
                 self.is_in_transaction = false
             }
-            // Of `CREATE TABLE … AS SELECT`. In its own form of that, MySQL would allow no note of
-            // the place before the commit.
+            // This may be a `CREATE TABLE … AS SELECT`. Its rows get their own transaction, because
+            // in MySQL's form of it the position could not be recorded before the commit.
             Some("CREATE") => {
                 let create = statement[..statement.len() - END.len()].trim_ascii_end();
                 if let Some(create) = create
@@ -96,7 +97,8 @@ impl Filter for BinlogFilter {
     }
 }
 
-/// Ids of transactions, accounts, and that the source is made read-only.
+/// Whether the statement concerns the source server and not the database: GTIDs, accounts, or
+/// making the source read-only.
 pub(super) fn is_of_the_server(statement: &str) -> bool {
     let words: Vec<&str> = statement.split_whitespace().take(4).collect();
     match words.as_slice() {

@@ -50,6 +50,7 @@ pub(super) async fn check(
     Ok(survey)
 }
 
+/// Runs the checks that need the source, and adds their results to `preflight`.
 async fn ask(node: &Node, source: &SourceDatabase, survey: &mut MigrationPreflight) -> Result<()> {
     let mut from = login::session(node, source).await?;
     from.run("opening the database", &format!("USE {}", ident(&source.database))).await?;
@@ -80,7 +81,7 @@ async fn ask(node: &Node, source: &SourceDatabase, survey: &mut MigrationPreflig
         .await?
         .parse()
         .unwrap_or(0);
-    // The binary log has all of it once more.
+    // The cluster's binary log needs as much space as the data.
     survey.checks.push(room(
         survey.bytes.saturating_mul(2),
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
@@ -132,6 +133,7 @@ async fn ask(node: &Node, source: &SourceDatabase, survey: &mut MigrationPreflig
     Ok(())
 }
 
+/// Returns all values that a query selects.
 async fn names(from: &mut Session, question: &str) -> Result<Vec<String>> {
     Ok(from.rows(DOING, question).await?.into_iter().flatten().flatten().collect())
 }
@@ -167,14 +169,15 @@ fn versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck {
     }
 }
 
-/// The answer to `SHOW GRANTS`.
+/// The result of `SHOW GRANTS`.
 struct Grants {
     lines: Vec<String>,
     database: String,
 }
 
 impl Grants {
-    /// Those of `rights` that the user does not have, on the whole server or else on the database.
+    /// Returns those `privileges` that the user lacks. With `on_server`, only global grants count;
+    /// otherwise grants on the database count too.
     fn lacking(&self, rights: &[&'static str], on_server: bool) -> Vec<&'static str> {
         let gives = |line: &str, right: &str| {
             let (given, rest) = line.strip_prefix("GRANT ")?.split_once(" ON ")?;
@@ -194,7 +197,7 @@ impl Grants {
     }
 }
 
-/// Without some of these, the tool leaves things out and does not say so.
+/// Checks the user's privileges. Without some of them, the dump tool silently leaves objects out.
 async fn privileges(
     node: &Node,
     from: &mut Session,
@@ -205,7 +208,7 @@ async fn privileges(
         grants.lacking(&["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"], false);
     let mut on_server = vec![];
     let mut on_routines = vec![];
-    // Without EXECUTE not even their names are seen.
+    // Without `EXECUTE`, not even the names of routines are visible.
     let hidden = "SELECT COUNT(*) FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_DEFINITION IS NULL";
     if on_database.contains(&"EXECUTE") || from.one(DOING, hidden).await? != "0" {
         if dialect(node).vendor == Vendor::MySql {
@@ -238,8 +241,8 @@ async fn privileges(
     })
 }
 
-/// `others` are tables that a dump does not read at one moment with the rest, or whose rows it does
-/// not have all.
+/// Checks whether a live migration is possible. `unsupported_tables` are those that a snapshot does
+/// not cover, or whose history it lacks.
 async fn live(
     node: &Node,
     from: &mut Session,
@@ -287,7 +290,7 @@ async fn live(
     })
 }
 
-/// What becomes of scheduled events that run at the source.
+/// Returns warnings about the scheduled events that run at the source.
 async fn events(node: &Node, from: &mut Session) -> Result<Vec<MigrationCheck>> {
     let running = "SELECT COUNT(*) FROM information_schema.EVENTS
         WHERE EVENT_SCHEMA = DATABASE() AND STATUS = 'ENABLED' AND @@event_scheduler = 'ON'";

@@ -26,21 +26,22 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
 const DOING: &str = "comparing the data";
-/// What a cutover may spend on comparing, and the largest table that it begins with.
+/// How long a cutover may spend on comparing.
 const QUICK_TIME: Duration = Duration::from_millis(600);
+/// The largest table that a cutover compares.
 const QUICK_BYTES: u64 = 16 << 20;
-/// So many differences of definitions are listed.
+/// The most differences of definitions that are listed.
 const LISTED: usize = 100;
 
 type Tables = BTreeMap<String, Table>;
 
-/// A session in the cluster that reads as one at the source does. It is the user's, who could put a
-/// view in place of a listed table.
+/// Opens a session in the cluster with the same settings as at the source. It is the cluster's
+/// user's, because that user could replace a listed table with a view.
 pub(super) async fn reader(node: &Node) -> Result<Session> {
     here(node).await
 }
 
-/// One side.
+/// The definitions and checksums of the database, at the source or in the cluster.
 pub(super) struct DatabaseContent {
     session: Session,
     pub tables: Tables,
@@ -50,7 +51,7 @@ pub(super) struct DatabaseContent {
 }
 
 impl DatabaseContent {
-    /// `session` has begun a [`snapshot`].
+    /// Reads the content through `session`, which has begun a [`snapshot`].
     pub async fn read(
         mut session: Session,
         node: &Node,
@@ -81,12 +82,13 @@ impl DatabaseContent {
     }
 }
 
-/// A sequence is no part of a snapshot, and gets its number with the counters.
+/// Whether a table's rows are compared. A sequence is not part of a snapshot, and gets its value
+/// with the counters.
 fn is_compared(table: &Table) -> bool {
     table.has_rows() && !table.is_sequence
 }
 
-/// An error unless all rows are the same. The cluster's counters are then at least those of the
+/// Fails unless all rows are the same. Then it advances the cluster's counters to those of the
 /// source.
 pub(super) async fn fully(
     source: &SourceDatabase,
@@ -143,6 +145,7 @@ fn missing_tables(theirs: &Tables, ours: &Tables) -> Vec<String> {
     [only(theirs, ours, "the source"), only(ours, theirs, "the cluster")].concat()
 }
 
+/// Fails with the first differences, if there are any.
 fn refuse(differences: &[String]) -> Result<()> {
     if differences.is_empty() {
         return Ok(());
@@ -164,13 +167,13 @@ fn definitions(theirs: &Catalog, ours: &Catalog) -> Vec<String> {
     notes
 }
 
-/// When the last full comparison began, in seconds by the clock of the source and by that of the
-/// cluster.
+/// The start of the last full comparison, in seconds of the source's clock and of the cluster's.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ComparisonStart([u64; 2]);
 
 impl ComparisonStart {
-    /// The cluster's time is a little earlier: the seconds of two clocks do not begin together.
+    /// Reads both clocks. The cluster's time is set back a little, because the seconds of two
+    /// clocks do not begin together.
     pub async fn now(there: &mut Session, here: &mut Session) -> Result<ComparisonStart> {
         let theirs = there.one(DOING, "SELECT UNIX_TIMESTAMP()").await?;
         Ok(ComparisonStart::read(&format!(
@@ -179,7 +182,8 @@ impl ComparisonStart {
         )))
     }
 
-    /// Without a mark every table counts as changed.
+    /// Parses the result of [`ComparisonStart::mark`]. Without a valid mark, every table counts as
+    /// changed.
     pub fn read(mark: &str) -> ComparisonStart {
         let times = mark
             .split_once(' ')
@@ -192,7 +196,8 @@ impl ComparisonStart {
     }
 }
 
-/// For a source that takes no writes, and a cluster that has all of its log.
+/// Compares what the time of a cutover allows. The source must be read-only, and the cluster must
+/// have applied all of its binary log.
 pub(super) async fn quickly(
     node: &Node,
     source: &SourceDatabase,
@@ -218,7 +223,7 @@ pub(super) async fn quickly(
         unread.iter().copied().filter(|name| theirs[*name].bytes <= QUICK_BYTES).collect();
     let again = async {
         for session in [&mut there, &mut here] {
-            // Else a statement would run on when nobody waits for it.
+            // Otherwise a statement would keep running after the timeout.
             session.run(DOING, "SET SESSION /*M! max_statement_time = 2 */ /*!80000 max_execution_time = 2000 */").await?;
         }
         for name in small {

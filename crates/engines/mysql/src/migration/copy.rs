@@ -30,8 +30,8 @@ use std::{
 const DOING: &str = "reading the rows";
 const TRIES: usize = 3;
 
-/// Returns what was left out or changed, and `with_place` where the source's binary log was at the
-/// moment of the rows.
+/// Returns notes on what was left out or changed. With `with_position`, it also returns the
+/// source's binary log position at the snapshot.
 pub(super) async fn copy(
     node: &Node,
     source: &SourceDatabase,
@@ -83,8 +83,9 @@ async fn catalog(node: &Node, source: &SourceDatabase) -> Result<Catalog> {
     .await
 }
 
-/// `before` are the definitions of a source that takes writes. `None` if those at the moment of the
-/// rows were others: the log from then on would not have the change.
+/// Copies the database once. For a source that accepts writes, `before` has its definitions.
+/// Returns `None` if they have changed by the snapshot, because the binary log after it would lack
+/// that change.
 async fn attempt(
     node: &Node,
     source: &SourceDatabase,
@@ -96,7 +97,8 @@ async fn attempt(
     let mut from = snapshot::reader(node, source).await?.patient();
     let mut to = here(node).await?;
     if node.plan.accounts.user.database.as_ref() == Some(database) {
-        // It exists, so the tool's statement does not give it the source's character set.
+        // The database exists already, so the tool's `CREATE DATABASE` does not give it the
+        // source's character set.
         let of = format!(
             "SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
             literal(database)
@@ -143,6 +145,8 @@ async fn attempt(
     Ok(Some((notes, place)))
 }
 
+/// Pipes the definitions that `flags` select from the dump tool into the cluster, and returns
+/// notes.
 async fn definitions(
     node: &Node,
     source: &SourceDatabase,
@@ -175,12 +179,12 @@ async fn definitions(
         .notes)
 }
 
-/// The tool's statements, with the exact members and defaults of columns.
+/// Filters the dump tool's output, and gives columns their exact members and defaults.
 struct Definitions {
     dump: Dump,
-    /// Tables that are still to come, by their first lines.
+    /// The tables that are still to come, by the first line of their definition.
     tables: BTreeMap<Vec<u8>, Columns>,
-    /// Of the table whose lines these are.
+    /// The columns of the table that is being read.
     columns: Columns,
 }
 
@@ -201,7 +205,8 @@ impl Filter for Definitions {
     }
 }
 
-/// The cluster's tables are those of the snapshot; the source may have more by now.
+/// Copies the rows of each table that the cluster has. Those are the tables of the snapshot; the
+/// source may have more by now.
 async fn rows(
     node: &Node,
     database: &str,

@@ -36,7 +36,7 @@ impl Migrator for MariaDb {
         check::check(node, source).await
     }
 
-    /// Sessions stay, and their writes are refused.
+    /// Makes the source read-only. Its sessions stay open, and their writes are refused.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
         let mut from = login::session(node, source).await?;
         if !dialect(node).has_read_only_databases {
@@ -147,7 +147,7 @@ impl AllowSourceWrites for MariaDb {
     }
 }
 
-/// For a source that takes no writes.
+/// Compares all rows. The source must be read-only.
 async fn compare_all(node: &Node, source: &SourceDatabase) -> Result<MigratedData> {
     let mut from = snapshot::reader(node, source).await?.patient();
     snapshot::begin(node, &mut from, false).await?;
@@ -158,8 +158,9 @@ async fn compare_all(node: &Node, source: &SourceDatabase) -> Result<MigratedDat
     compare::fully(source, theirs, ours).await
 }
 
-/// MySQL can make one database read-only, for everybody and for good. MariaDB can do that only with
-/// the whole server, until it restarts, and not for administrators.
+/// Returns the statement that turns the source's read-only mode on or off. MySQL can make one
+/// database read-only, permanently and for all users. MariaDB can do that only for the whole
+/// server, until it restarts, and not for administrators.
 pub(super) fn read_only(node: &Node, source: &SourceDatabase, on: bool) -> String {
     match dialect(node).has_read_only_databases {
         true => format!("ALTER DATABASE {} READ ONLY = {}", ident(&source.database), u8::from(on)),
@@ -167,15 +168,15 @@ pub(super) fn read_only(node: &Node, source: &SourceDatabase, on: bool) -> Strin
     }
 }
 
-/// Whoever may make MariaDB read-only can still write to it. The migration's own sessions select no
-/// database.
+/// Fails if other sessions use the migration's account, which can still write to a read-only
+/// MariaDB. The migration's own sessions select no database.
 async fn refuse_own_sessions(source: &SourceDatabase, from: &mut Session) -> Result<()> {
     let user = literal(&source.user);
     let database = literal(&source.database);
     let open = format!(
         "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}"
     );
-    // The one of the checks may still be ending.
+    // The session of the preflight checks may still be closing.
     let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(100));
     loop {
         if from.one("looking for sessions", &open).await? == "0" {
@@ -192,7 +193,7 @@ async fn refuse_own_sessions(source: &SourceDatabase, from: &mut Session) -> Res
     Err(Error::conflict(ErrorCode::SourceSharedAccount, sentence))
 }
 
-/// Changes if an administrator writes to a read-only MariaDB.
+/// Returns a value that changes if an administrator writes to a read-only MariaDB.
 async fn mark(node: &Node, source: &SourceDatabase, from: &mut Session) -> Result<String> {
     if dialect(node).has_read_only_databases {
         return Ok(String::new());

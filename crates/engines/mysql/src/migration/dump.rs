@@ -36,17 +36,18 @@ const REMOVED_MODES: [&str; 4] =
     ["NO_AUTO_CREATE_USER", "NO_FIELD_OPTIONS", "NO_KEY_OPTIONS", "NO_TABLE_OPTIONS"];
 const MOST_NOTES: usize = 30;
 
-/// What is special about a file that a user gave.
+/// The options that apply only to a dump that a user has uploaded.
 pub(super) struct Upload {
-    /// Where it goes without `USE`.
+    /// The database for statements before any `USE`.
     pub database: String,
     pub only_innodb: bool,
-    /// The file is in UTF-16, and arrives here in UTF-8.
+    /// Whether the file is in UTF-16. It arrives here converted to UTF-8.
     pub was_utf16: bool,
-    /// See [`Filter::answers`].
+    /// See [`Filter::client_output`].
     pub answers: Option<File>,
 }
 
+/// The filter that adapts a dump.
 pub(super) struct Dump {
     vendor: Vendor,
     /// Whether tables of other storage engines are converted.
@@ -55,20 +56,23 @@ pub(super) struct Dump {
     splitter: Splitter,
     ending: TruncationCheck,
     noted: Notes,
-    /// The number of the last line, and whether it had its line end.
+    /// The number of the last line that was read.
     line: u64,
+    /// Whether that line had its line end.
     is_line_whole: bool,
-    /// The last line end outside of quotes was LF alone.
+    /// Whether the last line end outside of quotes was LF alone.
     has_bare_line_feeds: bool,
-    /// The dump says that its statements are in another character set than UTF-8.
+    /// Whether `SET NAMES` has chosen another character set than UTF-8.
     has_other_names: bool,
-    /// What was left out or changed, one sentence each. Complete after the last line.
+    /// One sentence for each thing that was left out or changed. It is complete after the last
+    /// line.
     pub notes: Vec<String>,
 }
 
+/// Collects distinct notes, each with the line where it first applied.
 #[derive(Default)]
 struct Notes {
-    /// Where the present statement begins.
+    /// The line on which the current statement begins.
     line: u64,
     seen: BTreeSet<String>,
     all: Vec<(String, u64)>,
@@ -83,7 +87,7 @@ impl Notes {
 }
 
 impl Dump {
-    /// For what the engine's tool reads from a source just now.
+    /// Returns a filter for the output of the dump tool that is reading a source.
     pub fn new(vendor: Vendor, only_innodb: bool) -> Dump {
         Dump {
             vendor,
@@ -123,7 +127,8 @@ impl Dump {
         self.ending.comment(&text).map_err(io::Error::other)
     }
 
-    /// With another delimiter than `;`, the client sends several statements at once.
+    /// Filters the text before a delimiter. With another delimiter than `;`, that may be several
+    /// statements.
     fn statements(&mut self, mut text: &[u8], to: &mut impl Write) -> io::Result<()> {
         while self.splitter.delimiter != b";" {
             let escapes = self.splitter.backslash_escapes;
@@ -169,6 +174,7 @@ impl Dump {
         to.write_all(&whole(after))
     }
 
+    /// Edits a statement for the cluster, and returns whether it is kept.
     fn fit(&mut self, statement: &mut Statement<'_>) -> StatementAction {
         let kind = definition::kind(statement);
         if let Some(note) = of_the_server(statement, kind) {
@@ -187,6 +193,7 @@ impl Dump {
         fate
     }
 
+    /// Edits the definer, event status and storage engine of a definition.
     fn definition(&mut self, statement: &mut Statement<'_>, kind: usize) {
         if let Some(account) = definition::definer(statement)
             .filter(|account| !statement.has(account.start, &["CURRENT_USER"]))
@@ -208,8 +215,8 @@ impl Dump {
         }
     }
 
-    /// Leaves the assignments out that are for the whole server or its binary log. A scope counts
-    /// until the next one.
+    /// Removes the assignments that concern the whole server or its binary log from a `SET`. A
+    /// scope such as `GLOBAL` applies until the next one.
     fn adapt_set(&mut self, statement: &mut Statement<'_>) -> StatementAction {
         if statement.token(1).is_any(&["NAMES", "CHARSET", "CHARACTER"]) {
             self.has_other_names = !statement
@@ -236,7 +243,7 @@ impl Dump {
                 && statement.token(start + 2).is_any(&["GLOBAL", "PERSIST", "PERSIST_ONLY"]);
             if is_global && !first.is("@") || is_scoped || name == "sql_log_bin" {
                 self.noted.add(OF_THE_SERVER);
-                // With one of the commas beside it.
+                // One adjacent comma is removed with the assignment.
                 statement.replace(if is_any_kept { start - 1..end } else { start..end + 1 }, "");
             } else {
                 is_any_kept = true;
@@ -247,6 +254,7 @@ impl Dump {
         if is_any_kept { StatementAction::Stays } else { StatementAction::LeftOut }
     }
 
+    /// Edits an assignment of `default_storage_engine` or `sql_mode`.
     fn setting(&mut self, statement: &mut Statement<'_>, name: &str, value: Range<usize>) {
         if name == "default_storage_engine"
             && self.only_innodb
@@ -278,8 +286,8 @@ impl Dump {
         }
     }
 
-    /// The client makes LF of each CR LF, unless it is in binary mode. A value keeps its CR only if
-    /// the lines around it have none.
+    /// Returns the line end to write. The client turns each CR LF into LF, except in binary mode.
+    /// So a value keeps its CR only if the lines around it have none.
     fn line_end(&mut self, end: &'static [u8]) -> &'static [u8] {
         if !self.splitter.is_in_quotes() {
             self.has_bare_line_feeds = end == b"\n";
@@ -294,7 +302,7 @@ impl Dump {
     }
 }
 
-/// The note for a statement that only an administrator of the old server could run.
+/// Returns the note for a statement that only an administrator of the old server could run.
 fn of_the_server(statement: &Statement<'_>, kind: Option<usize>) -> Option<&'static str> {
     let verb = statement.token(0);
     let next = statement.token(1);
@@ -309,7 +317,8 @@ fn of_the_server(statement: &Statement<'_>, kind: Option<usize>) -> Option<&'sta
     (is_replication || verb.is("FLUSH")).then_some(OF_THE_SERVER)
 }
 
-/// The name of a variable in lower case, with `@` if it is a user's, and the tokens of its value.
+/// Parses an assignment into the variable's name in lower case, with `@` for a user variable, and
+/// the tokens of its value.
 fn assignment(statement: &Statement<'_>, tokens: Range<usize>) -> (String, Range<usize>) {
     let Some(equals) = tokens.clone().find(|at| statement.has(*at, &["="])) else {
         return (String::new(), tokens.end..tokens.end);

@@ -16,7 +16,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorCode};
 
-/// After a log that brings it to so many bytes, a question about the lag is answered.
+/// One call of `lag` applies whole binary logs until it has applied this many bytes.
 const ROUND_BYTES: u64 = 64 << 20;
 
 #[async_trait]
@@ -82,7 +82,8 @@ impl LiveMigration for MariaDb {
         session.run(DOING, &format!("DROP DATABASE IF EXISTS {NAME}")).await
     }
 
-    /// The source keeps its logs by its own settings.
+    /// There is nothing to clean up, because the source expires its binary logs by its own
+    /// settings.
     async fn clean_up_source(
         &self,
         _node: &Node,

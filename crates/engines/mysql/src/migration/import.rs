@@ -1,4 +1,4 @@
-//! Loading a dump that was uploaded.
+//! Loads an uploaded dump into the cluster, and checks the result.
 
 use super::{
     USERS,
@@ -25,10 +25,10 @@ use std::{
 
 const DOING: &str = "looking at what arrived";
 
-/// The server's numbers for warnings that it stored something else than the dump has.
+/// The codes of the warnings that the server stored another value than the dump has.
 const CHANGED: [u16; 9] = [1048, 1263, 1264, 1265, 1266, 1292, 1299, 1366, 1406];
 
-/// The way out, by the server's number of an error.
+/// The advice for each of these server error codes.
 const ADVICE: [(&[u16], &str); 15] = [
     (
         &[1044, 1045, 1142, 1227],
@@ -116,7 +116,8 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
     Ok(notes)
 }
 
-/// The client prints an error as `ERROR 1146 (42S02) at line 3: …`.
+/// Adds the advice for the error's code. The client prints an error as `ERROR 1146 (42S02) at line
+/// 3: …`.
 fn with_advice(error: Error) -> Error {
     let number = error
         .message
@@ -130,14 +131,14 @@ fn with_advice(error: Error) -> Error {
     }
 }
 
-/// Dumps turn strict mode off, so the server only warns where it changes a value:
-/// `Warning (Code 1265): Data truncated …`.
+/// Summarises the warnings about changed values in the client's output. Dumps turn strict mode off,
+/// so the server only warns: `Warning (Code 1265): Data truncated …`.
 fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
     let mut printed = BufReader::new(printed);
     let mut line = vec![];
     let mut count = 0u64;
     let mut first = None;
-    // What a dump selects may be endless.
+    // The result of a `SELECT` in the dump may have lines of any length.
     while printed.by_ref().take(4096).read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
         if let Some((number, words)) =
@@ -152,7 +153,7 @@ fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
     Ok(first.map(|first| format!("the server warned {count} times that it changed what the dump has; the first warning: {first}")))
 }
 
-/// Names where the data is, if not in the cluster's database. An error if nothing arrived.
+/// Returns a note if data arrived in other databases than the cluster's. Fails if nothing arrived.
 async fn other_databases(session: &mut Session, home: &str) -> Result<Option<String>> {
     let used = format!(
         "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_SCHEMA {USERS} \
@@ -193,7 +194,8 @@ async fn refuse_other_engines(session: &mut Session) -> Result<()> {
         .with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }
 
-/// As the cluster's user, who could put a view in place of a listed table.
+/// Counts the tables and rows. It runs as the cluster's user, because that user could replace a
+/// listed table with a view.
 pub(super) async fn count(node: &Node) -> Result<MigratedData> {
     let mut session = here(node).await?;
     let all = format!(

@@ -1,4 +1,4 @@
-//! The events of a binary log, as its server lists them.
+//! Reads the events of a binary log with `SHOW BINLOG EVENTS`.
 
 use crate::connect::{Session, literal};
 use mainstay_drivers::Result;
@@ -10,7 +10,8 @@ const EVENTS_AT_ONCE: u32 = 10_000;
 pub(super) struct Event<'a> {
     pub kind: &'a str,
     pub end: u64,
-    /// Of a statement: its text, after `use NAME; ` if its session had selected a database.
+    /// For a statement, its text. It begins with `use NAME; ` if its session had selected a
+    /// database.
     pub text: &'a str,
 }
 
@@ -33,7 +34,7 @@ pub(super) async fn each_event(
             event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0)
         };
         for (index, event) in events.iter().enumerate() {
-            // Within a transaction, MariaDB tells only where events begin.
+            // Within a transaction, MariaDB reports only where events begin.
             let Some(end) =
                 events.get(index + 1).and_then(|next| number(next, 1)).or_else(|| number(event, 4))
             else {

@@ -27,12 +27,14 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, Secret};
 use std::time::Duration;
 
-/// Where the first event of a log is.
+/// The offset of the first event in a binary log.
 const START: u64 = 4;
-/// The row with the place in the cluster's own log after which definitions may have been changed.
+/// The ID of the row that records the position in the cluster's own binary log after which DDL may
+/// have been applied.
 const BEFORE_DEFINITIONS: u8 = 2;
 
-/// An administrator beside whom nobody applies changes, not even a client that was left by a crash.
+/// Opens an administrator session that holds the migration's lock. It also kills any client that a
+/// crash has left applying changes.
 pub(super) async fn alone(node: &Node) -> Result<Session> {
     let mut session = admin(node).await?.patient();
     let clients = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{NAME}'");
@@ -44,7 +46,7 @@ pub(super) async fn alone(node: &Node) -> Result<Session> {
             if client.is_empty() {
                 return Ok(session);
             }
-            // It may have gone by itself.
+            // The session may have ended by now.
             let _ = session.run(DOING, &format!("KILL {client}")).await;
             if !wait.tick().await {
                 break;
@@ -57,13 +59,14 @@ pub(super) async fn alone(node: &Node) -> Result<Session> {
     ))
 }
 
-/// Replicas and backups of the log do not get these.
+/// Runs statements without binary logging, so that they reach no replica and no archive.
 pub(super) async fn unlogged(session: &mut Session, statements: &[String]) -> Result<()> {
     session.run(DOING, "SET SESSION sql_log_bin = 0").await?;
     session.run_all(DOING, statements).await?;
     session.run(DOING, "SET SESSION sql_log_bin = 1").await
 }
 
+/// Applies the source's binary log to the cluster. Only one exists at a time.
 pub(super) struct Follower<'a> {
     node: &'a Node,
     source: &'a SourceDatabase,
@@ -81,12 +84,14 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// The source may have ended a session that was idle during a comparison.
+    /// Opens a new session at the source, which may have closed the old one while it was idle
+    /// during a comparison.
     pub async fn reconnect(&mut self) -> Result<()> {
         self.from = login::session(self.node, self.source).await?;
         Ok(())
     }
 
+    /// Whether the cluster has applied changes beyond this position.
     pub async fn is_past(&mut self, place: &BinlogPosition) -> Result<bool> {
         self.note_definitions().await?;
         Ok(self.note(REACHED).await?.is_some_and(|reached| reached.order() > place.order()))
@@ -103,6 +108,7 @@ impl<'a> Follower<'a> {
         Ok(false)
     }
 
+    /// Reads the position that is recorded in this row.
     async fn note(&mut self, row: u8) -> Result<Option<BinlogPosition>> {
         let rows = self
             .to
@@ -111,7 +117,8 @@ impl<'a> Follower<'a> {
         Ok(rows.first().and_then(|row| BinlogPosition::read(row)))
     }
 
-    /// The parts of the source's logs that the cluster lacks: where each begins and ends.
+    /// Returns the ranges of the source's binary logs that the cluster lacks, each as its start and
+    /// its end offset.
     pub async fn missing(
         &mut self,
         until: Option<&BinlogPosition>,
@@ -129,8 +136,8 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Notes the changes of definitions that were applied just before a crash. They are the last
-    /// events of the cluster's own log, after the rows of the last note.
+    /// Records the DDL that was applied just before a crash. It is at the end of the cluster's own
+    /// binary log, after the row events of the last recorded position.
     async fn note_definitions(&mut self) -> Result<()> {
         let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
         let database = &self.source.database;
@@ -162,8 +169,8 @@ impl<'a> Follower<'a> {
             .await
     }
 
-    /// Where changes of definitions end in this part of the source's log. An error if one of them
-    /// cannot be followed.
+    /// Returns the end position of each DDL statement in this range of the source's log. Fails if
+    /// one of them cannot be applied.
     async fn definitions(
         &mut self,
         begin: &BinlogPosition,
@@ -182,7 +189,8 @@ impl<'a> Follower<'a> {
         Ok(ends)
     }
 
-    /// What the source has now or `until` a place, or whole logs of about so many bytes.
+    /// Applies the source's binary log up to its end, or `until` a position. It stops early after
+    /// the log with which it has applied `max_bytes`.
     pub async fn apply(&mut self, until: Option<&BinlogPosition>, mut bytes: u64) -> Result<()> {
         self.note_definitions().await?;
         let parts = self.missing(until).await?;
@@ -221,7 +229,8 @@ impl<'a> Follower<'a> {
                     e.with_hint("if definitions were changed at the source, start again; else use --method once")
                 }
             })?;
-            // A source that shuts down may end its log early, as if that were all.
+            // A source that shuts down may end the stream early without an error, so this checks
+            // that it still runs.
             self.from.run(DOING, "DO 1").await?;
             self.to.run(DOING, &BinlogPosition { at: end, ..begin.clone() }.noted()).await?;
             bytes = bytes.saturating_sub(end - begin.at);
@@ -232,11 +241,12 @@ impl<'a> Follower<'a> {
         unlogged(&mut self.to, &[format!("DROP USER IF EXISTS {NAME}@localhost")]).await
     }
 
+    /// Creates the account that applies changes, and returns its option file.
     async fn client(&mut self) -> Result<LoginFile> {
         let password = Secret::new(hex::encode(rand::random::<[u8; 16]>()));
         let who = format!("{NAME}@localhost");
         let rights = dialect(self.node).to_replay_log;
-        // In a grant, these two stand for any characters.
+        // In a grant, `_` and `%` are wildcards.
         let database =
             self.source.database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
         let statements = [
@@ -251,15 +261,15 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Whether it is a statement that is passed on as it is, and not as rows.
+/// Whether the event is DDL in this database, which is applied as a statement and not as rows.
 fn changes_definition(event: &Event, database: &str) -> bool {
     let statement = || event.text.strip_prefix(&format!("use {}; ", ident(database)));
     event.kind.starts_with("Query")
         && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
 }
 
-/// The parts of a server's logs from `place` to their end, or `until` another. `None` if it no
-/// longer has all of them.
+/// Returns the ranges of a server's binary logs from `position` to their end, or `until` another
+/// position. `None` if a needed log was deleted.
 async fn parts(
     server: &mut Session,
     place: Option<BinlogPosition>,
@@ -275,7 +285,8 @@ async fn parts(
     Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
 }
 
-/// `logs` have their sizes as places. `None` if one that is needed is not among them.
+/// Returns the ranges between two positions. The offset of each of `logs` is its size. `None` if a
+/// needed log is not among them.
 fn between(
     logs: &[BinlogPosition],
     reached: &BinlogPosition,
@@ -290,7 +301,7 @@ fn between(
         )
     };
     let parts: Vec<_> = logs.get(index(reached)?..=index(end)?)?.iter().map(part).collect();
-    // A log that is shorter than it was is another one.
+    // A log that is shorter than before is a different file with the same name.
     (!parts.is_empty() && parts.iter().all(|(from, to)| from.at <= *to))
         .then(|| parts.into_iter().filter(|(from, to)| from.at < *to).collect())
 }

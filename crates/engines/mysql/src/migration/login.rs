@@ -12,13 +12,14 @@ use mainstay_engine_support::{arg, host_files, migrating::trusted_certificates};
 use mainstay_model::migration::SourceTls;
 use sqlx_mysql::MySqlSslMode;
 
-/// The tools verify the name that they connect to, so that has to be the name. Wherever it leads by
-/// now, nothing is sent before a server of this protocol has greeted, and no login before it has
-/// shown a certificate for the name.
+/// Returns the host to connect to. The tools verify the certificate against it, so with
+/// verification it must be the name and not the checked address. Wherever the name resolves by now,
+/// nothing is sent before a MySQL greeting, and no login before a valid certificate for the name.
 fn host(source: &SourceDatabase) -> String {
     if source.tls == SourceTls::Verify { source.host.clone() } else { source.address.to_string() }
 }
 
+/// Opens a session at the source.
 pub(super) async fn session(node: &Node, source: &SourceDatabase) -> Result<Session> {
     let login =
         connect::login(&source.user, &source.password).host(&host(source)).port(source.port);
@@ -30,14 +31,15 @@ pub(super) async fn session(node: &Node, source: &SourceDatabase) -> Result<Sess
             login.ssl_mode(MySqlSslMode::VerifyIdentity).ssl_ca_from_pem(pem.into_bytes())
         }
         SourceTls::Require => login.ssl_mode(MySqlSslMode::Required),
-        // MySQL takes a password over TLS alone, and makes its own certificate for that.
+        // MySQL accepts a password only over TLS, and generates its own certificate for that.
         SourceTls::Off if dialect(node).needs_tls => login.ssl_mode(MySqlSslMode::Preferred),
         SourceTls::Off => login,
     };
     connect::source(login).await
 }
 
-/// The login for a tool, and the certificates that it trusts.
+/// The option file for a tool that connects to the source, and the file with the certificates that
+/// it trusts.
 pub(super) struct SourceFile {
     login: LoginFile,
     _ca: Option<LoginFile>,
@@ -78,7 +80,8 @@ pub(super) async fn source_file(node: &Node, source: &SourceDatabase) -> Result<
     Ok(SourceFile { login: LoginFile::with(node, lines).await?, _ca: ca })
 }
 
-/// Dumps are loaded with no more rights than the cluster's clients have.
+/// Writes an option file for the cluster's user, so that a dump is loaded with no more privileges
+/// than clients have.
 pub(super) async fn cluster_user(node: &Node) -> Result<LoginFile> {
     let user = &node.plan.accounts.user;
     LoginFile::of(node, &user.user, &user.password, user.database.as_deref()).await

@@ -1,8 +1,8 @@
-//! Migration of one database from a MariaDB or MySQL server that runs elsewhere, or from a dump. It
+//! Migrates one database from an external MariaDB or MySQL server, or from a dump. The database
 //! keeps its name.
 //!
-//! It is copied as of one moment: see [`copy`]. Later changes come from the source's binary log:
-//! see [`live`].
+//! It is copied from a consistent snapshot: see [`copy`]. Later changes come from the source's
+//! binary log: see [`live`].
 
 mod binlog_position;
 mod changes;
@@ -36,7 +36,7 @@ use mainstay_drivers::{
     migration::{Migrator, SourceDatabase},
 };
 
-/// The cluster is empty, and takes statements of any size until [`release`].
+/// Empties the cluster, and lets it accept statements of any size until [`release_target`].
 async fn prepare(node: &Node) -> Result<()> {
     MariaDb.clear_target(node).await?;
     allow_large_statements(&mut admin(node).await?).await
@@ -46,6 +46,7 @@ async fn allow_large_statements(admin: &mut Session) -> Result<()> {
     admin.run("allowing large statements", "SET GLOBAL max_allowed_packet = 1073741824").await
 }
 
+/// Follows a column with a database's name, and excludes the system databases.
 const USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// The `MigrationPreflight::source_state` of a source that was read-only already.
@@ -61,7 +62,7 @@ async fn is_read_only(node: &Node, source: &SourceDatabase, from: &mut Session) 
     Ok(!["0", "OFF", ""].contains(&from.one("reading its state", &question).await?.as_str()))
 }
 
-/// The copy is complete, so its scheduled events may change it.
+/// Restores `max_allowed_packet` and enables the scheduled events, once the copy is complete.
 async fn release(node: &Node) -> Result<()> {
     let mut session = admin(node).await?;
     let usual = chosen((dialect(node).parameters)(), &node.plan.settings)

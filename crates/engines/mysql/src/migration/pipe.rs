@@ -15,11 +15,12 @@ use std::{
     os::fd::OwnedFd,
 };
 
-/// No server takes a longer statement.
+/// No server accepts a longer statement.
 pub(super) const LONGEST: u64 = 1 << 30;
 
+/// Rewrites SQL text on its way to the client.
 pub(super) trait Filter: Send + 'static {
-    /// Writes what becomes of a line, which has its line end unless it is the last.
+    /// Filters one line, which has its line end unless it is the last.
     fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()>;
 
     /// Writes what was held back after the last line.
@@ -27,8 +28,8 @@ pub(super) trait Filter: Send + 'static {
         Ok(())
     }
 
-    /// Where the client prints its answers, with the server's warnings. `None` if nobody reads
-    /// them.
+    /// Returns the file for the client's output, which includes the server's warnings. `None`
+    /// discards the output.
     fn answers(&mut self) -> Option<File> {
         None
     }
@@ -40,12 +41,13 @@ pub(super) trait Filter: Send + 'static {
     }
 }
 
+/// Returns the offset of the first occurrence of `needle`.
 pub(super) fn find(text: &[u8], part: &str) -> Option<usize> {
     text.windows(part.len()).position(|some| some == part.as_bytes())
 }
 
-/// In binary mode the client obeys no command of its own, such as those that start programs or read
-/// files.
+/// Runs the client on `input` through `filter`, and returns the filter. In binary mode the client
+/// obeys none of its own commands, such as those that start programs or read files.
 pub(super) async fn feed<F: Filter>(
     node: &Node,
     login: &LoginFile,
@@ -74,7 +76,7 @@ pub(super) async fn feed<F: Filter>(
     let passing = tokio::task::spawn_blocking(move || {
         pass(from, &mut filter, output, &progress).map(|()| filter)
     });
-    // What a dump selects is of no interest, and may be endless.
+    // The results of a dump's `SELECT` statements are not needed, and may be of any size.
     #[allow(clippy::disallowed_methods, reason = "a device")]
     let output = Some(answers.map_or_else(|| File::create("/dev/null"), Ok)?);
     let streams = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output };
@@ -89,7 +91,7 @@ pub(super) async fn feed<F: Filter>(
     }
 }
 
-/// The same with what a tool reads from the source.
+/// Runs the client on the output of a tool that reads from the source.
 pub(super) async fn from_tool<F: Filter>(
     node: &Node,
     tool: ToolCommand,
@@ -104,7 +106,8 @@ pub(super) async fn from_tool<F: Filter>(
     );
     let (read, fed) = tokio::join!(reading, feed(node, login, input, filter, progress));
     let read = read?;
-    // Where the client gives up, the tool fails at its next write and has nothing more to say.
+    // If the client exits, the tool only fails with a broken pipe, so the client's error is
+    // reported.
     let has_no_reader =
         read.status < 0 || read.stderr.contains("errno 32") || read.stderr.contains("Broken pipe");
     if read.status == 0 || has_no_reader && fed.is_err() {
@@ -134,7 +137,8 @@ fn pass(
     to.flush()
 }
 
-/// Some clients print the statement, with its data, before the error.
+/// Returns a tool's last error line. Some clients print the statement, with its data, before the
+/// error.
 fn complaint(out: &ToolOutput) -> String {
     let mut lines = out.stderr.lines().rev().filter(|line| !line.trim().is_empty());
     said(

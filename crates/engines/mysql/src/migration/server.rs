@@ -18,7 +18,7 @@ const SETTINGS: &str = "'sql_mode', 'old_mode', 'time_zone', 'system_time_zone',
  'block_encryption_mode', 'foreign_key_checks', 'max_sp_recursion_depth', 'default_storage_engine', 'ft_min_word_len',
  'innodb_ft_min_token_size', 'innodb_ft_enable_stopword', 'innodb_ft_server_stopword_table', 'ngram_token_size'";
 
-/// A sentence for each that differs.
+/// Returns a note for each of these settings that differs.
 pub(super) async fn settings(there: &mut Session, here: &mut Session) -> Result<Vec<String>> {
     let theirs = values(there).await?;
     let ours = values(here).await?;
@@ -32,6 +32,7 @@ pub(super) async fn settings(there: &mut Session, here: &mut Session) -> Result<
     Ok(theirs.iter().filter_map(sentence).collect())
 }
 
+/// Reads the settings, with the time zone and the isolation level in a comparable form.
 async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
     let rows = session
         .rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({SETTINGS})"))
@@ -42,14 +43,14 @@ async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
         let name = if zone == "SYSTEM" { system } else { zone.clone() };
         *zone = if name == "+00:00" { "UTC".into() } else { name };
     }
-    // The name in older versions of MariaDB.
+    // Older versions of MariaDB use this name.
     if let Some(level) = values.remove("tx_isolation") {
         values.insert("transaction_isolation".into(), level);
     }
     Ok(values)
 }
 
-/// A sentence about other accounts that have privileges on the database.
+/// Returns a note that names the other accounts with privileges on the database.
 pub(super) async fn accounts(
     there: &mut Session,
     source: &SourceDatabase,

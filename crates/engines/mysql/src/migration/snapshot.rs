@@ -13,19 +13,19 @@ use tokio::time::sleep;
 
 const DOING: &str = "taking a snapshot";
 const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
-/// How long running statements of the source are waited for.
+/// How long to wait for the running statements at the source.
 const QUIET_WITHIN: Duration = Duration::from_secs(30);
 const LOCK_TRIES: u32 = 10;
 
-/// Reads values as they are, and for as long as that takes.
+/// Opens a session at the source that reads values unchanged and has no statement timeout.
 pub(super) async fn reader(node: &Node, source: &SourceDatabase) -> Result<Session> {
     let mut from = login::session(node, source).await?;
     prepare_reading(&mut from).await?;
     Ok(from)
 }
 
-/// From here on the session sees one moment. Returns where the binary log was then, if the source
-/// tells that `with_place`.
+/// Begins a consistent snapshot, and returns its binary log position if the server reports one.
+/// MySQL reports it only `with_position`, because that needs a lock.
 pub(super) async fn begin(
     node: &Node,
     from: &mut Session,
@@ -45,14 +45,14 @@ pub(super) async fn begin(
     Ok(place)
 }
 
-/// Releases the tables that were read. Else an `ALTER TABLE` would wait for the end of the
-/// snapshot, and all writes behind it.
+/// Releases the metadata locks of the tables that were read. Otherwise an `ALTER TABLE` would wait
+/// for the end of the snapshot, and all writes would queue behind it.
 pub(super) async fn release_tables(from: &mut Session) -> Result<()> {
     from.run(DOING, "ROLLBACK TO SAVEPOINT unlocked").await
 }
 
-/// MySQL tells the place only while nobody can write, which is for three statements. Writers also
-/// wait while the lock is waited for, so that is kept short.
+/// Begins the snapshot under a global read lock, which MySQL needs for an exact position. The lock
+/// is held for three statements. Writers also wait while it is requested, so its timeout is short.
 async fn begin_under_lock(from: &mut Session) -> Result<Option<BinlogPosition>> {
     from.run(DOING, "SET SESSION lock_wait_timeout = 1").await?;
     for tries in 1.. {
@@ -74,9 +74,10 @@ async fn begin_under_lock(from: &mut Session) -> Result<Option<BinlogPosition>> 
     Ok(place)
 }
 
-/// Until each table that is in use now was seen unused. A table that a statement has open during
-/// `FLUSH TABLES` is closed to everybody until that statement ends, also if the lock is given up. A
-/// table that is never unused has many short statements, unless a long one is to be seen.
+/// Waits until each table that is in use now was seen unused. A table that a statement has open
+/// during `FLUSH TABLES` is blocked for everybody until that statement ends, even if the lock
+/// request times out. A table that is never unused is assumed to have many short statements, unless
+/// a long one is running.
 async fn wait_for_statements(from: &mut Session) -> Result<()> {
     const LONG: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') AND TIME > 10";
     let mut busy = in_use(from).await?;

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 
 const DOING: &str = "checking the binary log";
 
-/// What was found, and what to do about it.
+/// A problem and its fix.
 pub(super) type Obstacle = (String, String);
 
-/// For a user who may read the state of the log.
+/// Returns the settings that prevent a live migration. The user must be allowed to read the binary
+/// log's status.
 pub(super) async fn obstacles(from: &mut Session, database: &str) -> Result<Vec<Obstacle>> {
     let status: Vec<String> =
         log_status(from).await?.concat().into_iter().map(Option::unwrap_or_default).collect();
@@ -45,7 +46,8 @@ pub(super) async fn obstacles(from: &mut Session, database: &str) -> Result<Vec<
     Ok(obstacles)
 }
 
-/// Where a list of the only databases is set, the server does not look at the other list.
+/// Checks `binlog_do_db` (`only`) and `binlog_ignore_db`. If the first is set, the server ignores
+/// the second.
 fn filter(only: &str, ignored: &str, database: &str) -> Option<Obstacle> {
     let (setting, list, is_left_out) = match only {
         "" => ("binlog_ignore_db", ignored, ignored.split(',').any(|name| name == database)),
@@ -56,8 +58,8 @@ fn filter(only: &str, ignored: &str, database: &str) -> Option<Obstacle> {
     is_left_out.then(|| (found, format!("restart the source without {setting}")))
 }
 
-/// Each server knows one of the statements. MariaDB's needs a privilege; without it only
-/// replication that runs is seen.
+/// Whether the source is a replica. Each server knows one of the statements. MariaDB's needs a
+/// privilege, and without it only running replication is detected.
 pub(super) async fn is_replica(from: &mut Session) -> Result<bool> {
     for statement in ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"] {
         if let Ok(sources) = from.rows(DOING, statement).await {

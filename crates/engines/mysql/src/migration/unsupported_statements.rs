@@ -9,10 +9,10 @@ use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::said;
 use mainstay_model::{Error, ErrorCode};
 
-/// First words of statements that change tables. Changes of rows are in the log as rows.
+/// The first words of DDL statements. Changes of rows are logged as row events.
 const CHANGING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
-/// An error if this is such a statement.
+/// Fails if the event is such a statement.
 pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
     let why = match event.kind.starts_with("Query") {
         true if is_missed(event.text, database) => "its session had not selected the database",
@@ -27,7 +27,8 @@ pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
         .with_hint("start again, and change no definitions until the cutover"))
 }
 
-/// The server writes these statements anew for its log, with the definer among the first words.
+/// Whether the statement has a definer. The server rewrites these statements for its binary log,
+/// with the definer among the first words.
 fn has_definer(text: &str, database: &str) -> bool {
     let statement = text.strip_prefix(&format!("use {}; ", ident(database))).unwrap_or_default();
     let is_before = |word: &&str| {
@@ -39,7 +40,8 @@ fn has_definer(text: &str, database: &str) -> bool {
         .is_some_and(|word| word.starts_with("DEFINER="))
 }
 
-/// `text` is the statement, after `use NAME; ` if its session had selected a database.
+/// Whether the statement changes the database from a session that had not selected it. `text`
+/// begins with `use NAME; ` if the session had selected any database.
 fn is_missed(text: &str, database: &str) -> bool {
     if text.starts_with(&format!("use {}; ", ident(database))) {
         return false;

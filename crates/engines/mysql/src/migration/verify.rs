@@ -1,5 +1,6 @@
-//! Compares a source that takes writes with the cluster that follows it: a snapshot of the source,
-//! and the cluster with the source's log applied exactly up to that snapshot.
+//! Compares a source that accepts writes with the cluster that follows it. One side is a snapshot
+//! of the source, and the other is the cluster with the source's binary log applied exactly up to
+//! that snapshot.
 
 use super::{
     binlog_position::{BinlogPosition, no_place},
@@ -29,7 +30,7 @@ pub(super) async fn verify(node: &Node, source: &SourceDatabase) -> Result<LiveV
     Err(Error::conflict(ErrorCode::SourceRedefined, sentence))
 }
 
-/// `None` if the two sides were not at the same place.
+/// Compares once. Returns `None` if the two sides were not at the same position.
 async fn attempt(
     node: &Node,
     source: &SourceDatabase,
@@ -51,7 +52,7 @@ async fn attempt(
     let ours = ours?;
     let is_defined_alike = theirs.as_ref().is_ok_and(|theirs| theirs.is_defined_like(&ours));
     let compared = async { compare::fully(source, in_snapshot(theirs?)?, ours).await }.await;
-    // Definitions are no part of a snapshot, and `TRUNCATE` ends it for a table.
+    // A snapshot does not cover definitions, and `TRUNCATE` invalidates it for a table.
     if (compared.is_err() || !is_defined_alike) && is_redefined(follower, &place).await? {
         return Ok(None);
     }
@@ -63,7 +64,8 @@ async fn is_redefined(follower: &mut Follower<'_>, place: &BinlogPosition) -> Re
     follower.has_definitions_after(place).await
 }
 
-/// The checks refuse such tables, but one may have been created since.
+/// Fails for a table that a snapshot does not cover. The preflight checks refuse such tables, but
+/// one may have been created since.
 fn in_snapshot(content: DatabaseContent) -> Result<DatabaseContent> {
     let Some((name, _)) =
         content.tables.iter().find(|(_, table)| table.engine != "InnoDB" || table.is_versioned)

@@ -10,20 +10,21 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Secret, db_user::DbAccount};
 
-/// `BACKUP_ADMIN` clones, `REFERENCES` sees the names of all tables and `PROCESS` their sizes.
+/// `BACKUP_ADMIN` allows a clone. `REFERENCES` shows the names of all tables, and `PROCESS` their
+/// sizes.
 const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
 
 pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &others(node)).await?;
     ensure_database(node, session).await?;
     crate::grants::ensure_all(node, session, &|account| user_login(node, account)).await?;
-    // Last: a failure before this leaves Mainstay's own login as it was.
+    // The administrator comes last, so that an earlier failure leaves Mainstay's login unchanged.
     session.run_all("setting up its accounts", &administrator(node)).await
 }
 
-/// `RETAIN CURRENT PASSWORD` makes the first password the second one. Setting the old and then the
-/// new one that way leaves these two, whatever the account had, and a password that worked before
-/// and is among them never fails in between.
+/// Returns the statements for a database user's account. `RETAIN CURRENT PASSWORD` makes the
+/// primary password the secondary one. Setting the old and then the new password like this leaves
+/// exactly these two, and neither fails in between if it worked before.
 pub(crate) fn user_login(
     node: &Node,
     DbAccount { user, password, old_password, .. }: &DbAccount,
@@ -49,7 +50,7 @@ pub(crate) fn user_login(
     Login { create: format!("CREATE USER IF NOT EXISTS {current} ACCOUNT LOCK"), set }
 }
 
-/// Locked until it has its password.
+/// Returns the statements that create an account, which is locked until it has its password.
 fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
     let who = format!("{}@{}", literal(name), literal(host));
     let of = format!("{}/{name}", node.plan.cluster);
@@ -63,7 +64,7 @@ fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2
     ]
 }
 
-/// What makes the administrator able to log in, whatever was before.
+/// Returns the statements that restore the administrator's login and privileges from any state.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
     let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
     statements.push(format!(
@@ -73,6 +74,7 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
     statements
 }
 
+/// Returns the statements that set up the replication user and the cluster's user.
 fn others(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let user = literal(&accounts.user.user);
@@ -80,7 +82,7 @@ fn others(node: &Node) -> Vec<String> {
     let mut statements = account(node, REPLICATION, "%", &accounts.replication).to_vec();
     statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
     statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password));
-    // First what keeps it out, as in MariaDB.
+    // The grants that keep the user out of the system databases come first, as in MariaDB.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT ON performance_schema.* TO {user}@'%'"));
@@ -89,12 +91,12 @@ fn others(node: &Node) -> Vec<String> {
     statements
 }
 
-/// The default of MySQL's own builds. Those of conda-forge have others, and one of them cannot
-/// store emoji.
+/// The default collation of MySQL's own builds. The builds of conda-forge have other defaults, one
+/// of which cannot store emoji.
 pub(super) const COLLATION: &str = "utf8mb4_0900_ai_ci";
 
-/// For the first start of a new directory, before anybody can log in: nobody can without a
-/// password.
+/// Returns the statements for the first start of a new data directory. They run before anybody can
+/// log in, and leave no account without a password.
 pub(super) fn first_statements(node: &Node) -> Vec<String> {
     let mut statements = administrator(node);
     statements.extend(others(node));

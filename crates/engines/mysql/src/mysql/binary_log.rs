@@ -23,13 +23,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Its place in a backup. No database is called like this: a `-` is written otherwise in names of
-/// files.
+/// The directory of the binary logs in a backup. No database's directory has this name, because the
+/// server encodes `-` in file names.
 pub(super) const DIRECTORY: &str = "binary-log";
 
 const DOING: &str = "reading the place of its binary log";
 
-/// The file that is written now, and how long it is.
+/// Returns the name and size of the current binary log.
 async fn end(session: &mut Session) -> Result<(String, u64)> {
     let status = session.named(DOING, "SHOW BINARY LOG STATUS").await?.unwrap_or_default();
     let place = || Some((status.get("File")?.clone(), status.get("Position")?.parse().ok()?));
@@ -45,7 +45,8 @@ pub(super) async fn current(session: &mut Session) -> Result<String> {
     Ok(end(session).await?.0)
 }
 
-/// All files from `first` on. Of the last one only a part counts: what is there now.
+/// Returns the binary logs from `first` on. The last one comes with its current size, because it is
+/// still growing.
 pub(super) async fn since(
     session: &mut Session,
     first: &str,
@@ -70,13 +71,13 @@ pub(super) async fn since(
     Ok(files)
 }
 
-/// Applies the log of a backup to the running, isolated instance, if there is one.
+/// Applies a backup's binary logs, if it has any, to the running isolated instance.
 pub(super) async fn replay(node: &Node) -> Result<()> {
     apply(node, &files(&node.paths.data.join(DIRECTORY))?, None).await
 }
 
-/// Applies logs to the running, isolated instance, the last one up to a place. It passes over what
-/// it has already.
+/// Applies binary logs to the running isolated instance, the last one up to the offset `stop`. The
+/// server skips the transactions that it already has.
 pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> Result<()> {
     if logs.is_empty() {
         return Ok(());
@@ -99,13 +100,14 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
     let reading = run(node, "mysqlbinlog", read, ToolStreams { input: None, output });
     let writing = run(node, "mysql", write, ToolStreams { input, output: None });
     let (read, written) = tokio::join!(reading, writing);
-    // Where the second gives up, the first can write no more: what it says then says little.
+    // The client's error comes first, because `mysqlbinlog` then only reports a broken pipe.
     succeeded("mysql", node, written?)?;
     succeeded("mysqlbinlog", node, read?)?;
     Ok(filtering.await.map_err(Error::internal)??)
 }
 
-/// Both wait for the server, which may take long for one statement.
+/// Runs a tool with a long timeout, because both tools wait for the server, and one statement may
+/// take long.
 async fn run(node: &Node, name: &str, args: Vec<String>, files: ToolStreams) -> Result<ToolOutput> {
     node.runtime
         .exec_with_streams(ToolCommand { timeout: LONG, ..tool(node, name, args)? }, files)

@@ -36,11 +36,13 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// Where the files of the clone are in a backup, and what comes after them.
+/// The directory of the clone's files in a backup.
 const DATA: &str = "data";
+/// The directory of the files that are captured after the clone: the binary logs and the checksum
+/// list.
 const LATE: &str = "late";
 
-/// Where a captured path belongs in a data directory.
+/// Returns the path in a data directory for a path in a backup.
 pub(super) fn restored(captured: &Path) -> Option<&Path> {
     let inside = captured.strip_prefix(DATA).or_else(|_| captured.strip_prefix(LATE)).ok()?;
     (inside != Path::new("")).then_some(inside)
@@ -55,7 +57,7 @@ pub(super) async fn capture(
     let mut session = admin(node).await?;
     let is_replica = node.plan.peers.is_none() && status(&mut session).await?.is_some();
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
-    // All that was there now will be in the clone.
+    // The clone has every transaction that was committed by now.
     let as_of = now();
     let start = position(node, &mut session).await?;
     let log = if gate.is_some() { Some(binary_log::current(&mut session).await?) } else { None };
@@ -98,7 +100,7 @@ pub(super) async fn capture(
     }))
 }
 
-/// Removed wherever it is dropped, with what is still in it.
+/// A temporary directory that is deleted with its content on drop.
 struct Scratch(PathBuf);
 
 impl Drop for Scratch {
@@ -118,14 +120,14 @@ fn now() -> Time {
     jiff::Timestamp::now().into()
 }
 
-/// A file or a directory on this host, and what it is called in the backup.
+/// A file or directory on this host, and its path in the backup.
 pub(super) struct CloneEntry {
     pub from: PathBuf,
     pub path: PathBuf,
     pub metadata: Metadata,
-    /// What is captured of it.
+    /// How many bytes of it are captured.
     pub size: u64,
-    /// Whether it goes when it was opened.
+    /// Whether the file is unlinked once it is open.
     pub is_scratch: bool,
 }
 
@@ -138,7 +140,7 @@ impl CloneEntry {
     }
 }
 
-/// Directories before what they hold.
+/// Lists a clone recursively, with each directory before its content.
 fn files_below(root: &Path) -> Result<Vec<CloneEntry>> {
     let mut items = vec![CloneEntry::of(root.to_owned(), DATA.into())?];
     let mut next = 0;
@@ -160,7 +162,8 @@ fn files_below(root: &Path) -> Result<Vec<CloneEntry>> {
     Ok(items)
 }
 
-/// What is handed out: the clone, then the log, then the list of both.
+/// The part of the backup that is being read: the clone, then the binary logs and the checksum
+/// list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Data,
@@ -175,8 +178,9 @@ struct Capture {
     progress: Progress,
     session: Session,
     facts: BackupMetadata,
+    /// The table counts before the backup. They are exact only if they are the same afterwards.
     before: Counts,
-    /// The binary log that was written when the clone began.
+    /// The binary log that was current when the clone began. Only a group backup has it.
     log: Option<String>,
     bytes: u64,
     items: IntoIter<CloneEntry>,
@@ -220,6 +224,7 @@ impl SnapshotSource for Capture {
 }
 
 impl Capture {
+    /// Returns the next entry. A phase begins only when all files of the previous one were read.
     fn advance(&mut self) -> Result<Option<SourceEntry>> {
         loop {
             self.refuse_cancelled()?;
@@ -264,7 +269,7 @@ impl Capture {
                 format!("{} is neither a file nor a directory", from.display()),
             ));
         }
-        // As it is called after a restore.
+        // The list has the path that the file gets in a restore.
         let ticket = self.sums.register(restored(&path).unwrap_or(&path));
         let keeper = self.keeper.clone();
         let entry = path.clone();
@@ -288,8 +293,8 @@ impl Capture {
         Ok(SourceEntry { path, mode, mtime, kind })
     }
 
-    /// The clone was read. Where others wait, the point is decided now, and the log has what leads
-    /// to it.
+    /// Returns the entries that follow the clone. In a group backup, it fixes the consistency point
+    /// now, and adds the binary logs up to that point.
     fn conclude(&mut self) -> Result<Vec<CloneEntry>> {
         let mut items = vec![CloneEntry::of(self.node.paths.root.clone(), LATE.into())?];
         let (Some(gate), Some(first)) = (&self.gate, &self.log) else { return Ok(items) };

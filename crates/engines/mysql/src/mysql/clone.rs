@@ -21,27 +21,29 @@ use std::{
 };
 use tokio::{runtime::Handle, time::sleep};
 
+/// The server's errors while another clone is running.
 const BUSY: [u16; 2] = [3633, 3634];
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// What the logs in a clone need beside its tables.
+/// The space that a clone needs for logs, in addition to its tables.
 const LOGS: u64 = 128 << 20;
 
 const SIZE: &str =
     "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) FROM information_schema.INNODB_TABLESPACES";
 
-/// Tables of MEMORY are empty after a restart, too.
+/// Selects the tables whose rows a clone would lack. MEMORY tables do not count, because a restart
+/// empties them too.
 const OTHERS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
  WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED')
    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
  ORDER BY TABLE_SCHEMA, TABLE_NAME";
-/// How many tables an error names.
+/// The most tables that an error lists.
 const NAMED: usize = 10;
 
 const SCRATCH: &str = "backup.";
-/// What directories of this process begin with: others were left behind by one that is gone.
+/// The prefix of this process's scratch directories. Any other is a leftover of an earlier process.
 static OWN: LazyLock<String> = LazyLock::new(|| format!("{SCRATCH}{:08x}.", rand::random::<u32>()));
 
-/// A new place in the directory of a node, for a clone that is removed again.
+/// Returns a new path in a node's directory for a temporary clone.
 pub(super) fn scratch(root: &Path) -> PathBuf {
     root.join(format!("{}{:08x}", *OWN, rand::random::<u32>()))
 }
@@ -56,7 +58,7 @@ pub(super) async fn remove_left_behind(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Whose data is copied: that of the node, or of another one on this host.
+/// The server that is cloned: the node itself, or another node on this host.
 #[derive(Clone)]
 pub(super) enum CloneSource {
     Itself,
@@ -79,7 +81,8 @@ impl CloneSource {
     }
 }
 
-/// Whatever was at `to` is replaced. Its parent must belong to the OS user of the servers.
+/// Clones `source` into `destination`, which is replaced if it exists. Its parent must belong to
+/// the servers' OS user.
 pub(super) async fn clone_to(
     node: &Node,
     of: &CloneSource,
@@ -97,10 +100,11 @@ pub(super) async fn clone_to(
             return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", of.name(node))));
         }
     }
-    // One may have been made meanwhile.
+    // Such a table may have been created during the clone.
     refuse_others(&mut session).await
 }
 
+/// Runs the statement, and retries it while the server is busy with another clone.
 async fn run(node: &Node, of: &CloneSource, session: &mut Session, to: &Path) -> Result<()> {
     const DOING: &str = "copying its data";
     let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
@@ -126,7 +130,7 @@ async fn run(node: &Node, of: &CloneSource, session: &mut Session, to: &Path) ->
     }
 }
 
-/// A clone that nobody waits for any more is ended.
+/// Kills the clone if it is dropped before the clone has ended.
 struct RunningClone {
     node: Node,
     of: CloneSource,
@@ -144,7 +148,7 @@ impl Drop for RunningClone {
         let of = self.of.clone();
         let kill = format!("KILL {}", self.id);
         self.handle.spawn(async move {
-            // Where the server is gone, so is the clone.
+            // If the server has stopped, the clone has ended too.
             if let Ok(mut session) = of.session(&node).await {
                 let _ = session.run("ending a copy of its data", &kill).await;
             }
@@ -152,7 +156,7 @@ impl Drop for RunningClone {
     }
 }
 
-/// Names the tables that a clone would lack, and what converts them.
+/// Fails if a clone would lack the rows of a table.
 async fn refuse_others(session: &mut Session) -> Result<()> {
     let found = session.rows("looking for tables that are not InnoDB's", OTHERS).await?;
     let tables: Vec<[String; 3]> = found
@@ -164,7 +168,8 @@ async fn refuse_others(session: &mut Session) -> Result<()> {
     if tables.is_empty() { Ok(()) } else { Err(not_copied(&tables)) }
 }
 
-/// Database, name and engine of each.
+/// Builds the error that names these tables (database, name and engine) and the statements that
+/// convert them.
 fn not_copied(tables: &[[String; 3]]) -> Error {
     let names: Vec<_> = tables
         .iter()

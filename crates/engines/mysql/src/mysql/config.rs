@@ -31,7 +31,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
             slow_log_file: served.then(|| slow_log(node)),
-            // One of several primaries has to ask first where its group is: see [`group`].
+            // A group member must first get the addresses of the others: see `group.rs`.
             restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
             lock_files: vec![socket(node).with_added_extension("lock")],
             ..node.instance_spec(
@@ -61,7 +61,8 @@ pub(super) fn files(node: &Node) -> Vec<FileSpec> {
     files
 }
 
-/// Where an installation is, wherever it was unpacked, and what must not depend on who built it.
+/// Returns the installation's paths, wherever it was unpacked, and the options whose defaults
+/// depend on the build.
 pub(super) fn places(node: &Node) -> Vec<Line> {
     let base = base_dir(node);
     let mut lines = vec![("basedir", text(&base))];
@@ -70,7 +71,7 @@ pub(super) fn places(node: &Node) -> Vec<Line> {
         lines.push(("character_sets_dir", text(&share.join("charsets"))));
     }
     lines.extend(plugins(&base).map(|dir| ("plugin_dir", text(&dir))));
-    // Some packages name a directory that only they have made.
+    // The default of some packages is a directory that only their installer creates.
     lines.push(("secure_file_priv", "NULL".into()));
     lines.push(("mysqlx", "OFF".into()));
     lines.extend([
@@ -92,7 +93,7 @@ fn common_lines(node: &Node) -> Vec<Line> {
         ("skip_name_resolve", "ON".into()),
         ("gtid_mode", "ON".into()),
         ("enforce_gtid_consistency", "ON".into()),
-        // Replication begins with the statements of the role, never by itself.
+        // Only the role file starts replication.
         ("skip_replica_start", "ON".into()),
     ]);
     lines
@@ -103,13 +104,13 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("bind_address", node.plan.address.to_string()),
         ("port", node.plan.port.to_string()),
         ("plugin_load_add", CLONE.into()),
-        // The same at each start, and another for each node of a cluster.
+        // The ID is the same at each start, and differs between the nodes of a cluster.
         ("server_id", crc32c::crc32c(node.plan.id.as_str().as_bytes()).max(2).to_string()),
         ("init_file", text(&role_file(&node.paths.data))),
         ("read_only", "ON".into()),
         ("log_bin", "binlog".into()),
         ("relay_log", "relay".into()),
-        // What a crash left of it is fetched again.
+        // After a crash, the relay log is discarded and fetched again.
         ("relay_log_recovery", "ON".into()),
         // Owners may have triggers and functions.
         ("log_bin_trust_function_creators", "ON".into()),
@@ -117,14 +118,14 @@ fn served_lines(node: &Node) -> Vec<Line> {
         // A replica that is away for longer is seeded anew.
         ("binlog_expire_logs_seconds", "259200".into()),
         ("replica_net_timeout", "10".into()),
-        // So that the primary can say who follows it.
+        // The primary lists its replicas by these values.
         ("report_host", node.plan.name.clone()),
         ("report_port", node.plan.port.to_string()),
         ("slow_query_log_file", text(&slow_log(node))),
     ];
     let chosen = chosen(parameters::rows(), &node.plan.settings);
     if let Some((_, size)) = chosen.iter().find(|(name, _)| *name == BUFFER_POOL) {
-        // Else it would be rounded up to a multiple of other sizes.
+        // Otherwise the server rounds the size up to a multiple of these two.
         lines.extend([
             ("innodb_buffer_pool_instances", "1".into()),
             ("innodb_buffer_pool_chunk_size", size.clone()),
@@ -137,7 +138,7 @@ fn served_lines(node: &Node) -> Vec<Line> {
     lines
 }
 
-/// No network, no log, no replication, no jobs.
+/// An isolated instance has no network, binary log, replication or events.
 fn isolated_lines(node: &Node) -> Vec<Line> {
     vec![
         ("skip_networking", "ON".into()),

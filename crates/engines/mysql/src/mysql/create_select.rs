@@ -13,7 +13,7 @@ const BEGIN: &[u8] = b"\nBEGIN\n/*!*/;\n";
 const CREATED: &[u8] = b" START TRANSACTION\n/*!*/;\n";
 const BUFFER: usize = 1 << 16;
 
-/// Copies the output of `mysqlbinlog`.
+/// Copies the output of `mysqlbinlog`, and splits each `CREATE TABLE … SELECT`.
 pub(super) fn split(from: impl Read, to: impl Write) -> io::Result<()> {
     let mut from = BufReader::with_capacity(BUFFER, from);
     let mut to = BufWriter::with_capacity(BUFFER, to);
@@ -42,6 +42,8 @@ pub(super) fn split(from: impl Read, to: impl Write) -> io::Result<()> {
     to.flush()
 }
 
+/// Rewrites the start of such a transaction, so that the table is created first and a new
+/// transaction begins for the rows. `None` for any other transaction.
 fn in_two(head: &[u8]) -> Option<Vec<u8>> {
     let head = head.strip_suffix(CREATED)?;
     let begin = head.windows(BEGIN.len()).position(|window| window == BEGIN)?;

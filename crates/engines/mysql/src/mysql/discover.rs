@@ -13,23 +13,23 @@ pub(super) const MYSQL: Server = Server {
 
 pub(super) const CLONE: &str = "mysql_clone.so";
 
-/// Where the plugins of an installation are: Debian, Red Hat, the archive from mysql.com.
+/// Finds an installation's plugin directory, in the layouts of Debian, Red Hat and mysql.com.
 pub(crate) fn plugins(base: &Path) -> Option<PathBuf> {
     with(CLONE, base, ["lib/mysql/plugin", "lib64/mysql/plugin", "lib/plugin"])
 }
 
-/// Where its messages and character sets are.
+/// Finds the directory with an installation's error messages and character sets.
 pub(super) fn share(base: &Path) -> Option<PathBuf> {
     with("charsets", base, ["share/mysql", "share/mysql-8.4", "share"])
 }
 
-/// The first of these places that has it.
+/// Returns the first of `dirs` below `base` that contains `name`.
 fn with(name: &str, base: &Path, places: [&str; 3]) -> Option<PathBuf> {
     places.iter().map(|place| base.join(place)).find(|dir| host_files::exists(dir.join(name)))
 }
 
-/// `mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))` -> `9.7.4`. MariaDB has a program of that
-/// name too.
+/// Turns `mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))` into `9.7.4`. Returns `None` for
+/// MariaDB, which also has a `mysqld`.
 fn parse_version(text: &str) -> Option<String> {
     let version = text.split(" Ver ").nth(1)?.trim_start();
     let end = version.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(version.len());

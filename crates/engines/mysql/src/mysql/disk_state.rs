@@ -13,7 +13,8 @@ use mainstay_drivers::{Result, disk_state::WalEnd, files};
 use mainstay_model::node::{TRANSACTION_BYTES, WalPosition};
 use std::{collections::BTreeMap, path::Path};
 
-/// Its history is the server's UUID, and its text a set with the highest number of each server.
+/// Reads the end of the binary log. The position's history is the server's UUID, and its text is a
+/// GTID set that includes the highest number of each server.
 pub(super) fn log_end(data: &Path) -> Result<Option<WalEnd>> {
     let mut last_of = BTreeMap::new();
     let list = end::read(data, &Kinds { list: PREVIOUS, gtid: GTID }, |_, event| {
@@ -32,6 +33,8 @@ pub(super) fn log_end(data: &Path) -> Result<Option<WalEnd>> {
     Ok(Some(WalEnd::new(WalPosition::from_transactions(server.into(), text, own))))
 }
 
+/// Returns how many bytes of its own transactions the stopped primary lacks, compared with
+/// `replica`.
 pub(super) fn lacks(end: &WalEnd, replica: &WalPosition) -> u64 {
     (gtid::highest(&replica.text, &end.position.history) * TRANSACTION_BYTES)
         .saturating_sub(end.position.bytes)

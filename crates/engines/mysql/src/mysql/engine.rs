@@ -48,7 +48,7 @@ impl Engine for MySql {
             category: EngineCategory::Databases,
             purpose: "Relational database that most web applications and shops support.",
             install_hint: "install MySQL 8.4 or later from the repositories of mysql.com",
-            // Files of pages that are written in place.
+            // The backup is files of pages, which are updated in place.
             chunking: Chunking::Fixed(64 * 1024),
             default_port: 3306,
             modes: &ClusterMode::SELECTABLE,
@@ -59,7 +59,8 @@ impl Engine for MySql {
             other_parameters: OTHER_PARAMETERS,
             series_numbers: 2,
             patch_numbers: Some(2),
-            // From Oracle's lifetime support policy. An innovation release ends with the next one.
+            // The dates are from Oracle's lifetime support policy. An innovation release ends with
+            // the next one.
             end_of_life: &[
                 ("8.4", "2032-04-30"),
                 ("9.0", "2024-10-15"),
@@ -160,7 +161,7 @@ impl SettingsManager for MySql {
 
 #[async_trait]
 impl ManagedServer for MySql {
-    /// Without a certificate nobody could log in, in a throw-away instance neither.
+    /// An isolated instance needs a certificate too, because nobody can log in without TLS.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         shared::ensure_certificate(&Node { exposure: Exposure::Served, ..node.clone() }).await?;
         group::prepare_start(node).await?;
@@ -213,7 +214,8 @@ impl AccountManager for MySql {
         MariaDb.credentials_for(cluster, password)
     }
 
-    /// On a replica only the login at its primary: accounts come with the log.
+    /// Sets up all accounts. A replica only updates its replication password, because its accounts
+    /// come with the binary log.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let mut session = admin(node).await?;
         if node.exposure == Exposure::Served

@@ -6,17 +6,18 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, Time};
 use std::{io, path::Path};
 
+/// The type of the event with the GTID set of all earlier logs.
 pub(super) const PREVIOUS: u8 = 35;
-/// A transaction begins. It is of another kind if its number has a tag, which only administrators
-/// can give it.
+/// The type of the event that begins a transaction. A tagged GTID, which only administrators can
+/// assign, has another type.
 pub(super) const GTID: u8 = 33;
-/// The highest bit of a time: the one where the transaction was committed first follows.
+/// This bit of the immediate commit time says that the original commit time follows.
 const ELSEWHERE: u64 = 1 << 55;
 
 pub(super) struct Transaction {
-    /// Where it begins in the file.
+    /// The offset in the file.
     pub at: u64,
-    /// On the server that took it.
+    /// The commit time on the server where the transaction originated.
     pub committed: Time,
     pub server: [u8; 16],
     pub number: u64,
@@ -28,15 +29,15 @@ impl Transaction {
     }
 }
 
-/// A file, or a part of one.
+/// The content of a binary log, or of a part of one.
 #[derive(Default)]
 pub(super) struct Events {
-    /// Only at the beginning of a file.
+    /// The GTID set of all earlier logs. Only the start of a file has it.
     pub before: Option<String>,
     pub transactions: Vec<Transaction>,
 }
 
-/// From one event to the end of another.
+/// Reads the events between two offsets.
 pub(super) fn read(log: &Path, from: u64, to: u64) -> Result<Events> {
     let mut events = Events::default();
     let noted = walk(log, (from, to), &[GTID, PREVIOUS], |event| {
@@ -50,7 +51,7 @@ pub(super) fn read(log: &Path, from: u64, to: u64) -> Result<Events> {
     noted.map(|()| events).map_err(unread(log))
 }
 
-/// The transactions in the logs before this one.
+/// Returns the GTID set of all logs before this one.
 pub(super) fn before(log: &Path) -> Result<String> {
     let mut before = None;
     let noted = walk(log, (START, u64::MAX), &[PREVIOUS], |event| {
@@ -66,8 +67,8 @@ fn unread(log: &Path) -> impl Fn(io::Error) -> Error {
     move |e| Error::from(e).context(format!("reading the binary log {}", log.display()))
 }
 
-/// Flags, the server and its number, then the places of two clocks, and when it was committed, in
-/// microseconds of 7 bytes.
+/// Parses a GTID event: flags, the server's UUID, the number, two logical timestamps, and the
+/// commit time as 7 bytes of microseconds.
 fn transaction(event: &Event<'_>) -> Option<Transaction> {
     let time = |at: usize| {
         let mut bytes = [0; 8];
@@ -80,7 +81,7 @@ fn transaction(event: &Event<'_>) -> Option<Transaction> {
     };
     let committed = match i64::try_from(committed) {
         Ok(micros) if micros > 0 => Time::from_micros(micros),
-        // It came from a server that did not tell.
+        // The originating server did not record the time.
         _ => Time(0).plus_seconds(event.second.into()),
     };
     Some(Transaction {
@@ -91,7 +92,7 @@ fn transaction(event: &Event<'_>) -> Option<Transaction> {
     })
 }
 
-/// As the server writes it: `UUID:1-5:7-7,…`
+/// Decodes a binary GTID set into the server's notation: `UUID:1-5:7-7,…`.
 pub(super) fn set(bytes: &[u8]) -> io::Result<String> {
     let cut = || {
         io::Error::new(
@@ -117,13 +118,13 @@ pub(super) fn set(bytes: &[u8]) -> io::Result<String> {
     Ok(all.join(","))
 }
 
-/// Of 16 bytes.
+/// Formats 16 bytes as a UUID.
 pub(super) fn uuid(bytes: &[u8]) -> String {
     let digits = hex::encode(bytes);
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 
-/// Binary logs for tests.
+/// Builds binary logs for tests.
 #[cfg(test)]
 pub(super) mod written {
     use super::*;

@@ -22,12 +22,12 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
 
-/// Scheduled events, which a replica marks as those of its primary.
+/// Selects the scheduled events that MySQL disabled on a replica.
 pub(crate) const ASLEEP: &str =
     "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, COLLATION_CONNECTION FROM information_schema.EVENTS
  WHERE STATUS IN ('REPLICA_SIDE_DISABLED', 'SLAVESIDE_DISABLED')";
 
-/// What a server says of its position, beside its replication.
+/// Selects the server's UUID and its executed GTID set.
 pub(super) const HELD: &str = "SELECT @@server_uuid AS server, @@GLOBAL.gtid_executed AS held";
 
 #[async_trait]
@@ -54,7 +54,8 @@ impl FailoverControl for MySql {
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         refuse_writes(node, &mut session).await?;
-        // Read after that, or a write acknowledged in between would be missing.
+        // The position is read after writes have stopped, so that it includes every acknowledged
+        // write.
         Ok(WritesStopped { position: position(&mut session).await?, stopped: false })
     }
 
@@ -125,7 +126,8 @@ impl FailoverControl for MySql {
             return follow_later(node, &node.paths.data, &role).await;
         };
         refuse_writes(node, &mut session).await?;
-        // Before anything that may fail: it must never start as a primary again.
+        // The role file is written before the steps that may fail, so that the node never starts as
+        // a primary again.
         follow_later(node, &node.paths.data, &role).await?;
         session.run("stopping replication", "STOP REPLICA").await?;
         refuse_other_history(node, &mut session, upstream.address, upstream.port).await?;
@@ -139,8 +141,8 @@ pub(super) async fn position(session: &mut Session) -> Result<WalPosition> {
     Ok(position_of(&held, following.as_ref()))
 }
 
-/// A replica that has not reached its primary yet does not know the UUID of that, so its position
-/// compares with no other.
+/// Builds the position from a row of [`SELECT_EXECUTED`]. A replica that has not reached its
+/// primary yet does not know the primary's UUID, so its position compares with no other.
 pub(super) fn position_of(held: &Named, following: Option<&Named>) -> WalPosition {
     let text = |from: &Named, key: &str| from.get(key).cloned().unwrap_or_default();
     let primary =
@@ -148,7 +150,7 @@ pub(super) fn position_of(held: &Named, following: Option<&Named>) -> WalPositio
     gtid::position(&text(held, "held"), &primary)
 }
 
-/// Returns when the replica has applied all that it has received.
+/// Waits until the replica has applied its relay log.
 async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
     let mut last = None;
     let mut wait = Wait::new(STILL, LOOK_EVERY);

@@ -37,9 +37,9 @@ use mainstay_engine_support::{host_files, private_file, served_instance};
 use mainstay_model::{Error, ErrorCode, NodeId, node::WalPosition};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
-/// The usual port, where a node has an address of an interface.
+/// The default port, for a node whose address belongs to a network interface.
 const PORT: u16 = 33061;
-/// Where nodes that share an address begin to look for a port.
+/// The first port and the number of ports for nodes that share `127.0.0.1`.
 const SHARED_PORTS: (u16, u16) = (20_000, 10_000);
 
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
@@ -117,7 +117,7 @@ impl ClusterBootstrap for MySql {
     }
 }
 
-/// Whether this node works, together with a majority of those that belong to the group.
+/// Whether this node is online, and a majority of the members is online or recovering.
 fn stands(members: &[Named]) -> bool {
     let has =
         |member: &Named, key: &str, value: &str| member.get(key).is_some_and(|said| said == value);
@@ -128,7 +128,7 @@ fn stands(members: &[Named]) -> bool {
     own && members.iter().filter(works).count() * 2 > members.len()
 }
 
-/// The names of the others that work.
+/// Returns the names of the other nodes that are online.
 fn connected(node: &Node, members: &[Named]) -> Vec<String> {
     let at = |member: &Named| {
         Some((member.get("host")?.parse().ok()?, member.get("port")?.parse().ok()?))
@@ -150,7 +150,7 @@ fn position_of(node: &Node, count: u64) -> WalPosition {
     WalPosition::from_transactions(history, format!("{count} transactions"), count)
 }
 
-/// Where the running node is, for its backups.
+/// Returns the position of the running node, for its backups.
 pub(super) async fn position(node: &Node, session: &mut Session) -> Result<WalPosition> {
     match node.plan.peers {
         Some(_) => {
@@ -161,7 +161,7 @@ pub(super) async fn position(node: &Node, session: &mut Session) -> Result<WalPo
     }
 }
 
-/// Before each start: where the node talks with the group, and where the others do.
+/// Writes the node's group address and those of the other nodes before a start.
 pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     if !is_member(node)
         || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running
@@ -177,7 +177,7 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     let own = own_address(node)?;
     let mut seeds = vec![];
     for other in node.plan.peers.iter().flatten() {
-        // One that does not answer cannot let anybody in either.
+        // A node that does not answer cannot serve as a seed either.
         let Ok(mut session) = peer(node, other).await else { continue };
         let Ok(theirs) = session
             .one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address")
@@ -217,6 +217,7 @@ fn candidates(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> 
     (!address.is_loopback()).then_some(SocketAddr::new(address, PORT)).into_iter().chain(shared)
 }
 
+/// Chooses a free group address. With nodes on other hosts, only the preferred one will do.
 fn own_address(node: &Node) -> Result<SocketAddr> {
     let is_free = |at: &SocketAddr| {
         !at.ip().is_loopback() || TcpListener::bind((Ipv4Addr::UNSPECIFIED, at.port())).is_ok()
@@ -232,8 +233,8 @@ fn own_address(node: &Node) -> Result<SocketAddr> {
     tried.into_iter().find(is_free).ok_or_else(|| Error::unavailable(ErrorCode::NoPort, taken))
 }
 
-/// After a start: the server does not begin another group, whatever happens to this one. What its
-/// binary logs do not tell when it is stopped is noted.
+/// Turns off bootstrapping after a start, so that the server never begins a second group. Also
+/// saves the number of unlogged transactions, which `group_log` needs once the server has stopped.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if !is_member(node) {
         return Ok(());
@@ -245,13 +246,13 @@ pub(super) async fn started(node: &Node) -> Result<()> {
     node.put_files(vec![note]).await
 }
 
-/// Transactions that were never in a binary log of this server: of those that are in none now, all
-/// but the ones whose logs were deleted.
+/// Counts the transactions that were never in this server's binary log: `gtid_purged` without those
+/// whose logs were deleted.
 async fn copied(node: &Node, session: &mut Session) -> Result<u64> {
     loop {
         let deleted = deleted(node).await?;
         let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
-        // Or a log was deleted in between.
+        // If a log was deleted in between, both numbers are read again.
         if deleted == self::deleted(node).await? {
             return Ok(transactions(&purged).saturating_sub(deleted));
         }

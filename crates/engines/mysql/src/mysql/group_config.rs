@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 pub(super) const PLUGIN: &str = "group_replication.so";
 
-/// A UUID that is always the same for a cluster, and no server's.
+/// Returns a UUID that is always the same for a cluster, and differs from every server's.
 pub(super) fn group_name(cluster: &ClusterId) -> String {
     uuid(&Sha256::digest(cluster.as_str().as_bytes())[..16])
 }
@@ -19,27 +19,29 @@ pub(super) fn is_member(node: &Node) -> bool {
     node.plan.peers.is_some() && node.exposure == Exposure::Served
 }
 
+/// The option file with the group's addresses, which is written before each start.
 pub(super) fn addresses(node: &Node) -> PathBuf {
     node.paths.run.join("group.cnf")
 }
 
-/// Behind the chosen settings: some of these are not the user's to choose here.
+/// Returns the group's options. They must follow the chosen settings, because they override some of
+/// those.
 pub(super) fn lines(node: &Node) -> Vec<Line> {
     if !is_member(node) {
         return vec![];
     }
     vec![
         ("plugin_load_add", PLUGIN.into()),
-        // It lists the nodes.
+        // The performance schema lists the group's members.
         ("performance_schema", "ON".into()),
-        // The others fetch there what they lack.
+        // Other members connect to this address for distributed recovery.
         ("report_host", node.plan.address.to_string()),
         ("group_replication_group_name", group_name(&node.plan.cluster)),
         ("group_replication_start_on_boot", "ON".into()),
         ("group_replication_single_primary_mode", "OFF".into()),
         ("group_replication_enforce_update_everywhere_checks", "ON".into()),
         ("group_replication_recovery_use_ssl", "ON".into()),
-        // What the group says leaves the host only through tunnels, which encrypt it.
+        // Group communication leaves the host only through tunnels, which encrypt it.
         ("group_replication_ssl_mode", "DISABLED".into()),
     ]
 }
@@ -48,7 +50,7 @@ pub(super) fn include(node: &Node) -> String {
     if is_member(node) { format!("!include {}\n", text(&addresses(node))) } else { String::new() }
 }
 
-/// How a node logs in where it fetches what it lacks.
+/// Returns the statement that sets the credentials for distributed recovery.
 pub(super) fn login(node: &Node) -> String {
     let user = literal(REPLICATION);
     let password = literal(node.plan.accounts.replication.reveal());

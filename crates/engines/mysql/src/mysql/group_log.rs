@@ -16,17 +16,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// How many transactions were never in a log of this server.
+/// The file with the number of transactions that were never in this server's binary log.
 pub(super) const COPIED: &str = "mainstay-copied.txt";
-/// Behind each event.
+/// The length of the checksum at the end of each event.
 const CHECKSUM: usize = 4;
 
 const QUERY: u8 = 2;
-/// A transaction begins, without and with a tag.
+/// The event types that begin a transaction, without and with a tag.
 const GTID: [u8; 2] = [events::GTID, 42];
-/// It ends: committed, prepared, or packed into one event.
+/// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
 const END: [u8; 3] = [16, 38, 40];
 
+/// Counts all transactions of a stopped server.
 pub(super) fn transactions(data: &Path) -> io::Result<u64> {
     let noted = files::read_to_string(data.join(COPIED))
         .ok()
@@ -38,8 +39,7 @@ pub(super) fn transactions(data: &Path) -> io::Result<u64> {
     Ok(copied + count(&last, CountScope::All)?)
 }
 
-/// How many transactions came before the first log that is still there, as far as they were in a
-/// log.
+/// Counts the transactions in the binary logs that the server has deleted.
 pub(super) fn deleted(data: &Path) -> io::Result<u64> {
     let first = log(data, index(data)?.lines().next())?;
     count(&first, CountScope::Before)
@@ -58,14 +58,14 @@ fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// What of a log is counted.
+/// Whether only the transactions before a log are counted, or also those in it.
 #[derive(Clone, Copy, PartialEq)]
 enum CountScope {
     Before,
     All,
 }
 
-/// A crash of the server leaves a piece of a transaction, which it takes back.
+/// Counts complete transactions. A crash may leave a partial one, which the server rolls back.
 fn count(log: &Path, part: CountScope) -> io::Result<u64> {
     let mut all = 0;
     let mut is_open = false;
@@ -110,7 +110,7 @@ mod tests {
         count(&path, CountScope::All).unwrap()
     }
 
-    /// Else a node that was copied late would count as older than one that is down since long.
+    /// Otherwise a recently cloned node would count as older than one that has been down for long.
     #[test]
     fn what_a_server_was_copied_with_counts() {
         let dir = tempfile::tempdir().unwrap();

@@ -7,7 +7,7 @@
 
 use mainstay_model::node::{TRANSACTION_BYTES, WalPosition};
 
-/// How many transactions are in a set, and how many of them are of one server.
+/// Counts the transactions in a set: all of them, and those of `server`.
 fn count(set: &str, server: &str) -> (u64, u64) {
     let mut all = 0;
     let mut own = 0;
@@ -22,12 +22,12 @@ fn count(set: &str, server: &str) -> (u64, u64) {
     (all, own)
 }
 
-/// How many transactions are in a set.
+/// Counts the transactions in a set.
 pub(crate) fn transactions(set: &str) -> u64 {
     count(set, "").0
 }
 
-/// The highest number of one server's transactions in a set, of those without a tag.
+/// Returns the highest number among one server's untagged transactions in a set.
 pub(super) fn highest(set: &str, server: &str) -> u64 {
     let own = set
         .split(',')
@@ -40,12 +40,12 @@ pub(super) fn highest(set: &str, server: &str) -> u64 {
     .unwrap_or(0)
 }
 
-/// A set without the line breaks that servers put into it.
+/// Removes the line breaks that servers put into a set.
 pub(super) fn written(set: &str) -> String {
     set.split_whitespace().collect()
 }
 
-/// `7` or `7-9`
+/// Returns the length of an interval such as `7` or `7-9`.
 fn numbers(text: &str) -> Option<u64> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let first = first.parse::<u64>().ok()?;
@@ -53,23 +53,25 @@ fn numbers(text: &str) -> Option<u64> {
     Some((last + 1).saturating_sub(first))
 }
 
-/// Histories have two parts everywhere: what a promotion leaves as it is, and what it changes.
+/// The first part of a history, which a promotion keeps. As for all engines, the second part
+/// changes.
 const SYSTEM: &str = "gtid";
 
-/// Where a server is that has this set, while `primary` takes the writes.
+/// Returns the position of a server that has this set, while `primary` accepts the writes.
 pub(super) fn position(set: &str, primary: &str) -> WalPosition {
     let (all, own) = count(set, primary);
     WalPosition::from_transactions(format!("{SYSTEM}/{primary}:{}", all - own), written(set), all)
 }
 
-/// Where a log is after its last transaction, which is the `number`th of all.
+/// Returns the position in the archive after the GTID `last`, which is the `number`th transaction
+/// of all.
 pub(super) fn place(last: String, number: u64) -> WalPosition {
     let server = last.split(':').next().unwrap_or_default();
     WalPosition::from_transactions(format!("{SYSTEM}/{server}"), last, number)
 }
 
-/// Bytes that a server lacks of a position, by the set of what is missing and by the set that it
-/// has.
+/// Returns how many bytes a server is behind `wanted`, from the set that it lacks and the set that
+/// it has executed.
 pub(super) fn missing(lacking: &str, held: &str, wanted: &WalPosition) -> u64 {
     let lacking = count(lacking, "").0;
     let held = count(held, "").0;

@@ -86,6 +86,7 @@ fn has_cache(node: &Node) -> bool {
     dialect(node).vendor == Vendor::MySql && node.exposure == Exposure::Served
 }
 
+/// Logs in with each password that the cache may lack.
 async fn log_in_where_due(node: &Node, session: &mut Session) -> Result<()> {
     let rows = session.rows("reading its accounts", ACCOUNTS).await?;
     for (user, password) in client_logins(node) {
@@ -110,7 +111,8 @@ async fn log_in_where_due(node: &Node, session: &mut Session) -> Result<()> {
     Ok(())
 }
 
-/// The cache holds both passwords of a user during a rotation with an overlap.
+/// Returns the user and password of each client. The cache holds both passwords of a user during a
+/// rotation with an overlap.
 fn client_logins(node: &Node) -> Vec<(&str, &Secret)> {
     let accounts = &node.plan.accounts;
     let mut logins = vec![(accounts.user.user.as_str(), &accounts.user.password)];
@@ -122,7 +124,7 @@ fn client_logins(node: &Node) -> Vec<(&str, &Secret)> {
     logins
 }
 
-/// The session runs no statement, so the statistics of queries do not show it.
+/// Logs in and disconnects. The session runs no statement, so the query statistics do not show it.
 async fn log_in(node: &Node, user: &str, password: &Secret) -> Result<()> {
     let login = login_at(node, user, password).socket(socket(node)).set_names(false);
     let failed = |e: sqlx::Error| reading(&node.plan.name, "logging in as a database user", &e);

@@ -1,5 +1,5 @@
-//! Passwords as `caching_sha2_password` keeps them, so that no statement, file or log has one in
-//! the clear: SHA-256 in 5000 rounds, the formula of `crypt` for `$5$`, with a salt of 20 bytes.
+//! Hashes passwords as `caching_sha2_password` does, so that no statement, file or log has one in
+//! clear text. The algorithm is SHA-256 `crypt` (`$5$`), with 5000 rounds and a salt of 20 bytes.
 
 use mainstay_model::Secret;
 use sha2::{Digest, Sha256};
@@ -7,15 +7,15 @@ use sha2::{Digest, Sha256};
 const ROUNDS: u32 = 5000;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// As a literal for `IDENTIFIED WITH caching_sha2_password AS`. `of` is whose it is: nobody else
-/// has the same salt.
+/// Returns the hash as a literal for `IDENTIFIED WITH caching_sha2_password AS`. `salt_seed`
+/// identifies the account, so that no other account has the same salt.
 pub(super) fn hashed(password: &Secret, of: &str) -> String {
     let salt = hex::encode(Sha256::digest(of.as_bytes()));
     literal(password.reveal().as_bytes(), &salt.as_bytes()[..20])
 }
 
 fn literal(password: &[u8], salt: &[u8]) -> String {
-    // Three digits are thousands of rounds.
+    // The three digits are the number of rounds in thousands.
     let head = format!("$A${:03X}$", ROUNDS / 1000);
     format!(
         "0x{}",
@@ -27,6 +27,7 @@ fn sum(parts: &[&[u8]]) -> Vec<u8> {
     Sha256::digest(parts.concat()).to_vec()
 }
 
+/// Computes the digest of SHA-256 `crypt`.
 fn rounds(password: &[u8], salt: &[u8]) -> Vec<u8> {
     let repeated = |bytes: &[u8], length: usize| {
         bytes.iter().copied().cycle().take(length).collect::<Vec<u8>>()
@@ -51,7 +52,7 @@ fn rounds(password: &[u8], salt: &[u8]) -> Vec<u8> {
     last
 }
 
-/// Three bytes are four characters, in an order of its own.
+/// Encodes a digest in the Base64 variant of `crypt`, which has its own byte order.
 fn encoded(bytes: &[u8]) -> Vec<u8> {
     let mut text = vec![];
     let mut at = [0, 10, 20];
@@ -70,7 +71,7 @@ fn encoded(bytes: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// What `SHOW CREATE USER` answers in the manual of MySQL for a user with the password
+    /// The hash is from MySQL's manual, where `SHOW CREATE USER` prints it for the password
     /// `secret`.
     #[test]
     fn passwords_are_stored_as_the_server_stores_them() {

@@ -36,8 +36,8 @@ use mainstay_engine_support::remove_dir;
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
 use std::path::{Path, PathBuf};
 
-/// Files beside the logs whose names begin so have the sets of transactions that primaries have in
-/// no log, one on each line. Each primary has its own, as a spool may begin anew with another one.
+/// The name prefix of the files with the GTID sets that primaries have in no binary log, one set on
+/// each line. Each primary has its own file, because a spool may start anew with another primary.
 const UNLOGGED: &str = "unlogged";
 
 #[async_trait]
@@ -54,7 +54,7 @@ impl WalArchiver for MySql {
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let mut session = admin(node).await?;
         if let Some(position) = binlog::reached(spool)? {
-            // Asked first, as a transaction may end in between.
+            // `gtid_owned` is read first, because a transaction may commit between the two queries.
             let owned =
                 written(&session.one("reading its position", "SELECT @@GLOBAL.gtid_owned").await?);
             let lacking =
@@ -120,7 +120,7 @@ impl WalArchiver for MySql {
     }
 }
 
-/// What one set has and the other has not. Both are expressions.
+/// Returns the GTIDs of `set` that are not in `other`. Both are SQL expressions.
 async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<String> {
     Ok(written(
         &session
@@ -129,26 +129,26 @@ async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<Strin
     ))
 }
 
-/// Whether a session still has this transaction, which is in the log before it counts: on a slow
-/// disk for seconds. All that sessions have is `UUID:NUMBER#SESSION:NUMBER#SESSION`, and the next
-/// UUID right behind it.
+/// Whether a session is still committing this transaction. It is in the binary log before it is in
+/// `gtid_executed`, on a slow disk for seconds. `owned` has the form
+/// `UUID:NUMBER#SESSION:NUMBER#SESSION`, directly followed by the next UUID.
 fn is_owned(owned: &str, gtid: &str) -> bool {
     let Some((server, number)) = gtid.split_once(':') else { return false };
     owned.split(server).skip(1).any(|theirs| theirs.contains(&format!(":{number}#")))
 }
 
-/// What came with the server's data. It is told together with what was in logs that the server has
-/// deleted, and the first log that is left has the set of those.
+/// Returns the GTID set that came with the server's initial data. That is `gtid_purged` without the
+/// transactions of deleted logs, whose set is at the start of the oldest remaining log.
 async fn unlogged(node: &Node, session: &mut Session, logs: &Logs) -> Result<String> {
     let Some(first) = logs.sources.first() else { return Ok(String::new()) };
-    // Asked first: if the server deletes that log meanwhile, it cannot be opened, and nothing wrong
-    // is counted.
+    // `gtid_purged` is read first. If the server deletes the log in between, opening it fails, so
+    // the result is never wrong.
     let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
     let deleted = events::before(&node.paths.data.join(&first.file))?;
     subtract(session, &literal(&purged), &literal(&deleted)).await
 }
 
-/// Those of earlier primaries stay, as their logs do. A reader finds the old file or the new one.
+/// Adds a set to the file atomically. The sets of earlier primaries stay, as their logs do.
 fn note(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
     let path = spool.join(name);
     let fresh = spool.join("unlogged.new");
@@ -169,6 +169,7 @@ fn unlogged_files(dir: &Path) -> Vec<String> {
     names.filter(|name| name.starts_with(UNLOGGED) && !name.ends_with(".new")).collect()
 }
 
+/// Returns the union of the unlogged sets that are recorded in `dir`.
 fn noted(dir: &Path) -> String {
     let texts: Vec<String> = unlogged_files(dir)
         .iter()
@@ -177,7 +178,7 @@ fn noted(dir: &Path) -> String {
     texts.iter().flat_map(|text| text.lines()).collect::<Vec<_>>().join(",")
 }
 
-/// How many transactions are in no log of the server.
+/// Reads MySQL's binary logs. It holds the number of transactions that are in no log of the server.
 struct Unlogged(u64);
 
 impl Format for Unlogged {
@@ -191,24 +192,24 @@ impl Format for Unlogged {
     }
 }
 
-/// What is replayed of the logs that lie beside restored data.
+/// The part of the staged binary logs that is replayed.
 #[derive(Debug, Default, PartialEq)]
 struct GtidReplayPlan {
     logs: Vec<PathBuf>,
-    /// Where the last one of them ends; `None` where all of it counts.
+    /// The offset at which the last log stops, or `None` for its end.
     stop: Option<u64>,
     /// The last transaction, and when it was committed.
     last: Option<(String, Time)>,
-    /// All that the logs say to come before them, and all that is replayed, as sets.
+    /// The GTID set that precedes the logs, according to their headers.
     before: String,
+    /// The GTID set that is replayed.
     replayed: String,
 }
 
 async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let mut session = admin(node).await?.patient();
     defaults::try_to_ensure(node).await;
-    // A backup of a group ends with a log of its own. What does not come to a good end is thrown
-    // away.
+    // A group backup has its own binary logs, which come first.
     binary_log::replay(node).await?;
     // Either log may bring an old password back.
     session.run_all(DOING, &administrator(node)).await?;
@@ -252,7 +253,7 @@ async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     }
 }
 
-/// The sets together, as an expression.
+/// Returns the union of the sets as an SQL literal.
 fn union(sets: &[&str]) -> String {
     let all: Vec<&str> = sets.iter().copied().filter(|set| !set.is_empty()).collect();
     literal(&all.join(","))
@@ -284,7 +285,8 @@ fn plan(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
     Ok(plan)
 }
 
-/// Transactions in the order of a log, where one server's mostly follow each other.
+/// Collects GTIDs as intervals: server, first number and last number. In a log, a server's
+/// transactions mostly follow each other.
 #[derive(Default)]
 struct Ranges(Vec<([u8; 16], u64, u64)>);
 
@@ -314,7 +316,8 @@ mod tests {
     const A: &str = "01010101-0101-0101-0101-010101010101";
     const B: &str = "02020202-0202-0202-0202-020202020202";
 
-    /// One primary takes transactions up to its sixth, and then another one goes on.
+    /// Builds an archive in which one primary writes up to its sixth transaction, and then another
+    /// continues.
     fn archive() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         for (name, bytes) in [

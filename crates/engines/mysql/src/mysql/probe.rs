@@ -27,7 +27,8 @@ pub(crate) async fn seen(
     let following = following.filter(|_| node.plan.peers.is_none());
     let followers = session.try_rows("SHOW REPLICAS").await?;
     let is_served = node.exposure == Exposure::Served;
-    // Told to be one, and without replication: its history was not compared yet, or is another one.
+    // The role file says replica, but replication has not started: the node's GTID set was not
+    // compared yet, or has diverged.
     let is_told = is_served && is_replica(&node.paths.data) == Some(true);
     let is_idle =
         is_told && following.as_ref().is_none_or(|status| stopped(status) && !has_trouble(status));

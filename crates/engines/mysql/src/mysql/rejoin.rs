@@ -42,7 +42,8 @@ impl Rewinder for MySql {
             gtid::highest(&held, &end.history),
             upstream,
         )?;
-        // It may also have more than the primary from an earlier primary.
+        // The node may also have more transactions of an earlier primary than the current primary
+        // has.
         for (server, _) in end.text.split(',').filter_map(|member| member.trim().split_once(':')) {
             let own = gtid::highest(&end.text, server);
             require_same_end(own, gtid::highest(&held, server).min(own), upstream)?;

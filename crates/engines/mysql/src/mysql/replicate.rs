@@ -1,4 +1,4 @@
-//! New nodes: an empty primary, and replicas that begin with a clone of their primary.
+//! Creates the data of new nodes: an empty primary, or a replica from a clone of its primary.
 
 use super::{
     MySql,
@@ -26,7 +26,8 @@ use mainstay_engine_support::{
 use mainstay_model::{Error, ErrorCode};
 use std::path::{Path, PathBuf};
 
-/// Its accounts are made at the first start, before anybody can log in: the role says so.
+/// Creates an empty primary. Its role file creates the accounts at the first start, before anybody
+/// can log in.
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     let data = &node.paths.data;
     if files::is_file(file(data)) {
@@ -44,7 +45,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
         ("tmpdir", text(&node.paths.run)),
         ("skip_log_bin", "ON".into()),
     ]);
-    // All of it becomes durable at once before it gets its name.
+    // The files are synced together before the directory is renamed into place.
     lines.push(("innodb_flush_method", "nosync".into()));
     node.put_files(vec![private_file(config.clone(), written(&lines))]).await?;
     let args = vec![format!("--defaults-file={}", text(&config)), "--initialize-insecure".into()];
@@ -91,7 +92,8 @@ impl ReplicaSeeding for MySql {
     }
 }
 
-/// For a node that accepts writes like the others: it gets what came after the copy from them.
+/// Clones a member for a new node of a group. The node gets later transactions by distributed
+/// recovery.
 pub(super) async fn join_group(
     node: &Node,
     member: &ClusterPeer,
@@ -102,7 +104,7 @@ pub(super) async fn join_group(
     publish(&fresh, &node.paths.data).await
 }
 
-/// A clone beside the data.
+/// Clones `upstream` into a directory next to the data directory, and returns that.
 async fn copy(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<PathBuf> {
     refuse_other_host(node, upstream).await?;
     progress.start_phase(&format!("copying the data of {}", upstream.name));
@@ -128,7 +130,7 @@ async fn copy(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Resul
     node.put_dir(&fresh).await.map(|()| fresh)
 }
 
-/// The primary writes the clone, so both are on one host.
+/// Fails unless both nodes are on one host, because the primary writes the clone itself.
 async fn refuse_other_host(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     let source =
         peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;

@@ -63,7 +63,7 @@ impl Backups for MySql {
         replay(node).await?;
         // The log may have changed the password of this session.
         session.run_all("setting up its accounts", &administrator(node)).await?;
-        // Of a primary that this data once had.
+        // The data may have the replication settings of an earlier primary.
         session.run("forgetting replication", "RESET REPLICA ALL").await?;
         self.ensure(node).await?;
         events::wake_all(&mut session, ASLEEP).await?;

@@ -43,6 +43,7 @@ fn statements(role: &Role<'_>) -> Vec<String> {
     }
 }
 
+/// Writes the role file. `marker` is a comment line that precedes the statements, or empty.
 async fn write(
     node: &Node,
     data: &Path,
@@ -64,14 +65,15 @@ fn written<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> St
     statements.fold(head, |all, s| all + s + ";\n")
 }
 
-/// A node of a group accepts writes once the group lets it. Where it cannot join, the server goes
-/// back to what it was before, and writes that it accepted then would be on no other node.
+/// Leaves out the statement that allows writes, because the group does that for a member. A server
+/// that cannot join returns to its earlier state, and writes that it accepted then would be on no
+/// other node.
 fn of_member(statements: &[String]) -> impl Iterator<Item = &String> {
     statements.iter().filter(|statement| *statement != ACCEPT_WRITES)
 }
 
-/// The role of data that is surely of the same history. Where all nodes accept writes, a node keeps
-/// what it received from the others and did not apply yet.
+/// Writes the role file for data whose history is known to match. A group member keeps its relay
+/// log, which has the transactions that it received but has not applied.
 pub(super) async fn settle(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
     let mut all = statements(role);
     if node.plan.peers.is_some() {
@@ -80,21 +82,22 @@ pub(super) async fn settle(node: &Node, data: &Path, role: &Role<'_>) -> Result<
     write(node, data, role, "", &all).await
 }
 
-/// Of data that was copied from a node of its group: what that one received is not there.
+/// Writes the role file for a clone of a group member. The clone lacks that member's relay log, so
+/// replication is reset.
 pub(super) async fn copied(node: &Node, data: &Path) -> Result<()> {
     write(node, data, &Role::Primary, &format!("{FIRST}\n"), &statements(&Role::Primary)).await
 }
 
-/// A primary whose accounts are still to be made: a server that is initialised cannot do that by
-/// itself.
+/// Writes the role file of a new primary. It creates the accounts, which `mysqld --initialize`
+/// cannot do.
 pub(super) async fn first(node: &Node, data: &Path) -> Result<()> {
     let mut all = first_statements(node);
     all.extend(statements(&Role::Primary));
     write(node, data, &Role::Primary, &format!("{FIRST}\n"), &all).await
 }
 
-/// Whom a stopped node follows when it starts, once its data was compared. One that does so already
-/// goes on.
+/// Writes a replica's role file without `START REPLICA`, which is added once the GTID sets were
+/// compared. A file that already follows this primary stays as it is.
 pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
     let all = statements(role);
     let former = read(data).await.unwrap_or_default();
@@ -104,8 +107,8 @@ pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> R
     write(node, data, role, "", &all[..all.len() - 1]).await
 }
 
-/// Writes the role down and has the running server take it. Where the server says no, the old one
-/// stays written.
+/// Writes the role file and applies the role to the running server. If the server refuses, the old
+/// file is put back.
 pub(super) async fn take(
     node: &Node,
     session: &mut Session,
@@ -116,14 +119,14 @@ pub(super) async fn take(
     settle(node, &node.paths.data, role).await?;
     let done = session.run_all(doing, &statements(role)).await;
     if done.as_ref().is_err_and(|e| !e.is_transient()) {
-        // Had it not answered at all, it might have done it.
+        // After a transient error the server may have the new role, so the new file stays then.
         put(node, &node.paths.data, former).await?;
     }
     done
 }
 
-/// The same primary with the password of now. One whose history was not compared yet still waits
-/// for that.
+/// Makes a replica use the current replication password. If its GTID set was not compared yet,
+/// replication still does not start.
 pub(super) async fn log_in_anew(
     node: &Node,
     session: &mut Session,
@@ -138,8 +141,8 @@ pub(super) async fn log_in_anew(
     take(node, session, "changing the login of replication", &role).await
 }
 
-/// After a start: takes the accounts of the first one out of the file, and begins to follow where
-/// that is still to be.
+/// Removes the statements of the first start from the role file. A replica that has not started to
+/// replicate is compared with its primary, and then starts.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Isolated {
         return Ok(());
@@ -162,7 +165,7 @@ pub(super) async fn started(node: &Node) -> Result<()> {
             take(node, &mut session, "following its primary", &replica_of(node, address, port))
                 .await
         }
-        // The probe says that it does not replicate, and what to do.
+        // The probe reports that the node does not replicate, and what to do.
         Err(e) => {
             tracing::warn!(node = node.plan.name, "replication does not start: {e}");
             Ok(())
@@ -174,7 +177,7 @@ pub(super) fn replica_of(node: &Node, address: IpAddr, port: u16) -> Role<'_> {
     Role::ReplicaOf { address, port, password: &node.plan.accounts.replication }
 }
 
-/// An error if the node has transactions that its primary lacks.
+/// Fails if the node has errant transactions, which its primary lacks.
 pub(super) async fn refuse_other_history(
     node: &Node,
     session: &mut Session,

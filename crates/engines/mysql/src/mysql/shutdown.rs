@@ -12,12 +12,12 @@ pub(super) async fn prepare(node: &Node) -> Result<()> {
     set_offline(node, "preparing its stop", "ON").await
 }
 
-/// For a node that is started although it was never stopped.
+/// Turns `offline_mode` off, for a node that is started again although its stop never happened.
 pub(super) async fn call_off(node: &Node) -> Result<()> {
     set_offline(node, "letting clients in", "OFF").await
 }
 
-/// A group of several primaries sets the mode of its members itself.
+/// Does nothing for a group member, because group replication sets the mode itself.
 async fn set_offline(node: &Node, doing: &str, value: &str) -> Result<()> {
     if node.exposure == Exposure::Isolated || node.plan.peers.is_some() {
         return Ok(());

@@ -4,12 +4,13 @@ use crate::connect::{Named, Session};
 use mainstay_drivers::Result;
 use std::net::IpAddr;
 
-/// The state of replication under MariaDB's names, which the family shares.
+/// Returns the replica's status, or `None` on a primary. The shared code expects MariaDB's column
+/// names.
 pub(crate) async fn status(session: &mut Session) -> Result<Option<Named>> {
     Ok(session.named("reading its replication", "SHOW REPLICA STATUS").await?.map(renamed))
 }
 
-/// `Replica_IO_Running` -> `Slave_IO_Running`, `Source_Host` -> `Master_Host`
+/// Renames `Replica_IO_Running` to `Slave_IO_Running`, `Source_Host` to `Master_Host`, and so on.
 pub(super) fn renamed(status: Named) -> Named {
     status
         .into_iter()
@@ -19,7 +20,7 @@ pub(super) fn renamed(status: Named) -> Named {
         .collect()
 }
 
-/// Whom a replica follows.
+/// Returns the address and port of a replica's primary.
 pub(crate) fn source(status: &Named) -> Option<(IpAddr, u16)> {
     Some((status.get("Master_Host")?.parse().ok()?, status.get("Master_Port")?.parse().ok()?))
 }

@@ -13,9 +13,11 @@ use std::{
     time::Duration,
 };
 
-/// No database is called like this: a `-` is written otherwise in names of files.
+/// The name of the list. No database's directory has this name, because the server encodes `-` in
+/// file names.
 pub(super) const LIST: &str = "mainstay-files";
 
+/// Collects the checksums of files that several threads read.
 #[derive(Default)]
 pub(super) struct Sums {
     state: Mutex<State>,
@@ -24,14 +26,14 @@ pub(super) struct Sums {
 
 #[derive(Default)]
 struct State {
-    /// Files that are still to be read to their end.
+    /// The number of files that have not been read to their end.
     open: usize,
     lines: Vec<String>,
     failure: Option<String>,
 }
 
 impl Sums {
-    /// Has to be read to its end, whoever gets it.
+    /// Registers a file. The backup fails unless it is read to its end.
     pub fn register(self: &Arc<Self>, path: &Path) -> ChecksumTicket {
         self.state.lock().open += 1;
         ChecksumTicket {
@@ -41,7 +43,7 @@ impl Sums {
         }
     }
 
-    /// Whether all files were read; waits a moment for it.
+    /// Whether all files were read. Waits up to 200 ms for that.
     pub fn is_complete(&self) -> Result<bool> {
         let mut state = self.state.lock();
         let waiting = |state: &mut State| state.open > 0 && state.failure.is_none();
@@ -52,7 +54,7 @@ impl Sums {
         }
     }
 
-    /// A line for each. The last one says how many there are.
+    /// Returns a line for each file, and a last line with their number.
     pub fn list(&self) -> String {
         let lines = self.state.lock().lines.clone();
         lines.iter().fold(String::new(), |all, line| all + line + "\n")
@@ -60,7 +62,7 @@ impl Sums {
     }
 }
 
-/// One file that is to be read.
+/// A registered file. Dropping it before its checksum is recorded fails the backup.
 pub(super) struct ChecksumTicket {
     sums: Arc<Sums>,
     path: String,
@@ -91,7 +93,7 @@ fn line(sum: u32, size: u64, path: &str) -> String {
     format!("{sum:08x} {size} {path}")
 }
 
-/// The first `size` bytes of a file, summed up on their way.
+/// Reads the first `size` bytes of a file, and computes their checksum.
 pub(super) struct Crc32Reader {
     file: io::Take<File>,
     size: u64,
@@ -128,8 +130,8 @@ impl Read for Crc32Reader {
     }
 }
 
-/// Whether all files of the list are below `data` as they were. Those that are not in `written` are
-/// read.
+/// Checks that each listed file is below `data` with its size and checksum. A file that is not in
+/// `written` is read from disk.
 pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
     let list = files::read_to_string(data.join(LIST)).unwrap_or_default();
     let lines: Vec<&str> = list.lines().collect();

@@ -12,24 +12,25 @@ use mainstay_model::error::sanitize;
 use std::collections::BTreeSet;
 
 const SYSTEM: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
+/// The first words of statements that concern the session and no database.
 const OF_THE_SESSION: [&str; 6] = ["SET", "START", "BEGIN", "COMMIT", "ROLLBACK", "UNLOCK"];
 
 pub(super) struct Databases {
     /// The cluster's database.
     home: String,
     current: String,
-    /// What the dump's database was called.
+    /// The name that the dump's database had on its old server.
     old: Option<String>,
     created: BTreeSet<String>,
-    /// The cluster's database is as empty as it was.
+    /// Whether the cluster's database is still empty.
     is_home_unused: bool,
 }
 
-/// What happens to a statement.
+/// Whether a statement of the dump is passed on.
 pub(super) enum StatementAction {
     Stays,
     LeftOut,
-    /// It stands between these others.
+    /// The statement is kept, with a statement added before it, after it, or both.
     Between(Option<String>, Option<String>),
 }
 
@@ -44,7 +45,8 @@ impl Databases {
         }
     }
 
-    /// The tools name the database in a comment: `Host: db    Database: shop`.
+    /// Reads the database's old name from a comment of the dump tools: `Host: db    Database:
+    /// shop`.
     pub fn comment(&mut self, text: &str) {
         let named = text
             .strip_prefix("Database: ")
@@ -54,7 +56,8 @@ impl Databases {
         }
     }
 
-    /// `kind` is the place of the word that says what the statement defines.
+    /// Edits the database names in a statement. `kind` is the index of the token that says what the
+    /// statement defines.
     pub fn statement(
         &mut self,
         statement: &mut Statement<'_>,
@@ -94,6 +97,7 @@ impl Databases {
         StatementAction::Between(Some(create), None)
     }
 
+    /// Handles `CREATE`, `ALTER` and `DROP DATABASE`.
     fn definition(
         &mut self,
         statement: &mut Statement<'_>,
@@ -123,7 +127,8 @@ impl Databases {
             && name == self.home
             && self.is_home_unused
         {
-            // Else the statement fails, or its character set is ignored.
+            // The empty database is dropped first. Otherwise the statement would fail, or its
+            // character set would be ignored.
             let back = (self.current == name).then(|| format!("USE {}", ident(&name)));
             return StatementAction::Between(
                 Some(format!("DROP DATABASE IF EXISTS {}", ident(&name))),
@@ -133,6 +138,7 @@ impl Databases {
         StatementAction::Stays
     }
 
+    /// Handles a statement that works inside a database.
     fn other(
         &mut self,
         statement: &mut Statement<'_>,
@@ -179,8 +185,8 @@ impl Databases {
         StatementAction::Stays
     }
 
-    /// Whether this is the old name of what goes into the cluster's database. Without a comment,
-    /// the first unknown name is.
+    /// Whether this is the old name of the database that goes into the cluster's. If no comment has
+    /// named it, the first unknown name counts.
     fn is_old(&mut self, name: &str) -> bool {
         self.current == self.home
             && !self.exists(name)

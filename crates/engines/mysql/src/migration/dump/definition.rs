@@ -1,5 +1,5 @@
-//! What has to change in a `CREATE` or `ALTER` so that the cluster's user can run it, and the
-//! cluster can keep the result.
+//! Edits `CREATE` and `ALTER` statements so that the cluster's user can run them, and the cluster
+//! can back up and replicate the result.
 
 use super::statement::{Statement, Token};
 use std::ops::Range;
@@ -19,13 +19,13 @@ const KINDS: [&str; 13] = [
     "USER",
     "VIEW",
 ];
-/// Engines that keep rows in files of their own, which InnoDB can stand in for.
+/// The storage engines that store rows in their own files, and that InnoDB can replace.
 pub(super) const CONVERTED: [&str; 4] = ["MyISAM", "Aria", "ARCHIVE", "CSV"];
 const SEQUENCE_FUNCTIONS: [&str; 3] = ["nextval", "lastval", "setval"];
 const BEFORE_A_TABLE: [&str; 8] =
     ["FROM", "JOIN", "STRAIGHT_JOIN", "INTO", "UPDATE", "TABLE", "VIEW", "REFERENCES"];
 
-/// The place of the word that says what a statement creates, alters or drops.
+/// Returns the index of the token that says what a statement creates, alters or drops.
 pub(super) fn kind(statement: &Statement<'_>) -> Option<usize> {
     statement.token(0).is_any(&["CREATE", "ALTER", "DROP"]).then_some(())?;
     let from = definer(statement).map_or(1, |account| account.end);
@@ -58,8 +58,7 @@ fn is_before_kind(token: Token<'_>) -> bool {
     ])
 }
 
-/// Whether a `;` ends the statement that begins like this, as it has no code with statements of its
-/// own.
+/// Whether a `;` ends the statement, because it has no body with statements of its own.
 pub(super) fn is_simple(statement: &Statement<'_>) -> bool {
     let verb = statement.token(0);
     verb.is_any(&[
@@ -71,8 +70,8 @@ pub(super) fn is_simple(statement: &Statement<'_>) -> bool {
         })
 }
 
-/// The account after `DEFINER =`: a name, with a host unless it is a role. A host without quotes
-/// may have dots.
+/// Returns the tokens of the account after `DEFINER =`: a name, with a host unless it is a role. An
+/// unquoted host may contain dots.
 pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
     let head = statement.tokens.iter().take(8).take_while(|token| !token.is_any(&KINDS)).count();
     let name = (1..head).find(|at| statement.has(*at, &["DEFINER", "="]))? + 2;
@@ -86,9 +85,9 @@ pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
     Some(name..end)
 }
 
-/// An event that runs would change the data while it is loaded and compared. It gets the state of a
-/// replica's event, from which the cluster wakes it afterwards. Returns whether it had that state
-/// already.
+/// Gives an enabled event the status `DISABLE ON REPLICA`, because it would change the data while
+/// that is loaded and compared. The cluster enables such events afterwards. Returns whether the
+/// event had that status already.
 pub(super) fn put_to_sleep(statement: &mut Statement<'_>, replica: &str) -> bool {
     let Some(schedule) = statement.position(&["ON", "SCHEDULE"]) else { return false };
     let is_next = |at: &usize| {
@@ -107,7 +106,7 @@ pub(super) fn put_to_sleep(statement: &mut Statement<'_>, replica: &str) -> bool
     was_asleep
 }
 
-/// Makes a table InnoDB's, without the options that InnoDB refuses. Returns whether it was of
+/// Converts a table to InnoDB, and removes the options that InnoDB refuses. Returns whether it had
 /// another engine.
 pub(super) fn convert(statement: &mut Statement<'_>) -> bool {
     let mut options = statement.outermost();
@@ -149,7 +148,7 @@ pub(super) fn convert(statement: &mut Statement<'_>) -> bool {
     true
 }
 
-/// The places of the databases in `nextval(database.sequence)`.
+/// Returns the indexes of the database tokens in `nextval(database.sequence)`.
 pub(super) fn databases_of_sequences(statement: &Statement<'_>) -> Vec<usize> {
     let is_call = |at: usize| {
         statement.token(at - 2).is_any(&SEQUENCE_FUNCTIONS) && statement.has(at - 1, &["("])
@@ -162,7 +161,8 @@ pub(super) fn databases_of_sequences(statement: &Statement<'_>) -> Vec<usize> {
         .collect()
 }
 
-/// The places where this name surely is that of a database, and not of a table or an alias.
+/// Returns the indexes of the tokens where this name is certainly a database, and not a table or an
+/// alias.
 pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize> {
     let trigger_head = statement.position(&["FOR", "EACH", "ROW"]).unwrap_or(0);
     let is_database = |at: &usize| {
@@ -179,7 +179,8 @@ pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize
     (1..statement.tokens.len()).filter(is_named).filter(is_database).collect()
 }
 
-/// `EXTRACT(YEAR KEY_FROM t.c)` and its like have a `KEY_FROM` without a `SELECT`.
+/// Whether the token is inside a function such as `EXTRACT(YEAR FROM t.c)`, whose `FROM` names no
+/// table.
 fn is_in_function(statement: &Statement<'_>, at: usize) -> bool {
     let mut depth = 0;
     let opens = |at: &usize| {

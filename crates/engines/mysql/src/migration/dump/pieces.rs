@@ -1,5 +1,5 @@
-//! Reads a dump as the engine's client does: it obeys `DELIMITER`, `USE` and `\g`, and refuses the
-//! client's other commands and what is not SQL.
+//! Splits a dump into statements as the engine's client does. It obeys `DELIMITER`, `USE` and `\g`,
+//! and refuses the client's other commands and input that is not SQL.
 
 use super::statement::tokens;
 use crate::{
@@ -24,10 +24,12 @@ const COMMANDS: [&str; 13] = [
     "tee",
     "warnings",
 ];
-/// How the dump tools, and programs around them, begin their own messages.
+/// The starts of messages that the dump tools, or programs around them, may have printed into a
+/// dump.
 const MESSAGES: [&str; 6] =
     ["mysqldump:", "mariadb-dump:", "/usr/bin/m", "Enter password:", "Usage:", "Warning:"];
-/// Restricts the commands of MariaDB's client. Binary mode does that too, and refuses this one.
+/// The starts of the line that turns on the sandbox mode of MariaDB's client. Binary mode restricts
+/// commands too, and refuses this line.
 const SANDBOX: [&str; 2] = ["/*M!999999\\-", "/*!999999\\-"];
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -37,13 +39,13 @@ const CARRIAGE_RETURNS: &str = "its lines end with CR alone, so a comment hides 
 
 #[derive(Debug, PartialEq)]
 pub(super) enum DumpFragment<'a> {
-    /// Space, a comment or a change of the delimiter, between two statements.
+    /// Whitespace, a comment or a `DELIMITER` command between two statements.
     Between(&'a [u8]),
-    /// Without its delimiter.
+    /// A statement without its delimiter.
     Statement(Vec<u8>),
 }
 
-/// Takes the next piece from a line without its line end. `None` if the line is used up.
+/// Takes the next fragment from a line without its line end. `None` if the line is used up.
 pub(super) fn next<'a>(
     splitter: &mut Splitter,
     line: &mut &'a [u8],
@@ -72,7 +74,7 @@ pub(super) fn next<'a>(
     Ok((delimiter > 0).then(|| DumpFragment::Statement(splitter.take())))
 }
 
-/// How many bytes come next that belong to no statement.
+/// Returns the number of leading bytes that belong to no statement.
 fn between(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String> {
     if splitter.is_in_comment() {
         return Ok(Some(splitter.span(line).1));
@@ -118,8 +120,8 @@ fn between(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String
         .map_or(Ok(None), |command| Err(not_run(command)))
 }
 
-/// The length of `USE name` on a line without a delimiter. The client takes that only outside of
-/// binary mode.
+/// Returns the length of `USE name` on a line without a delimiter. The client accepts that only
+/// outside of binary mode.
 fn bare_use(splitter: &Splitter, line: &[u8]) -> Option<usize> {
     let mut words = tokens(line, true);
     words.next().filter(|word| word.is("USE") && word.at == 0)?;
@@ -128,7 +130,7 @@ fn bare_use(splitter: &Splitter, line: &[u8]) -> Option<usize> {
         .then(|| name.end())
 }
 
-/// How many bytes belong to the statement, and the length of its delimiter if that follows.
+/// Returns how many bytes belong to the statement, and the length of its delimiter if that follows.
 fn within(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usize), String> {
     let mut at = 0;
     while at < line.len() {
@@ -150,7 +152,8 @@ fn within(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usize), String
     Ok((line.len(), 0))
 }
 
-/// The length of a mark that is no SQL. Files that were joined have a byte-order mark each.
+/// Returns the length of a leading sandbox line or byte-order mark, which is not SQL. Concatenated
+/// files have a byte-order mark each.
 fn left_out(line: &[u8]) -> Option<usize> {
     if SANDBOX.iter().any(|start| line.starts_with(start.as_bytes())) {
         return find(line, "*/").map(|end| end + 2);

@@ -3,10 +3,10 @@
 use crate::{migration::pipe::find, split::begins_comment};
 use std::ops::Range;
 
-/// Enough to know which table rows are for.
+/// How many tokens of an `INSERT` or `REPLACE` are read. They are enough to find its table.
 const OF_ROWS: usize = 8;
 
-/// A word, something in quotes, or one other byte.
+/// A word, a quoted string or name, or one other byte.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Token<'a> {
     pub at: usize,
@@ -30,7 +30,7 @@ impl Token<'_> {
         matches!(self.text, [b'\'' | b'"', ..])
     }
 
-    /// Without its quotes.
+    /// Returns the token's text without its quotes.
     pub fn value(&self) -> String {
         match self.text {
             [quote @ (b'\'' | b'"' | b'`'), inner @ .., _] => {
@@ -48,7 +48,8 @@ impl Token<'_> {
     }
 }
 
-/// Without comments. What is between `/*!50003` and `*/` counts as code.
+/// Splits the text into tokens, and skips comments. The text between `/*!50003` and `*/` counts as
+/// code.
 pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item = Token<'_>> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -72,6 +73,8 @@ pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item
     })
 }
 
+/// Returns the length of leading whitespace, of a comment, or of the start or end of an executable
+/// comment.
 fn space(rest: &[u8]) -> Option<usize> {
     match rest {
         [first, ..] if first.is_ascii_whitespace() => Some(1),
@@ -103,9 +106,10 @@ fn quoted(rest: &[u8], backslash_escapes: bool) -> usize {
     rest.len()
 }
 
+/// A statement with its tokens and the edits that are applied when it is written.
 pub(super) struct Statement<'a> {
     text: &'a [u8],
-    /// Of a statement with rows only the first ones.
+    /// An `INSERT` or `REPLACE` has only its first tokens here.
     pub tokens: Vec<Token<'a>>,
     changes: Vec<(Range<usize>, String)>,
 }
@@ -121,12 +125,12 @@ impl<'a> Statement<'a> {
         Statement { text, tokens, changes: vec![] }
     }
 
-    /// An empty one where there is none.
+    /// Returns the token at this index, or an empty one after the end.
     pub fn token(&self, at: usize) -> Token<'a> {
         self.tokens.get(at).copied().unwrap_or_default()
     }
 
-    /// Whether these words stand from that token on.
+    /// Whether these words follow each other from the token at this index on.
     pub fn has(&self, at: usize, words: &[&str]) -> bool {
         words.iter().enumerate().all(|(n, word)| self.token(at + n).is(word))
     }
@@ -135,7 +139,7 @@ impl<'a> Statement<'a> {
         (0..self.tokens.len()).find(|at| self.has(*at, words))
     }
 
-    /// The places of the tokens that are in no parentheses.
+    /// Returns the indexes of the tokens outside of all parentheses.
     pub fn outermost(&self) -> Vec<usize> {
         let mut depth = 0;
         let is_outside = |at: &usize| {
@@ -145,7 +149,7 @@ impl<'a> Statement<'a> {
         (0..self.tokens.len()).filter(is_outside).collect()
     }
 
-    /// Puts `new` in the place of these tokens.
+    /// Replaces these tokens with `new`.
     pub fn replace(&mut self, tokens: Range<usize>, new: &str) {
         for (n, token) in self.tokens.iter().take(tokens.end).skip(tokens.start).enumerate() {
             self.changes
@@ -158,8 +162,8 @@ impl<'a> Statement<'a> {
         self.changes.push((at..at, format!("{new} ")));
     }
 
-    /// With its changes, and with as many lines as before, so that errors name the line of the
-    /// file.
+    /// Writes the edited statement with as many lines as before, so that errors name the line of
+    /// the file.
     pub fn write(mut self, to: &mut impl std::io::Write) -> std::io::Result<()> {
         self.changes.sort_by_key(|(old, _)| (old.start, old.end));
         let mut at = 0;

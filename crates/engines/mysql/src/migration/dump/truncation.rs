@@ -8,16 +8,16 @@ const COMPLETED: &str = "Dump completed";
 #[derive(Default)]
 pub(super) struct TruncationCheck {
     has_statements: bool,
-    /// The tool whose last comment has not come yet.
+    /// The tool whose closing comment has not come yet.
     tool: Option<Tool>,
     /// The first variable in which the dump saved a setting, until that is restored.
     saved: Option<String>,
     has_locks: bool,
-    /// Some tools turn these checks on again with their last statement. Others never do, so this is
-    /// only a doubt.
+    /// Whether foreign key checks are off. Some tools turn them on again with their last statement.
+    /// Others never do, so this causes only a warning.
     is_without_key_checks: bool,
-    /// A transaction was begun with a statement. Only a statement counts as its end, as exports
-    /// have definitions inside of it.
+    /// Whether an explicit transaction is open. Only `COMMIT` or `ROLLBACK` counts as its end,
+    /// because exports have DDL inside it.
     is_begun: bool,
     is_without_autocommit: bool,
     has_uncommitted_rows: bool,
@@ -25,15 +25,16 @@ pub(super) struct TruncationCheck {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Tool {
+    /// `mysqldump` or `mariadb-dump`.
     Own,
     Adminer,
 }
 
 impl TruncationCheck {
-    /// The text of a comment between statements.
+    /// Reads the text of a comment between statements.
     pub fn comment(&mut self, text: &str) -> Result<(), String> {
         if text.starts_with("MySQL dump ") || text.starts_with("MariaDB dump ") {
-            // A version follows where the tool wrote it. Dumps may be joined.
+            // The tool's own header has a version here. Several dumps may be concatenated.
             if text
                 .split(' ')
                 .nth(2)
@@ -81,7 +82,7 @@ impl TruncationCheck {
         }
     }
 
-    /// One assignment of a `SET`.
+    /// Reads one assignment of a `SET`.
     pub fn set(&mut self, name: &str, value: &[Token<'_>]) {
         let last = value.last().copied().unwrap_or_default();
         if self.saved.as_ref().is_some_and(|saved| value.iter().any(|token| token.is(&saved[1..])))
@@ -110,11 +111,12 @@ impl TruncationCheck {
         }
     }
 
-    /// A note for a sign that whole dumps have too.
+    /// Returns a warning for a sign of truncation that some complete dumps have too.
     pub fn doubt(&self) -> Option<String> {
         self.is_without_key_checks.then(|| "the dump does not turn FOREIGN_KEY_CHECKS on again; make sure that it is not cut off".into())
     }
 
+    /// Fails if the dump, which has ended, is empty or truncated.
     pub fn judge(&self) -> Result<(), String> {
         self.missing_comment()?;
         if !self.has_statements {
