@@ -8,7 +8,7 @@
 use crate::{
     MariaDb,
     connect::{Session, admin, ident, literal},
-    grants::Login,
+    grants::LoginStatements,
     names::{ADMIN, REPLICATION, USER},
     role::{self, Role},
 };
@@ -22,7 +22,7 @@ use mainstay_model::{ClusterName, Secret, credentials::Credentials, db_user::DbA
 use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 
-const REPLICATION_RIGHTS: &str =
+const REPLICATION_PRIVILEGES: &str =
     "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
 
 #[async_trait]
@@ -37,10 +37,15 @@ impl AccountManager for MariaDb {
         let mut session = admin(node).await?;
         if node.exposure == Exposure::Served
             && let Some(status) =
-                session.named("reading its replication", "SHOW SLAVE STATUS").await?
+                session.named_row("reading its replication", "SHOW SLAVE STATUS").await?
         {
-            return log_in_anew(node, &mut session, &status["Master_Host"], &status["Master_Port"])
-                .await;
+            return update_replication_password(
+                node,
+                &mut session,
+                &status["Master_Host"],
+                &status["Master_Port"],
+            )
+            .await;
         }
         ensure_all(node, &mut session).await
     }
@@ -48,15 +53,15 @@ impl AccountManager for MariaDb {
     /// Locks the clients' accounts on this node only, not on its replicas. Returns when their
     /// sessions have ended, or after 10 s.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        const DOING: &str = "refusing clients";
+        const ACTION: &str = "refusing clients";
         let mut session = admin(node).await?;
-        session.run(DOING, "SET SESSION sql_log_bin = 0").await?;
+        session.run(ACTION, "SET SESSION sql_log_bin = 0").await?;
         let accounts = &node.plan.accounts;
         for name in
             accounts.users.iter().map(|account| &account.user.name).chain([&accounts.user.user])
         {
             session
-                .run(DOING, &format!("ALTER USER IF EXISTS {}@'%' ACCOUNT LOCK", literal(name)))
+                .run(ACTION, &format!("ALTER USER IF EXISTS {}@'%' ACCOUNT LOCK", literal(name)))
                 .await?;
         }
         // The first sleep lets logins that began before the lock appear in the process list.
@@ -71,21 +76,26 @@ impl AccountManager for MariaDb {
 }
 
 /// Restarts replication at its position with the current password, if that has changed.
-async fn log_in_anew(node: &Node, session: &mut Session, host: &str, port: &str) -> Result<()> {
+async fn update_replication_password(
+    node: &Node,
+    session: &mut Session,
+    host: &str,
+    port: &str,
+) -> Result<()> {
     let (Ok(address), Ok(port)) = (host.parse::<IpAddr>(), port.parse::<u16>()) else {
         return Ok(());
     };
-    if role::knows(&node.paths.data, &node.plan.accounts.replication) {
+    if role::has_password(&node.paths.data, &node.plan.accounts.replication) {
         return Ok(());
     }
     let role = Role::ReplicaOf { address, port, password: &node.plan.accounts.replication };
     session.run("stopping replication", "STOP SLAVE").await?;
-    role::take(node, session, "changing the login of replication", &role).await
+    role::assume(node, session, "changing the login of replication", &role).await
 }
 
 /// Returns the `mysql_native_password` hash as a literal, so that no query log or binary log has
 /// the password in clear text.
-fn hashed(password: &Secret) -> String {
+fn password_hash(password: &Secret) -> String {
     format!("'*{}'", hex::encode_upper(Sha1::digest(Sha1::digest(password.reveal()))))
 }
 
@@ -101,9 +111,12 @@ pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> 
 /// Returns the statements for a database user's account. The old password comes first: the server
 /// asks a client again for the second one, so clients that still use the old one log in exactly as
 /// before.
-pub(super) fn user_login(DbAccount { user, password, old_password, .. }: &DbAccount) -> Login {
-    let who = format!("{}@'%'", literal(&user.name));
-    let method = |password: &Secret| format!("mysql_native_password USING {}", hashed(password));
+pub(super) fn user_login(
+    DbAccount { user, password, old_password, .. }: &DbAccount,
+) -> LoginStatements {
+    let account_name = format!("{}@'%'", literal(&user.name));
+    let method =
+        |password: &Secret| format!("mysql_native_password USING {}", password_hash(password));
     let methods = Vec::from_iter(old_password.iter().chain([password]).map(method)).join(" OR ");
     let seconds = f64::from(user.statement_timeout_ms.unwrap_or(0)) / 1000.0;
     let options = login_options(
@@ -111,28 +124,28 @@ pub(super) fn user_login(DbAccount { user, password, old_password, .. }: &DbAcco
         &format!(" MAX_STATEMENT_TIME {seconds:.3}"),
         user.disabled,
     );
-    Login {
-        create: format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
-        set: vec![format!("ALTER USER {who} IDENTIFIED VIA {methods} {options}")],
+    LoginStatements {
+        create: format!("CREATE USER IF NOT EXISTS {account_name} ACCOUNT LOCK"),
+        set: vec![format!("ALTER USER {account_name} IDENTIFIED VIA {methods} {options}")],
     }
 }
 
 /// Returns the statements that create an account and set its password.
-fn account(name: &str, host: &str, password: &Secret) -> [String; 2] {
-    let who = format!("{}@{}", literal(name), literal(host));
-    let open = login_options(0, "", false);
+fn account_statements(name: &str, host: &str, password: &Secret) -> [String; 2] {
+    let account_name = format!("{}@{}", literal(name), literal(host));
+    let options = login_options(0, "", false);
     [
-        format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
+        format!("CREATE USER IF NOT EXISTS {account_name} ACCOUNT LOCK"),
         format!(
-            "ALTER USER {who} IDENTIFIED VIA mysql_native_password USING {} {open}",
-            hashed(password)
+            "ALTER USER {account_name} IDENTIFIED VIA mysql_native_password USING {} {options}",
+            password_hash(password)
         ),
     ]
 }
 
 /// Returns the statements that restore the administrator's login and privileges from any state.
-pub(super) fn administrator(node: &Node) -> Vec<String> {
-    let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
+pub(super) fn admin_statements(node: &Node) -> Vec<String> {
+    let mut statements = account_statements(ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
     statements.push(format!(
         "GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION",
         literal(ADMIN)
@@ -141,13 +154,13 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 }
 
 /// Returns the statements that set up the replication user and the cluster's user.
-fn others(node: &Node) -> Vec<String> {
+fn replication_and_user_statements(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let user = literal(&accounts.user.user);
     let replication = literal(REPLICATION);
-    let mut statements = account(REPLICATION, "%", &accounts.replication).to_vec();
-    statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
-    statements.extend(account(&accounts.user.user, "%", &accounts.user.password));
+    let mut statements = account_statements(REPLICATION, "%", &accounts.replication).to_vec();
+    statements.push(format!("GRANT {REPLICATION_PRIVILEGES} ON *.* TO {replication}@'%'"));
+    statements.extend(account_statements(&accounts.user.user, "%", &accounts.user.password));
     // The grants that keep the user out of the system databases come first.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
@@ -159,16 +172,16 @@ fn others(node: &Node) -> Vec<String> {
 }
 
 /// Returns the statements for a new data directory. They leave no account without a password.
-pub(super) fn first_statements(node: &Node) -> Vec<String> {
-    let begin = [
+pub(super) fn bootstrap_statements(node: &Node) -> Vec<String> {
+    let cleanup = [
         "FLUSH PRIVILEGES",
         "DELETE FROM mysql.global_priv WHERE User IN ('root', '')",
         "DELETE FROM mysql.proxies_priv",
     ];
-    let mut statements: Vec<String> = begin.map(String::from).into();
+    let mut statements: Vec<String> = cleanup.map(String::from).into();
     statements.push("FLUSH PRIVILEGES".into());
-    statements.extend(administrator(node));
-    statements.extend(others(node));
+    statements.extend(admin_statements(node));
+    statements.extend(replication_and_user_statements(node));
     statements.extend(
         node.plan
             .accounts
@@ -181,20 +194,20 @@ pub(super) fn first_statements(node: &Node) -> Vec<String> {
 }
 
 async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
-    session.run_all("setting up its accounts", &others(node)).await?;
+    session.run_all("setting up its accounts", &replication_and_user_statements(node)).await?;
     ensure_database(node, session).await?;
     crate::grants::ensure_all(node, session, &user_login).await?;
     // The administrator comes last, so that an earlier failure leaves Mainstay's login unchanged.
-    session.run_all("setting up its accounts", &administrator(node)).await
+    session.run_all("setting up its accounts", &admin_statements(node)).await
 }
 
 /// Creates the cluster's database if there is no user database at all. If others exist, its owner
 /// has dropped it on purpose.
 pub(super) async fn ensure_database(node: &Node, session: &mut Session) -> Result<()> {
-    const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.SCHEMATA
+    const COUNT_USER_DATABASES: &str = "SELECT COUNT(*) FROM information_schema.SCHEMATA
         WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
     let Some(name) = &node.plan.accounts.user.database else { return Ok(()) };
-    if session.one("looking for databases", OTHERS).await? != "0" {
+    if session.scalar("looking for databases", COUNT_USER_DATABASES).await? != "0" {
         return Ok(());
     }
     session
@@ -208,6 +221,9 @@ mod tests {
 
     #[test]
     fn passwords_are_stored_as_the_server_stores_them() {
-        assert_eq!(hashed(&Secret::new("password")), "'*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19'");
+        assert_eq!(
+            password_hash(&Secret::new("password")),
+            "'*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19'"
+        );
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::{
     MariaDb,
-    connect::{self, cells, server_error, words},
+    connect::{self, cells, error_message, server_error},
     names::socket,
 };
 use async_trait::async_trait;
@@ -20,7 +20,7 @@ use sqlx_mysql::MySqlConnection;
 use std::time::Duration;
 
 /// The most rows that a result may have.
-const ROWS: usize = 1000;
+const MAX_ROWS: usize = 1000;
 
 #[async_trait]
 impl AssertionQueries for MariaDb {
@@ -28,8 +28,8 @@ impl AssertionQueries for MariaDb {
         "one query (SELECT, WITH or VALUES), run in the database of the cluster"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        if !is_query(question) {
+    async fn run_query(&self, node: &Node, query: &str, time_limit: Duration) -> Result<String> {
+        if !is_query(query) {
             return Err(Error::invalid(
                 "query",
                 "must be a single query that begins with SELECT, WITH or VALUES",
@@ -37,21 +37,21 @@ impl AssertionQueries for MariaDb {
         }
         let user = &node.plan.accounts.user;
         let database = user.database.as_deref().unwrap_or_default();
-        let login = connect::login_at(node, &user.user, &user.password)
+        let login = connect::node_login_options(node, &user.user, &user.password)
             .database(database)
             .socket(socket(node));
         let unreachable = |e| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
-                format!("node {}: {}", node.plan.name, words(&e)),
+                format!("node {}: {}", node.plan.name, error_message(&e)),
             )
         };
         let mut connection = connect::open(login).await.map_err(unreachable)?;
         let conn = connection.get().map_err(unreachable)?;
         // The server enforces the time limit. This timeout is for a server that hangs.
-        let timeout = within + Duration::from_secs(10);
-        match tokio::time::timeout(timeout, answer(conn, question, within)).await {
-            Ok(answer) => answer,
+        let timeout = time_limit + Duration::from_secs(10);
+        match tokio::time::timeout(timeout, run_read_only(conn, query, time_limit)).await {
+            Ok(result) => result,
             Err(_) => Err(Error::timed_out(format!("no answer within {timeout:?}"))),
         }
     }
@@ -59,8 +59,8 @@ impl AssertionQueries for MariaDb {
 
 /// Whether the text begins with `SELECT`, `WITH` or `VALUES`. An executable comment (`/*!`) before
 /// that word is refused, because it may hide a statement.
-fn is_query(question: &str) -> bool {
-    let mut rest = question.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
+fn is_query(query: &str) -> bool {
+    let mut rest = query.trim_start_matches(|c: char| c.is_whitespace() || c == '(');
     loop {
         let after = match rest.as_bytes() {
             [b'-', b'-', ..] | [b'#', ..] => rest.split_once('\n').map(|(_, after)| after),
@@ -76,28 +76,32 @@ fn is_query(question: &str) -> bool {
 }
 
 /// Runs the query, and returns its rows as lines of tab-separated values.
-async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) -> Result<String> {
+async fn run_read_only(
+    conn: &mut MySqlConnection,
+    query: &str,
+    time_limit: Duration,
+) -> Result<String> {
     // The first comment is read by MariaDB alone, the second by MySQL.
     let begin = format!(
         "SET SESSION sql_select_limit = {} /*M! , max_statement_time = {} */ /*!80000 , max_execution_time = {} */; \
          START TRANSACTION READ ONLY",
-        ROWS + 1,
-        within.as_secs_f64(),
-        within.as_millis()
+        MAX_ROWS + 1,
+        time_limit.as_secs_f64(),
+        time_limit.as_millis()
     );
-    raw_sql(AssertSqlSafe(begin)).execute(&mut *conn).await.map_err(refused)?;
-    let question = AssertSqlSafe(question.to_string()).into_sql_str();
-    let prepared = Executor::prepare(&mut *conn, question.clone()).await.map_err(refused)?;
+    raw_sql(AssertSqlSafe(begin)).execute(&mut *conn).await.map_err(query_error)?;
+    let query = AssertSqlSafe(query.to_string()).into_sql_str();
+    let prepared = Executor::prepare(&mut *conn, query.clone()).await.map_err(query_error)?;
     if prepared.columns().is_empty() {
         return Err(Error::invalid("query", "this statement returns no result; use a query"));
     }
     if !matches!(prepared.parameters(), None | Some(Either::Right(0))) {
         return Err(Error::invalid("query", "parameters (?) are not supported here"));
     }
-    let mut found = raw_sql(question).fetch(conn);
+    let mut rows = raw_sql(query).fetch(conn);
     let mut lines = Vec::new();
     let mut bytes = 0;
-    while let Some(row) = found.try_next().await.map_err(refused)? {
+    while let Some(row) = rows.try_next().await.map_err(query_error)? {
         let line =
             cells(&row).into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\t");
         bytes += line.len() + 1;
@@ -109,28 +113,30 @@ async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) ->
         }
         lines.push(line);
     }
-    if lines.len() > ROWS {
+    if lines.len() > MAX_ROWS {
         return Err(Error::invalid(
             "query",
-            format!("the result has more than {ROWS} rows; use count(*) instead"),
+            format!("the result has more than {MAX_ROWS} rows; use count(*) instead"),
         ));
     }
     Ok(lines.join("\n"))
 }
 
 /// Converts the error of a query, and keeps the server's message.
-fn refused(e: sqlx::Error) -> Error {
-    let sentence = format!("the query failed: {}", words(&e));
+fn query_error(e: sqlx::Error) -> Error {
+    let message = format!("the query failed: {}", error_message(&e));
     match server_error(&e).map(|(number, _)| number) {
         Some(1969 | 3024) => Error::timed_out("it took too long and was cancelled"),
-        Some(1064) => Error::invalid("query", format!("must be a single query: {}", words(&e))),
+        Some(1064) => {
+            Error::invalid("query", format!("must be a single query: {}", error_message(&e)))
+        }
         // The database, table or column does not exist.
-        Some(1049 | 1146 | 1054) => Error::failed(NOT_THERE, sentence),
+        Some(1049 | 1146 | 1054) => Error::failed(NOT_THERE, message),
         // A table or an index is corrupt.
         Some(126 | 127 | 145 | 1034 | 1035 | 1194 | 1195 | 1712 | 1877) => {
-            Error::integrity(sentence)
+            Error::integrity(message)
         }
-        _ => Error::failed(ErrorCode::EngineRefused, sentence),
+        _ => Error::failed(ErrorCode::EngineRefused, message),
     }
 }
 

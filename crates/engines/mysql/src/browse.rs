@@ -3,9 +3,9 @@
 
 use crate::{
     MariaDb,
-    connect::{self, Session, TIME_IS_UP, cells, ident, literal, reading, server_error},
-    databases::{for_sizes, names},
-    extract::rows::columns,
+    connect::{self, STATEMENT_TIMEOUTS, Session, cells, ident, literal, server_error, sql_error},
+    databases::{database_names, statistics_session},
+    extract::rows::read_columns,
     names::USER,
     row_filter::check_times,
 };
@@ -20,14 +20,17 @@ use mainstay_model::{
     },
 };
 
-const LIMITS: &str = "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
+const SESSION_SETTINGS: &str = "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
 
 /// Returns the names of all databases, and the name of the requested one.
-async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {
-    let all = names(session).await?;
+async fn resolve_database(
+    session: &mut Session,
+    request: &PageRequest,
+) -> Result<(Vec<String>, String)> {
+    let databases = database_names(session).await?;
     let database = request.database.clone().unwrap_or_else(|| USER.into());
-    if all.contains(&database) {
-        Ok((all, database))
+    if databases.contains(&database) {
+        Ok((databases, database))
     } else {
         Err(Error::not_found("database", &database))
     }
@@ -37,9 +40,9 @@ async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<
 impl DataBrowser for MariaDb {
     async fn list_items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
         let offset = request.offset()?;
-        let mut session = for_sizes(node).await?;
-        let (databases, database) = databases(&mut session, request).await?;
-        let page = format!(
+        let mut session = statistics_session(node).await?;
+        let (databases, database) = resolve_database(&mut session, request).await?;
+        let query = format!(
             "SELECT TABLE_NAME, IF(TABLE_TYPE = 'VIEW', 'view', 'table'), TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES
               WHERE TABLE_SCHEMA = {} AND LOCATE(LOWER({}), LOWER(CONVERT(TABLE_NAME USING utf8mb4))) > 0 ORDER BY TABLE_NAME LIMIT {} OFFSET {offset}",
             literal(&database),
@@ -51,8 +54,12 @@ impl DataBrowser for MariaDb {
             let [rows, size_bytes] = [rows, bytes].map(|cell| cell?.parse().ok());
             Some(DataItem { name: name?, kind: kind?, rows, size_bytes, ttl_seconds: None })
         };
-        let mut items =
-            session.rows("listing the tables", &page).await?.into_iter().filter_map(item).collect();
+        let mut items = session
+            .rows("listing the tables", &query)
+            .await?
+            .into_iter()
+            .filter_map(item)
+            .collect();
         Ok(DataItems {
             databases,
             database,
@@ -63,53 +70,54 @@ impl DataBrowser for MariaDb {
 
     async fn read_rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
         let offset = request.offset()?;
-        let doing = "reading the table";
-        let mut session = connect::user(node, LIMITS).await?;
-        let (_, database) = databases(&mut session, request).await?;
+        let action = "reading the table";
+        let mut session = connect::user(node, SESSION_SETTINGS).await?;
+        let (_, database) = resolve_database(&mut session, request).await?;
         let table = &request.name;
-        let columns = columns(&mut session, &database, table).await?;
+        let columns = read_columns(&mut session, &database, table).await?;
         if columns.is_empty() {
             return Err(Error::not_found("table", table).with_hint(format!(
                 "searched database {}",
                 mainstay_model::error::sanitize(&database)
             )));
         }
-        let key = format!(
+        let key_query = format!(
             "SELECT COLUMN_NAME FROM information_schema.STATISTICS
               WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
             literal(&database),
             literal(table)
         );
-        let key = Vec::from_iter(
+        let primary_key = Vec::from_iter(
             session
-                .rows(doing, &key)
+                .rows(action, &key_query)
                 .await?
                 .into_iter()
                 .flatten()
                 .flatten()
                 .map(|name| ident(&name)),
         );
-        let chars = max_value_chars(columns.len());
-        let values = Vec::from_iter(columns.iter().map(|column| column.beginning(chars + 1)));
-        let clauses = clauses(&request.selection, &columns, &key, &row_hash(&values))?;
+        let max_chars = max_value_chars(columns.len());
+        let values =
+            Vec::from_iter(columns.iter().map(|column| column.prefix_expression(max_chars + 1)));
+        let clauses = clauses(&request.selection, &columns, &primary_key, &row_hash(&values))?;
         check_times(&mut session, &request.selection.filter, &columns).await?;
         let source = format!("{}.{}{clauses}", ident(&database), ident(table));
-        let page = format!(
+        let query = format!(
             "SELECT {} FROM {source} LIMIT {} OFFSET {offset}",
             values.join(", "),
             ROWS_PER_PAGE + 1
         );
-        session.run(doing, "START TRANSACTION READ ONLY").await?;
-        let values = |row: Vec<Option<String>>| {
+        session.run(action, "START TRANSACTION READ ONLY").await?;
+        let truncate_row = |row: Vec<Option<String>>| {
             row.iter()
-                .map(|value| value.as_deref().map(|value| truncate_chars(value, chars)))
+                .map(|value| value.as_deref().map(|value| truncate_chars(value, max_chars)))
                 .collect()
         };
-        let found = session.try_rows(&page).await.map_err(|e| match server_error(&e) {
-            Some((number, _)) if TIME_IS_UP.contains(&number) => too_slow(),
-            _ => reading(&node.plan.name, doing, &e),
+        let fetched = session.try_rows(&query).await.map_err(|e| match server_error(&e) {
+            Some((number, _)) if STATEMENT_TIMEOUTS.contains(&number) => too_slow(),
+            _ => sql_error(&node.plan.name, action, &e),
         })?;
-        let mut rows = found.iter().map(cells).map(values).collect();
+        let mut rows = fetched.iter().map(cells).map(truncate_row).collect();
         let next_cursor = truncate_page(&mut rows, offset, ROWS_PER_PAGE);
         Ok(DataRows {
             columns: columns.into_iter().map(|column| column.name).collect(),

@@ -15,7 +15,7 @@ use crate::{
     login_file::LoginFile,
     missing_tables,
     stream_files::StreamFiles,
-    tools::{completed, large_pipe, tool},
+    tools::{large_pipe, require_backup_completed, tool},
 };
 use mainstay_drivers::{
     Result,
@@ -26,7 +26,7 @@ use mainstay_drivers::{
     runtime::{ToolOutput, ToolStreams},
     storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_engine_support::arg as text;
+use mainstay_engine_support::arg;
 use mainstay_model::{
     Error, Time,
     backup::BackupMetadata,
@@ -42,13 +42,13 @@ use std::{
 use tokio::{runtime::Handle, task::JoinHandle};
 
 /// The name of the stream in a backup.
-pub(super) const STREAM: &str = "backup.xb";
+pub(super) const STREAM_FILE: &str = "backup.xb";
 
 /// The names that the last file of a stream has in different versions. A complete stream ends with
 /// the end marker of that file.
-pub(super) const LAST: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
+pub(super) const LAST_FILE_NAMES: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
 /// The limit for the buffer on disk. Tables of other storage engines than InnoDB may be large.
-const ASIDE: u64 = 1 << 30;
+const MAX_BUFFERED_BYTES: u64 = 1 << 30;
 
 /// Returns the backup as a source for a storage. The tool starts when the storage opens the stream.
 pub(super) async fn capture(
@@ -56,9 +56,10 @@ pub(super) async fn capture(
     gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
-    let mut session = admin(node).await?.patient();
-    let following = session.named("reading its replication", "SHOW SLAVE STATUS").await?.is_some();
-    let (role, variable) = if following {
+    let mut session = admin(node).await?.with_long_timeout();
+    let is_replica =
+        session.named_row("reading its replication", "SHOW SLAVE STATUS").await?.is_some();
+    let (role, variable) = if is_replica {
         (NodeRole::Replica, "@@gtid_slave_pos")
     } else {
         (NodeRole::Primary, "@@gtid_binlog_pos")
@@ -66,12 +67,12 @@ pub(super) async fn capture(
     let start = match node.plan.peers {
         Some(_) => galera::position(&mut session).await?,
         None => gtid::position(
-            &session.one("reading its position", &format!("SELECT {variable}")).await?,
+            &session.scalar("reading its position", &format!("SELECT {variable}")).await?,
         ),
     };
-    let began = session.one("reading its clock", missing_tables::CLOCK).await?;
-    let before = counts::tables(&mut session).await?;
-    let facts = BackupMetadata {
+    let started_at = session.scalar("reading its clock", missing_tables::SELECT_TIME).await?;
+    let tables_before = counts::tables(&mut session).await?;
+    let metadata = BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
@@ -80,15 +81,21 @@ pub(super) async fn capture(
         tools: BTreeMap::from([("mariadb-backup".to_string(), node.installed.version.clone())]),
         ..BackupMetadata::default()
     };
-    let parts = BackupToolContext {
+    let context = BackupToolContext {
         node: node.clone(),
-        began,
+        started_at,
         gate,
         progress: progress.clone(),
-        said: Arc::default(),
+        tool_log: Arc::default(),
         handle: Handle::current(),
     };
-    Ok(Box::new(Stream { parts, session, facts, before, opened: false }))
+    Ok(Box::new(BackupStream {
+        context,
+        session,
+        facts: metadata,
+        tables_before,
+        is_opened: false,
+    }))
 }
 
 /// The state that a storage's thread needs to start the tool and to report its result.
@@ -96,34 +103,34 @@ pub(super) async fn capture(
 struct BackupToolContext {
     node: Node,
     /// The start of the backup, in seconds of the server's clock.
-    began: String,
+    started_at: String,
     gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     /// The tool's log, set once the tool has succeeded.
-    said: Arc<OnceLock<String>>,
+    tool_log: Arc<OnceLock<String>>,
     handle: Handle,
 }
 
 /// A backup whose only file is the tool's stream.
-struct Stream {
-    parts: BackupToolContext,
+struct BackupStream {
+    context: BackupToolContext,
     session: Session,
     facts: BackupMetadata,
     /// The table counts before the backup. They are exact only if they are the same afterwards.
-    before: Counts,
-    opened: bool,
+    tables_before: Counts,
+    is_opened: bool,
 }
 
-impl SnapshotSource for Stream {
+impl SnapshotSource for BackupStream {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        if std::mem::replace(&mut self.opened, true) {
+        if std::mem::replace(&mut self.is_opened, true) {
             return None;
         }
-        let parts = self.parts.clone();
+        let context = self.context.clone();
         // Storages ask for a few kilobytes at a time.
         let buffered =
-            |reading| Box::new(BufReader::with_capacity(1 << 20, reading)) as Box<dyn Read + Send>;
-        let open = Box::new(move || BackupToolReader::begin(parts).map(buffered));
+            |reader| Box::new(BufReader::with_capacity(1 << 20, reader)) as Box<dyn Read + Send>;
+        let open = Box::new(move || BackupToolReader::start(context).map(buffered));
         let kind = SourceEntryKind::File {
             size: None,
             may_vanish: false,
@@ -131,7 +138,7 @@ impl SnapshotSource for Stream {
             reuse: BaseReuse::Nothing,
         };
         Some(Ok(SourceEntry {
-            path: STREAM.into(),
+            path: STREAM_FILE.into(),
             mode: 0o600,
             mtime: jiff::Timestamp::now().into(),
             kind,
@@ -139,31 +146,31 @@ impl SnapshotSource for Stream {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let Some(said) = self.parts.said.get() else {
+        let Some(tool_log) = self.context.tool_log.get() else {
             return Err(Error::integrity(format!(
                 "the backup of {} was not read to its end",
-                self.parts.node.plan.name
+                self.context.node.plan.name
             )));
         };
-        let mut facts = self.facts.clone();
+        let mut metadata = self.facts.clone();
         // The tool prints no GTID for a replica with an empty binary log. Such a replica has not
         // advanced since it was seeded.
-        facts.stop = position_in(said).or_else(|| facts.start.clone());
-        facts.history = facts.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
-        facts.as_of = point_in(said);
-        facts.stopped_at = end_in(said);
+        metadata.stop = parse_position(tool_log).or_else(|| metadata.start.clone());
+        metadata.history = metadata.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
+        metadata.as_of = parse_commit_block_time(tool_log);
+        metadata.stopped_at = parse_end_time(tool_log);
         let session = &mut self.session;
         let counted = async {
             Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?))
         };
-        let (after, rows) = self.parts.handle.block_on(counted)?;
-        facts.memory_tables = self.parts.handle.block_on(counts::memory_tables(session))?;
-        facts.estimates.extend(rows);
-        facts.estimates.extend(after.clone());
-        if after == self.before {
-            facts.exact = after;
+        let (tables_after, rows) = self.context.handle.block_on(counted)?;
+        metadata.memory_tables = self.context.handle.block_on(counts::memory_tables(session))?;
+        metadata.estimates.extend(rows);
+        metadata.estimates.extend(tables_after.clone());
+        if tables_after == self.tables_before {
+            metadata.exact = tables_after;
         }
-        Ok(facts)
+        Ok(metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -172,24 +179,24 @@ impl SnapshotSource for Stream {
 }
 
 /// Reads the backup's position from the log line `… GTID of the last change '0-77-7'`.
-fn position_in(said: &str) -> Option<WalPosition> {
+fn parse_position(tool_log: &str) -> Option<WalPosition> {
     let line =
-        said.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
+        tool_log.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
     gtid::position(line.split('\'').next()?)
 }
 
 /// Reads when the tool began to block commits, from the log line `[00] 2026-12-23 16:58:03 Starting
 /// BACKUP STAGE BLOCK_COMMIT`.
-fn point_in(said: &str) -> Option<Time> {
-    time_of(said.lines().find(|line| line.contains("BLOCK_COMMIT"))?)
+fn parse_commit_block_time(tool_log: &str) -> Option<Time> {
+    parse_log_time(tool_log.lines().find(|line| line.contains("BLOCK_COMMIT"))?)
 }
 
 /// Reads when the tool ended, rounded up because its log has only whole seconds.
-fn end_in(said: &str) -> Option<Time> {
-    Some(time_of(said.lines().next_back()?)?.plus_seconds(1))
+fn parse_end_time(tool_log: &str) -> Option<Time> {
+    Some(parse_log_time(tool_log.lines().next_back()?)?.plus_seconds(1))
 }
 
-fn time_of(line: &str) -> Option<Time> {
+fn parse_log_time(line: &str) -> Option<Time> {
     let time = line.split_once("] ")?.1.get(..19)?;
     let time: jiff::civil::DateTime = time.parse().ok()?;
     Some(time.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().into())
@@ -199,97 +206,99 @@ fn time_of(line: &str) -> Option<Time> {
 struct BackupToolReader {
     pipe: PipeReader,
     /// Output that was buffered on disk before the storage asked for it.
-    aside: Option<File>,
+    disk_buffer: Option<File>,
     files: StreamFiles,
     /// Whether the table definitions have begun, after which the consistency point follows.
-    has_tables: bool,
+    has_definitions: bool,
     tool: Option<JoinHandle<Result<ToolOutput>>>,
     /// The option file with the password. It is deleted once the tool has logged in.
     login: Option<LoginFile>,
-    parts: BackupToolContext,
+    context: BackupToolContext,
 }
 
 impl BackupToolReader {
-    fn begin(parts: BackupToolContext) -> io::Result<BackupToolReader> {
+    fn start(context: BackupToolContext) -> io::Result<BackupToolReader> {
         // A gate can stop the tool only through a small pipe.
-        let (pipe, writer) = if parts.gate.is_some() { io::pipe()? } else { large_pipe()? };
-        let login =
-            parts.handle.block_on(LoginFile::for_admin(&parts.node)).map_err(io::Error::other)?;
-        let tool = parts.handle.spawn(run(
-            parts.node.clone(),
+        let (pipe, writer) = if context.gate.is_some() { io::pipe()? } else { large_pipe()? };
+        let login = context
+            .handle
+            .block_on(LoginFile::for_admin(&context.node))
+            .map_err(io::Error::other)?;
+        let tool = context.handle.spawn(run_tool(
+            context.node.clone(),
             login.argument(),
             File::from(OwnedFd::from(writer)),
         ));
         Ok(BackupToolReader {
             pipe,
-            aside: None,
+            disk_buffer: None,
             files: StreamFiles::new(),
-            has_tables: false,
+            has_definitions: false,
             tool: Some(tool),
             login: Some(login),
-            parts,
+            context,
         })
     }
 
     /// Buffers the rest of the stream on disk, because the server now blocks writes until the tool
     /// ends.
-    fn put_aside(&mut self) -> Result<()> {
-        let path = self.parts.node.paths.run.join("backup.rest");
+    fn buffer_rest(&mut self) -> Result<()> {
+        let path = self.context.node.paths.run.join("backup.rest");
         let mut file = files::create(&path)?;
         files::remove_file(&path)?;
-        let mut piece = vec![0; 1 << 20];
+        let mut buffer = vec![0; 1 << 20];
         let mut size = 0;
-        while size < ASIDE {
-            let read = self.pipe.read(&mut piece)?;
+        while size < MAX_BUFFERED_BYTES {
+            let read = self.pipe.read(&mut buffer)?;
             if read == 0 {
-                self.end()?;
+                self.finish_tool()?;
                 break;
             }
-            file.write_all(&piece[..read])?;
-            self.files.pass(&piece[..read]);
+            file.write_all(&buffer[..read])?;
+            self.files.pass(&buffer[..read]);
             size += read as u64;
         }
         file.rewind()?;
-        self.aside = Some(file);
+        self.disk_buffer = Some(file);
         Ok(())
     }
 
     /// Waits for the tool to exit, and checks that the stream is complete.
-    fn end(&mut self) -> Result<()> {
+    fn finish_tool(&mut self) -> Result<()> {
         let Some(tool) = self.tool.take() else { return Ok(()) };
-        let out = completed(
-            &self.parts.node,
-            self.parts.handle.block_on(tool).map_err(Error::internal)??,
+        let output = require_backup_completed(
+            &self.context.node,
+            self.context.handle.block_on(tool).map_err(Error::internal)??,
         )?;
-        if !self.files.ended_with().is_some_and(|last| LAST.contains(&last)) {
-            let sentence = format!(
+        if !self.files.ended_with().is_some_and(|last| LAST_FILE_NAMES.contains(&last)) {
+            let message = format!(
                 "mariadb-backup of {} reported success, but its output is not complete",
-                self.parts.node.plan.name
+                self.context.node.plan.name
             );
-            return Err(Error::integrity(sentence));
+            return Err(Error::integrity(message));
         }
-        if let Some(gate) = &self.parts.gate {
-            if !self.has_tables {
+        if let Some(gate) = &self.context.gate {
+            if !self.has_definitions {
                 return Err(Error::internal("a backup ended before its point could be decided"));
             }
             gate.report_point_fixed();
         }
-        self.parts.handle.block_on(missing_tables::refuse_lost(
-            &self.parts.node,
+        self.context.handle.block_on(missing_tables::ensure_none_lost(
+            &self.context.node,
             self.files.tables(),
-            &self.parts.began,
+            &self.context.started_at,
         ))?;
-        let _ = self.parts.said.set(out.stderr); // The tool ends only once.
+        let _ = self.context.tool_log.set(output.stderr); // The tool ends only once.
         Ok(())
     }
 }
 
 impl Read for BackupToolReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.parts.progress.is_cancelled() {
+        if self.context.progress.is_cancelled() {
             return Err(io::Error::other("the backup was cancelled"));
         }
-        let read = self.aside.as_mut().map_or(Ok(0), |file| file.read(buf))?;
+        let read = self.disk_buffer.as_mut().map_or(Ok(0), |file| file.read(buf))?;
         if read > 0 || buf.is_empty() {
             return Ok(read);
         }
@@ -297,17 +306,17 @@ impl Read for BackupToolReader {
         // The tool logs in before it writes anything.
         self.login = None;
         if read == 0 {
-            self.end().map_err(io::Error::other)?;
+            self.finish_tool().map_err(io::Error::other)?;
         }
         self.files.pass(&buf[..read]);
-        if !self.has_tables && self.files.has_definitions() {
-            self.has_tables = true;
-            self.parts
+        if !self.has_definitions && self.files.has_definitions() {
+            self.has_definitions = true;
+            self.context
                 .gate
                 .as_ref()
                 .map_or(Ok(()), |gate| gate.wait_until_open())
                 .map_err(io::Error::other)?;
-            self.put_aside().map_err(io::Error::other)?;
+            self.buffer_rest().map_err(io::Error::other)?;
         }
         Ok(read)
     }
@@ -322,15 +331,15 @@ impl Drop for BackupToolReader {
     }
 }
 
-async fn run(node: Node, login: String, output: File) -> Result<ToolOutput> {
+async fn run_tool(node: Node, login: String, output: File) -> Result<ToolOutput> {
     let mut args = vec![login, "--backup".into(), "--stream=xbstream".into()];
     // At the end, commits wait for the tool's next read of the redo log. By default it reads once a
     // second.
     args.push("--log-copy-interval=10".into());
     // The tool requires a target directory, although it writes nothing there.
     args.extend([
-        format!("--datadir={}", text(&node.paths.data)),
-        format!("--target-dir={}", text(&node.paths.run)),
+        format!("--datadir={}", arg(&node.paths.data)),
+        format!("--target-dir={}", arg(&node.paths.run)),
     ]);
     node.runtime
         .exec_with_streams(
@@ -346,12 +355,15 @@ mod tests {
 
     #[test]
     fn the_tool_says_where_and_when_it_ended() {
-        let said = "[00] 2026-12-23 16:58:03 Starting BACKUP STAGE BLOCK_COMMIT\n\
+        let tool_log = "[00] 2026-12-23 16:58:03 Starting BACKUP STAGE BLOCK_COMMIT\n\
                     [00] 2026-12-23 16:58:04 MySQL binlog position: filename 'binlog.000001', position '451', GTID of the last change '0-5-1'\n\
                     [00] 2026-12-23 16:58:04 completed OK!\n";
-        assert_eq!(position_in(said).unwrap().text, "0-5-1");
-        assert_eq!(point_in(said), Time::parse("2026-12-23T16:58:03Z"));
-        assert_eq!(end_in(said), Time::parse("2026-12-23T16:58:05Z"));
-        assert_eq!((position_in("x"), point_in("BLOCK_COMMIT"), end_in("")), (None, None, None));
+        assert_eq!(parse_position(tool_log).unwrap().text, "0-5-1");
+        assert_eq!(parse_commit_block_time(tool_log), Time::parse("2026-12-23T16:58:03Z"));
+        assert_eq!(parse_end_time(tool_log), Time::parse("2026-12-23T16:58:05Z"));
+        assert_eq!(
+            (parse_position("x"), parse_commit_block_time("BLOCK_COMMIT"), parse_end_time("")),
+            (None, None, None)
+        );
     }
 }

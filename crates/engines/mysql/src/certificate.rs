@@ -3,7 +3,7 @@
 
 use crate::{
     MariaDb,
-    config::certificate,
+    config::certificate_file,
     connect::admin_if_running,
     dialect::{Vendor, dialect},
 };
@@ -20,7 +20,7 @@ use std::path::Path;
 #[async_trait]
 impl NodeCertificates for MariaDb {
     async fn install(&self, node: &Node, pem: &Secret) -> Result<()> {
-        let path = certificate(node);
+        let path = certificate_file(node);
         if has_content(&path, pem.reveal()).await {
             return Ok(());
         }

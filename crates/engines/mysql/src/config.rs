@@ -2,17 +2,17 @@
 //! must survive a restart without Mainstay, so it is stored in the data directory.
 
 use crate::{
-    accounts::administrator,
+    accounts::admin_statements,
     collations,
     connect::{Session, admin},
     dialect::dialect,
     event_owners, galera_config,
     names::socket,
-    parameters::{self, Line, MySqlSetting},
+    parameters::{self, ConfigLine, MySqlSetting},
     role, start_limits,
     text_settings::TIME_ZONE,
     tools::{base_dir, environment},
-    zone_setting::for_file,
+    zone_setting::to_config_line,
 };
 use mainstay_drivers::{
     Result,
@@ -20,7 +20,7 @@ use mainstay_drivers::{
     files::{self, unblocked},
     runtime::{FileSpec, InstanceSpec},
 };
-use mainstay_engine_support::{arg as text, private_file, stem};
+use mainstay_engine_support::{arg, private_file, stem};
 use mainstay_model::Error;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -29,38 +29,38 @@ pub(super) fn main_file(node: &Node) -> PathBuf {
 }
 
 /// The `init_file` of an isolated instance, which sets up the administrator.
-pub(super) fn administrator_file(node: &Node) -> PathBuf {
+pub(super) fn admin_init_file(node: &Node) -> PathBuf {
     node.paths.run.join("isolated.sql")
 }
 
-pub(super) fn slow_log(node: &Node) -> PathBuf {
+pub(super) fn slow_log_file(node: &Node) -> PathBuf {
     node.paths.log.join("slow.log")
 }
 
-pub(super) fn certificate(node: &Node) -> PathBuf {
+pub(super) fn certificate_file(node: &Node) -> PathBuf {
     node.paths.run.join("certificate.pem")
 }
 
 /// The files of an isolated instance, which are deleted after it has stopped.
 pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     let node = Node { exposure: Exposure::Isolated, ..node.clone() };
-    vec![main_file(&node), administrator_file(&node), socket(&node)]
+    vec![main_file(&node), admin_init_file(&node), socket(&node)]
 }
 
 pub(super) fn service(node: &Node) -> ServiceSpec {
-    let served = node.exposure == Exposure::Served;
+    let is_served = node.exposure == Exposure::Served;
     ServiceSpec {
         files: files(node),
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
-            slow_log_file: served.then(|| slow_log(node)),
+            slow_log_file: is_served.then(|| slow_log_file(node)),
             // A Galera node must recover its position before it starts: see `galera.rs`.
-            restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
+            restarts: if is_served && node.plan.peers.is_none() { 5 } else { 0 },
             ..node.instance_spec(
                 "mariadbd",
-                vec![format!("--defaults-file={}", text(&main_file(node)))],
-                if served { "mariadb.log" } else { "isolated.log" },
+                vec![format!("--defaults-file={}", arg(&main_file(node)))],
+                if is_served { "mariadb.log" } else { "isolated.log" },
             )
         },
         ready_within: Duration::from_secs(30),
@@ -71,36 +71,37 @@ pub(super) fn files(node: &Node) -> Vec<FileSpec> {
     let mut files = vec![private_file(main_file(node), configuration(node))];
     if node.exposure == Exposure::Isolated {
         // Whatever the accounts in a backup are, Mainstay can log in.
-        let text = administrator(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
-        files.push(private_file(administrator_file(node), text));
+        let text =
+            admin_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+        files.push(private_file(admin_init_file(node), text));
     }
     files
 }
 
 fn configuration(node: &Node) -> String {
     let mut lines = common_lines(node);
-    lines.extend(collations::line(node));
+    lines.extend(collations::config_line(node));
     match node.exposure {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines(node)),
     }
     let is_member = node.exposure == Exposure::Served && node.plan.peers.is_some();
-    written(&lines) + &if is_member { galera_config::sections(node) } else { String::new() }
+    render(&lines) + &if is_member { galera_config::sst_sections(node) } else { String::new() }
 }
 
 /// Returns the text of an option file with these lines in `[mysqld]`.
-pub(super) fn written(lines: &[Line]) -> String {
+pub(super) fn render(lines: &[ConfigLine]) -> String {
     let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n[mysqld]\n";
     lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} = {value}\n"))
 }
 
-fn common_lines(node: &Node) -> Vec<Line> {
+fn common_lines(node: &Node) -> Vec<ConfigLine> {
     vec![
-        ("basedir", text(&base_dir(node))),
-        ("datadir", text(&node.paths.data)),
-        ("tmpdir", text(&node.paths.run)),
-        ("socket", text(&socket(node))),
-        ("pid_file", text(&node.paths.run.join(format!("{}.pid", stem(node))))),
+        ("basedir", arg(&base_dir(node))),
+        ("datadir", arg(&node.paths.data)),
+        ("tmpdir", arg(&node.paths.run)),
+        ("socket", arg(&socket(node))),
+        ("pid_file", arg(&node.paths.run.join(format!("{}.pid", stem(node))))),
         ("skip_name_resolve", "ON".into()),
         // Otherwise `DATA DIRECTORY` could put a table anywhere on this host.
         ("skip_symbolic_links", "ON".into()),
@@ -110,13 +111,13 @@ fn common_lines(node: &Node) -> Vec<Line> {
     ]
 }
 
-fn served_lines(node: &Node) -> Vec<Line> {
-    let mut lines: Vec<Line> = vec![
+fn served_lines(node: &Node) -> Vec<ConfigLine> {
+    let mut lines: Vec<ConfigLine> = vec![
         ("bind_address", node.plan.address.to_string()),
         ("port", node.plan.port.to_string()),
-        ("ssl_cert", text(&certificate(node))),
-        ("ssl_key", text(&certificate(node))),
-        ("slow_query_log_file", text(&slow_log(node))),
+        ("ssl_cert", arg(&certificate_file(node))),
+        ("ssl_key", arg(&certificate_file(node))),
+        ("slow_query_log_file", arg(&slow_log_file(node))),
         // This shows which session holds the metadata lock that DDL waits for.
         ("performance_schema_instrument", "'wait/lock/metadata/sql/mdl=ON'".into()),
     ];
@@ -126,17 +127,17 @@ fn served_lines(node: &Node) -> Vec<Line> {
     });
     lines.extend(start_limits::lines(node));
     lines.extend(
-        parameters::chosen(parameters::rows(), &node.plan.settings)
+        parameters::chosen_lines(parameters::rows(), &node.plan.settings)
             .into_iter()
-            .filter_map(|line| for_file(node, line)),
+            .filter_map(|line| to_config_line(node, line)),
     );
-    lines.extend(event_owners::line(node));
+    lines.extend(event_owners::config_line(node));
     lines
 }
 
-fn replication_lines(node: &Node) -> Vec<Line> {
+fn replication_lines(node: &Node) -> Vec<ConfigLine> {
     vec![
-        ("init_file", text(&role::file(&node.paths.data))),
+        ("init_file", arg(&role::file(&node.paths.data))),
         ("read_only", "ON".into()),
         ("log_bin", "binlog".into()),
         ("relay_log", "relay".into()),
@@ -165,12 +166,12 @@ fn replication_lines(node: &Node) -> Vec<Line> {
 }
 
 /// An isolated instance has no network, replication or events, and a binary log only for a replay.
-fn isolated_lines(node: &Node) -> Vec<Line> {
-    let mut lines: Vec<Line> = vec![
+fn isolated_lines(node: &Node) -> Vec<ConfigLine> {
+    let mut lines: Vec<ConfigLine> = vec![
         ("skip_networking", "ON".into()),
         ("event_scheduler", "OFF".into()),
         ("ssl", "OFF".into()),
-        ("init_file", text(&administrator_file(node))),
+        ("init_file", arg(&admin_init_file(node))),
     ];
     lines.extend(match node.plan.archives_wal {
         true => vec![
@@ -188,13 +189,13 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
 /// Creates a self-signed certificate for a node that has none from Mainstay's CA. Without any, the
 /// server takes seconds at each start to generate a large key.
 pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
-    let path = certificate(node);
+    let path = certificate_file(node);
     if node.exposure == Exposure::Isolated || files::is_file(&path) {
         return Ok(());
     }
-    let made = rcgen::generate_simple_self_signed(vec![node.plan.name.clone()])
+    let generated = rcgen::generate_simple_self_signed(vec![node.plan.name.clone()])
         .map_err(Error::internal)?;
-    let pem = made.cert.pem() + &made.signing_key.serialize_pem();
+    let pem = generated.cert.pem() + &generated.signing_key.serialize_pem();
     node.put_files(vec![private_file(path, pem)]).await
 }
 
@@ -202,23 +203,26 @@ pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
 /// setting that was never chosen stays as it is, and one that is no longer chosen returns to its
 /// default.
 pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<ConfigureOutcome> {
-    let wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings)?;
-    let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
+    let wanted = parameters::wanted_settings((dialect(node).parameters)(), &node.plan.settings)?;
+    let old_config = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| {
-        name == TIME_ZONE || written.lines().any(|line| line.split(' ').next() == Some(name))
+        name == TIME_ZONE || old_config.lines().any(|line| line.split(' ').next() == Some(name))
     };
     let mut session = admin(node).await?;
-    let before = in_force(&mut session, &wanted).await?;
-    let differs = |w: &&MySqlSetting| {
-        (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value)
+    let before = current_values(&mut session, &wanted).await?;
+    let differs = |setting: &&MySqlSetting| {
+        (setting.is_chosen || was_chosen(setting.name))
+            && before.get(setting.name).is_some_and(|v| *v != setting.value)
     };
     let changes: Vec<&MySqlSetting> =
-        wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
-    change(&mut session, &wanted, &changes, &before).await?;
+        wanted.iter().filter(|setting| !setting.needs_restart).filter(differs).collect();
+    apply_changes(&mut session, &wanted, &changes, &before).await?;
     node.put_files(files).await?;
-    let after = in_force(&mut session, &wanted).await?;
-    let waits = wanted.iter().any(|w| w.needs_restart && w.waiting(&after).is_some());
-    Ok(match (waits, before == after) {
+    let after = current_values(&mut session, &wanted).await?;
+    let needs_restart = wanted
+        .iter()
+        .any(|setting| setting.needs_restart && setting.pending_change(&after).is_some());
+    Ok(match (needs_restart, before == after) {
         (true, _) => ConfigureOutcome::RestartNeeded,
         (false, false) => ConfigureOutcome::Reloaded,
         (false, true) => ConfigureOutcome::Unchanged,
@@ -227,9 +231,9 @@ pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Confi
 
 /// Applies `changes`. The server rounds an unsuitable value to the nearest valid one and only
 /// warns. In that case all changes are reverted and an error is returned.
-async fn change(
+async fn apply_changes(
     session: &mut Session,
-    all: &[MySqlSetting],
+    wanted: &[MySqlSetting],
     changes: &[&MySqlSetting],
     before: &BTreeMap<String, String>,
 ) -> Result<()> {
@@ -240,52 +244,57 @@ async fn change(
     session
         .run(
             "changing its settings",
-            &set(changes.iter().map(|w| w.assignment(&w.value)).collect()),
+            &set(changes.iter().map(|setting| setting.assignment(&setting.value)).collect()),
         )
         .await?;
-    let after = in_force(session, all).await?;
-    let Some(other) = changes.iter().find(|w| !w.is_text() && after.get(w.name) != Some(&w.value))
+    let after = current_values(session, wanted).await?;
+    let Some(rounded) = changes
+        .iter()
+        .find(|setting| !setting.is_text() && after.get(setting.name) != Some(&setting.value))
     else {
         return Ok(());
     };
-    let back = changes.iter().filter_map(|w| Some(w.assignment(before.get(w.name)?)));
-    session.run("taking its settings back", &set(back.collect())).await?;
-    let nearest = after.get(other.name).map(|v| other.in_words(v)).unwrap_or_default();
-    let sentence = format!(
+    let reverting =
+        changes.iter().filter_map(|setting| Some(setting.assignment(before.get(setting.name)?)));
+    session.run("taking its settings back", &set(reverting.collect())).await?;
+    let nearest = after.get(rounded.name).map(|v| rounded.display_value(v)).unwrap_or_default();
+    let message = format!(
         "the server does not take {} = {}; the nearest value is {nearest}",
-        other.name,
-        other.in_words(&other.value)
+        rounded.name,
+        rounded.display_value(&rounded.value)
     );
-    Err(Error::invalid(other.name, sentence))
+    Err(Error::invalid(rounded.name, message))
 }
 
 /// Reads the values that these settings have in the running server.
-async fn in_force(
+async fn current_values(
     session: &mut Session,
     wanted: &[MySqlSetting],
 ) -> Result<BTreeMap<String, String>> {
-    let rows = session.rows("reading its settings", &question(wanted)).await?;
-    Ok(rows.into_iter().filter_map(pair).collect())
+    let rows = session.rows("reading its settings", &show_variables_query(wanted)).await?;
+    Ok(rows.into_iter().filter_map(first_two_values).collect())
 }
 
 /// Returns the first two values of a row. `None` if the first is NULL.
-pub(super) fn pair(row: Vec<Option<String>>) -> Option<(String, String)> {
+pub(super) fn first_two_values(row: Vec<Option<String>>) -> Option<(String, String)> {
     let mut values = row.into_iter();
     Some((values.next()??, values.next()?.unwrap_or_default()))
 }
 
 /// Returns the query for the current values of these settings.
-pub(super) fn question(wanted: &[MySqlSetting]) -> String {
-    let names: Vec<_> = wanted.iter().map(|w| format!("'{}'", w.name)).collect();
+pub(super) fn show_variables_query(wanted: &[MySqlSetting]) -> String {
+    let names: Vec<_> = wanted.iter().map(|setting| format!("'{}'", setting.name)).collect();
     format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", names.join(", "))
 }
 
 /// Returns the current value of each parameter, formatted for people.
-pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
-    let all = parameters::wanted((dialect(node).parameters)(), &BTreeMap::new())?;
-    let found = in_force(&mut admin(node).await?, &all).await?;
-    Ok(all
+pub(super) async fn current_settings(node: &Node) -> Result<BTreeMap<String, String>> {
+    let defaults = parameters::wanted_settings((dialect(node).parameters)(), &BTreeMap::new())?;
+    let current = current_values(&mut admin(node).await?, &defaults).await?;
+    Ok(defaults
         .iter()
-        .filter_map(|w| Some((w.name.to_string(), w.in_words(found.get(w.name)?))))
+        .filter_map(|setting| {
+            Some((setting.name.to_string(), setting.display_value(current.get(setting.name)?)))
+        })
         .collect())
 }

@@ -23,27 +23,27 @@ use sqlx_mysql::{
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use tokio::{runtime::Handle, time::timeout};
 
-const CONNECT: Duration = Duration::from_secs(5);
-const ANSWER: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for statements and tools whose duration depends on the size of the data.
-pub(super) const LONG: Duration = Duration::from_secs(24 * 3600);
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The settings of Mainstay's sessions, whatever the global ones are. Statements are parsed as
 /// written here, leave no password in the slow query log, and a session may be idle during a whole
 /// backup. A statement that waits for locks (two at most) gives up before [`REPLY_TIMEOUT`], so
 /// that it cannot take effect after it was reported as failed. Only MariaDB reads `/*M!`, and only
 /// MySQL `/*!80000`.
-const OWN: &str = "SET SESSION sql_mode = '', time_zone = 'SYSTEM', autocommit = 1, lock_wait_timeout = 7, wait_timeout = 31536000 \
+const SESSION_SETTINGS: &str = "SET SESSION sql_mode = '', time_zone = 'SYSTEM', autocommit = 1, lock_wait_timeout = 7, wait_timeout = 31536000 \
                    /*M! , max_statement_time = 0, slow_query_log = 0 */ /*!80000 , max_execution_time = 0, long_query_time = 31536000 */";
 
 /// Selects the IDs of all client sessions. More conditions may follow.
-pub(super) const CLIENTS: &str = "SELECT ID FROM information_schema.PROCESSLIST
+pub(super) const CLIENT_IDS: &str = "SELECT ID FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
 /// A result set with all values as text, and `None` for NULL.
 pub(super) type Rows = Vec<Vec<Option<String>>>;
 /// A row's values by column name, without those that are NULL.
-pub(super) type Named = BTreeMap<String, String>;
+pub(super) type NamedRow = BTreeMap<String, String>;
 
 /// A connection that sends `COM_QUIT` when it is dropped. Otherwise the server would log it as
 /// aborted.
@@ -63,7 +63,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(conn) = self.conn.take() {
             // The timer is created inside the runtime, because this may be a storage's thread.
-            self.runtime.spawn(async { timeout(CONNECT, conn.close()).await });
+            self.runtime.spawn(async { timeout(CONNECT_TIMEOUT, conn.close()).await });
         }
     }
 }
@@ -72,12 +72,12 @@ impl Drop for Connection {
 pub(super) struct Session {
     conn: Connection,
     /// The node's name, or [`SOURCE`] for the source of a migration.
-    whom: String,
-    answer: Duration,
+    server_name: String,
+    reply_timeout: Duration,
 }
 
 /// Returns connection options without TLS that leave the session's settings unchanged.
-pub(super) fn login(user: &str, password: &Secret) -> MySqlConnectOptions {
+pub(super) fn login_options(user: &str, password: &Secret) -> MySqlConnectOptions {
     MySqlConnectOptions::new()
         .username(user)
         .password(password.reveal())
@@ -91,8 +91,12 @@ pub(super) fn login(user: &str, password: &Secret) -> MySqlConnectOptions {
 
 /// Returns the connection options for a node. MySQL accepts passwords only over TLS, even on its
 /// socket.
-pub(super) fn login_at(node: &Node, user: &str, password: &Secret) -> MySqlConnectOptions {
-    login(user, password).ssl_mode(if dialect(node).needs_tls {
+pub(super) fn node_login_options(
+    node: &Node,
+    user: &str,
+    password: &Secret,
+) -> MySqlConnectOptions {
+    login_options(user, password).ssl_mode(if dialect(node).needs_tls {
         MySqlSslMode::Required
     } else {
         MySqlSslMode::Disabled
@@ -101,7 +105,7 @@ pub(super) fn login_at(node: &Node, user: &str, password: &Secret) -> MySqlConne
 
 /// Opens an administrator session on the node's private socket.
 pub(super) async fn admin(node: &Node) -> Result<Session> {
-    try_admin(node).await.map_err(|e| reading(&node.plan.name, "logging in", &e))
+    try_admin(node).await.map_err(|e| sql_error(&node.plan.name, "logging in", &e))
 }
 
 /// Opens an administrator session, or returns `None` if the node is stopped.
@@ -110,10 +114,10 @@ pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
 }
 
 pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
-    let mut session = own(
+    let mut session = open_session(
         &node.plan.name,
-        login_at(node, ADMIN, &node.plan.accounts.admin).socket(socket(node)),
-        OWN,
+        node_login_options(node, ADMIN, &node.plan.accounts.admin).socket(socket(node)),
+        SESSION_SETTINGS,
     )
     .await?;
     if node.plan.peers.is_some() && dialect(node).has_galera {
@@ -127,10 +131,10 @@ pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
 /// no more privileges than clients have.
 pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
     let user = &node.plan.accounts.user;
-    let login = login_at(node, &user.user, &user.password).socket(socket(node));
-    own(&node.plan.name, login, settings)
+    let login = node_login_options(node, &user.user, &user.password).socket(socket(node));
+    open_session(&node.plan.name, login, settings)
         .await
-        .map_err(|e| reading(&node.plan.name, "logging in as the cluster's user", &e))
+        .map_err(|e| sql_error(&node.plan.name, "logging in as the cluster's user", &e))
 }
 
 /// Opens a session as the replication user on another node of the cluster.
@@ -144,20 +148,30 @@ pub(super) async fn peer_at(
     address: IpAddr,
     port: u16,
 ) -> Result<Session> {
-    let login = login_at(node, REPLICATION, &node.plan.accounts.replication)
+    let login = node_login_options(node, REPLICATION, &node.plan.accounts.replication)
         .host(&address.to_string())
         .port(port);
-    own(name, login, OWN).await.map_err(|e| reading(name, "logging in for replication", &e))
+    open_session(name, login, SESSION_SETTINGS)
+        .await
+        .map_err(|e| sql_error(name, "logging in for replication", &e))
 }
 
 /// Opens a session on the source server of a migration.
 pub(super) async fn source(login: MySqlConnectOptions) -> Result<Session> {
     let settings = "SET SESSION sql_mode = '', autocommit = 1, lock_wait_timeout = 5";
-    own(SOURCE, login, settings).await.map_err(|e| reading(SOURCE, "logging in", &e))
+    open_session(SOURCE, login, settings).await.map_err(|e| sql_error(SOURCE, "logging in", &e))
 }
 
-async fn own(whom: &str, login: MySqlConnectOptions, settings: &str) -> sqlx::Result<Session> {
-    let mut session = Session { conn: open(login).await?, whom: whom.into(), answer: ANSWER };
+async fn open_session(
+    server_name: &str,
+    login: MySqlConnectOptions,
+    settings: &str,
+) -> sqlx::Result<Session> {
+    let mut session = Session {
+        conn: open(login).await?,
+        server_name: server_name.into(),
+        reply_timeout: REPLY_TIMEOUT,
+    };
     session.try_rows(settings).await?;
     Ok(session)
 }
@@ -167,52 +181,54 @@ pub(super) async fn open(login: MySqlConnectOptions) -> sqlx::Result<Connection>
     let limit = if login.get_socket().is_some() {
         mainstay_drivers::engine::PROBE_TIMEOUT
     } else {
-        CONNECT
+        CONNECT_TIMEOUT
     };
     let conn = timeout(limit, login.connect())
         .await
-        .unwrap_or_else(|_| Err(late("no answer to the login")))?;
+        .unwrap_or_else(|_| Err(timeout_error("no answer to the login")))?;
     Ok(Connection { conn: Some(conn), runtime: Handle::current() })
 }
 
-fn late(what: &'static str) -> sqlx::Error {
-    sqlx::Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, what))
+fn timeout_error(message: &'static str) -> sqlx::Error {
+    sqlx::Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
 }
 
 impl Session {
     /// Allows [`LONG_TIMEOUT`] for each statement.
-    pub fn patient(mut self) -> Session {
-        self.answer = LONG;
+    pub fn with_long_timeout(mut self) -> Session {
+        self.reply_timeout = LONG_TIMEOUT;
         self
     }
 
     /// Runs a statement. Here and below, `action` describes the work in an error, such as "stopping
     /// replication".
-    pub async fn run(&mut self, doing: &str, statement: &str) -> Result<()> {
-        self.rows(doing, statement).await.map(drop)
+    pub async fn run(&mut self, action: &str, statement: &str) -> Result<()> {
+        self.rows(action, statement).await.map(drop)
     }
 
-    pub async fn run_all(&mut self, doing: &str, statements: &[String]) -> Result<()> {
+    pub async fn run_all(&mut self, action: &str, statements: &[String]) -> Result<()> {
         for statement in statements {
-            self.run(doing, statement).await?;
+            self.run(action, statement).await?;
         }
         Ok(())
     }
 
-    pub async fn rows(&mut self, doing: &str, statement: &str) -> Result<Rows> {
-        let rows = self.try_rows(statement).await.map_err(|e| reading(&self.whom, doing, &e))?;
+    pub async fn rows(&mut self, action: &str, statement: &str) -> Result<Rows> {
+        let rows =
+            self.try_rows(statement).await.map_err(|e| sql_error(&self.server_name, action, &e))?;
         Ok(rows.iter().map(cells).collect())
     }
 
     /// Returns the first row by column name, or `None` if there is no row.
-    pub async fn named(&mut self, doing: &str, statement: &str) -> Result<Option<Named>> {
-        let rows = self.try_rows(statement).await.map_err(|e| reading(&self.whom, doing, &e))?;
+    pub async fn named_row(&mut self, action: &str, statement: &str) -> Result<Option<NamedRow>> {
+        let rows =
+            self.try_rows(statement).await.map_err(|e| sql_error(&self.server_name, action, &e))?;
         Ok(rows.first().map(by_name))
     }
 
     /// Returns the first value of the first row. It is empty for NULL or if there is no row.
-    pub async fn one(&mut self, doing: &str, statement: &str) -> Result<String> {
-        let rows = self.rows(doing, statement).await?;
+    pub async fn scalar(&mut self, action: &str, statement: &str) -> Result<String> {
+        let rows = self.rows(action, statement).await?;
         Ok(rows
             .into_iter()
             .next()
@@ -223,7 +239,7 @@ impl Session {
 
     /// Kills the sessions of all clients, and returns their number.
     pub async fn end_clients(&mut self) -> Result<usize> {
-        self.end_sessions(CLIENTS).await
+        self.end_sessions(CLIENT_IDS).await
     }
 
     /// Kills the sessions whose IDs `listing` selects, and returns their number.
@@ -253,26 +269,28 @@ impl Session {
     /// Returns the number of rows that the statement has matched, and discards those it returns.
     pub async fn try_execute(&mut self, statement: &str) -> sqlx::Result<u64> {
         let query = raw_sql(AssertSqlSafe(statement.to_string()));
-        let asked = sqlx::Executor::execute(self.conn.get()?, query);
-        let done = timeout(self.answer, asked).await.unwrap_or_else(|_| Err(late("no answer")))?;
-        Ok(done.rows_affected())
+        let reply = sqlx::Executor::execute(self.conn.get()?, query);
+        let result = timeout(self.reply_timeout, reply)
+            .await
+            .unwrap_or_else(|_| Err(timeout_error("no answer")))?;
+        Ok(result.rows_affected())
     }
 
     pub async fn try_rows(&mut self, statement: &str) -> sqlx::Result<Vec<MySqlRow>> {
-        let asked = raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(self.conn.get()?);
-        timeout(self.answer, asked).await.unwrap_or_else(|_| Err(late("no answer")))
+        let reply = raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(self.conn.get()?);
+        timeout(self.reply_timeout, reply).await.unwrap_or_else(|_| Err(timeout_error("no answer")))
     }
 }
 
-pub(super) fn by_name(row: &MySqlRow) -> Named {
+pub(super) fn by_name(row: &MySqlRow) -> NamedRow {
     let names = row.columns().iter().map(|c| c.name().to_string());
     names.zip(cells(row)).filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 /// Returns a row's values. In the text protocol, all values are text.
 pub(super) fn cells(row: &MySqlRow) -> Vec<Option<String>> {
-    let text = |at: usize| {
-        row.try_get_unchecked::<Option<&[u8]>, _>(at)
+    let text = |index: usize| {
+        row.try_get_unchecked::<Option<&[u8]>, _>(index)
             .ok()
             .flatten()
             .map(|b| String::from_utf8_lossy(b).into_owned())
@@ -285,35 +303,35 @@ const ACCESS_DENIED: u16 = 1045;
 const SHUTTING_DOWN: u16 = 1053;
 pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 /// MariaDB and MySQL report their time limit with these numbers.
-pub(super) const TIME_IS_UP: [u16; 2] = [1969, 3024];
+pub(super) const STATEMENT_TIMEOUTS: [u16; 2] = [1969, 3024];
 
 /// Converts an SQL error into one that names the server and the action. The server's message is
 /// safe to show, because Mainstay's statements contain only hashes of passwords.
-pub(super) fn reading(whom: &str, doing: &str, e: &sqlx::Error) -> Error {
-    if whom == SOURCE {
-        let sentence = format!("{whom}, {doing}: {}", said(&words(e)));
+pub(super) fn sql_error(server_name: &str, action: &str, e: &sqlx::Error) -> Error {
+    if server_name == SOURCE {
+        let message = format!("{server_name}, {action}: {}", said(&error_message(e)));
         return match server_error(e) {
-            Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::SourceLocked, sentence),
+            Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::SourceLocked, message),
             Some((TOO_MANY_CONNECTIONS | SHUTTING_DOWN, _)) | None => {
-                Error::unavailable(ErrorCode::SourceUnreachable, sentence)
+                Error::unavailable(ErrorCode::SourceUnreachable, message)
             }
-            Some(_) => Error::failed(ErrorCode::SourceRefused, sentence),
+            Some(_) => Error::failed(ErrorCode::SourceRefused, message),
         };
     }
-    let sentence = format!("node {whom}, {doing}: {}", words(e));
+    let message = format!("node {server_name}, {action}: {}", error_message(e));
     match server_error(e) {
         Some((TOO_MANY_CONNECTIONS, _)) => {
-            let way_out = "clients use all connections; close connections in the application, or raise max_connections";
-            Error::unavailable(ErrorCode::ConnectionsFull, format!("node {whom}: {way_out}"))
+            let advice = "clients use all connections; close connections in the application, or raise max_connections";
+            Error::unavailable(ErrorCode::ConnectionsFull, format!("node {server_name}: {advice}"))
         }
         Some((ACCESS_DENIED, _)) => Error::failed(
             ErrorCode::EngineLogin,
-            format!("{sentence}; restart the node to repair its accounts"),
+            format!("{message}; restart the node to repair its accounts"),
         ),
-        Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::Locked, sentence),
-        Some(_) => Error::failed(ErrorCode::EngineRefused, sentence),
-        None if is_timeout(e) => Error::timed_out(sentence),
-        None => Error::unavailable(ErrorCode::EngineUnreachable, sentence),
+        Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::Locked, message),
+        Some(_) => Error::failed(ErrorCode::EngineRefused, message),
+        None if is_timeout(e) => Error::timed_out(message),
+        None => Error::unavailable(ErrorCode::EngineUnreachable, message),
     }
 }
 
@@ -323,12 +341,12 @@ pub(super) fn is_timeout(e: &sqlx::Error) -> bool {
 
 /// Returns the error number and message, if the error came from the server.
 pub(super) fn server_error(e: &sqlx::Error) -> Option<(u16, &str)> {
-    let said = e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?;
-    Some((said.number(), said.message()))
+    let error = e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?;
+    Some((error.number(), error.message()))
 }
 
 /// Returns the error's message without the text that the library adds.
-pub(super) fn words(e: &sqlx::Error) -> String {
+pub(super) fn error_message(e: &sqlx::Error) -> String {
     match (server_error(e), e) {
         (Some((_, message)), _) => message.into(),
         (None, sqlx::Error::Io(e)) => e.to_string(),
@@ -363,7 +381,7 @@ mod tests {
         use mainstay_drivers::engine::Engine;
         use tokio::{io::AsyncWriteExt, net::TcpListener};
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = login("app", &Secret::new("x"))
+        let client = login_options("app", &Secret::new("x"))
             .host("127.0.0.1")
             .port(listener.local_addr().unwrap().port());
         let refuse = async {

@@ -5,13 +5,13 @@ use crate::connect::Session;
 use mainstay_drivers::Result;
 use std::collections::BTreeMap;
 
-const TABLES: &str = "
+const TABLE_COUNTS: &str = "
 SELECT CONCAT('tables.', TABLE_SCHEMA), COUNT(*) FROM information_schema.TABLES
  WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
  GROUP BY TABLE_SCHEMA";
 
 /// Selects the server's row estimates, without reading the tables.
-const ROWS: &str = "
+const ROW_ESTIMATES: &str = "
 SELECT CONCAT('live_rows.', database_name, '.', table_name), n_rows FROM mysql.innodb_table_stats
  WHERE database_name NOT IN ('mysql', 'sys')";
 
@@ -22,11 +22,11 @@ SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES
 pub(super) type Counts = BTreeMap<String, u64>;
 
 pub(super) async fn tables(session: &mut Session) -> Result<Counts> {
-    count(session, TABLES).await
+    read_counts(session, TABLE_COUNTS).await
 }
 
 pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
-    count(session, ROWS).await
+    read_counts(session, ROW_ESTIMATES).await
 }
 
 /// Returns the names of the MEMORY tables, whose rows are in no backup.
@@ -40,10 +40,10 @@ pub(super) async fn memory_tables(session: &mut Session) -> Result<Vec<String>> 
         .collect())
 }
 
-async fn count(session: &mut Session, statement: &str) -> Result<Counts> {
+async fn read_counts(session: &mut Session, statement: &str) -> Result<Counts> {
     let rows = session.rows("counting its tables", statement).await?;
-    let one = |row: &Vec<Option<String>>| {
+    let parse_row = |row: &Vec<Option<String>>| {
         Some((row.first()?.clone()?, row.get(1)?.as_ref()?.parse().ok()?))
     };
-    Ok(rows.iter().filter_map(one).collect())
+    Ok(rows.iter().filter_map(parse_row).collect())
 }

@@ -6,7 +6,7 @@ use mainstay_engine_support::served_instance;
 use mainstay_model::{Time, error::sanitize, health::DAMAGE_REPORT_SECONDS};
 
 /// The server prints a damaged page in about 500 lines.
-const LINES: usize = 2_000;
+const SCANNED_LINES: usize = 2_000;
 /// The messages about corrupt pages that follow `[ERROR] `, for MariaDB and for MySQL.
 const MESSAGES: [&str; 3] = [
     "InnoDB: Failed to read page ",
@@ -16,14 +16,14 @@ const MESSAGES: [&str; 3] = [
 
 /// Returns the file or table of the newest corrupt page, if one was logged recently.
 pub(super) async fn recent(node: &Node, now: Time) -> Result<Option<String>> {
-    let lines = node.runtime.logs(&served_instance(node), LINES).await?;
-    Ok(lines.iter().rev().find_map(|line| damaged_place(line, now)))
+    let lines = node.runtime.logs(&served_instance(node), SCANNED_LINES).await?;
+    Ok(lines.iter().rev().find_map(|line| damaged_location(line, now)))
 }
 
-fn damaged_place(line: &str, now: Time) -> Option<String> {
+fn damaged_location(line: &str, now: Time) -> Option<String> {
     let message = line.split_once('[')?.1.strip_prefix("ERROR] ")?;
     if !MESSAGES.iter().any(|start| message.starts_with(start))
-        || now.seconds_since(log_format::time(line)?) > DAMAGE_REPORT_SECONDS as f64
+        || now.seconds_since(log_format::parse_time(line)?) > DAMAGE_REPORT_SECONDS as f64
     {
         return None;
     }
@@ -43,7 +43,7 @@ mod tests {
         let now = Time::parse("2026-12-29T09:00:00Z").unwrap();
         let failed = "InnoDB: Failed to read page 7 from file './app/t.ibd': Page read from tablespace is corrupted.";
         let corruption = "[MY-011906] [InnoDB] Database page corruption on disk or a failed file read of page [page id: space=2]";
-        for (line, place) in [
+        for (line, location) in [
             (format!("2026-12-29  8:31:50 4 [ERROR] {failed}"), Some("the file ./app/t.ibd")),
             (
                 format!("2026-12-29T08:31:50.000000Z 9 [ERROR] {corruption}"),
@@ -57,7 +57,7 @@ mod tests {
                 None,
             ),
         ] {
-            assert_eq!(damaged_place(&line, now).as_deref(), place, "{line}");
+            assert_eq!(damaged_location(&line, now).as_deref(), location, "{line}");
         }
     }
 }

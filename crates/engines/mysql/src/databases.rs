@@ -11,12 +11,12 @@ use mainstay_engine_support::users::{is_mainstays, reserved};
 use mainstay_model::{db_user::Database, error::sanitize};
 
 /// Follows a column with a database's name, and excludes the system databases.
-pub(super) const OF_USERS: &str =
+pub(super) const NOT_SYSTEM_DATABASE: &str =
     "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// Opens an administrator session that reads current table sizes. By default MySQL caches them for
 /// a day.
-pub(super) async fn for_sizes(node: &Node) -> Result<Session> {
+pub(super) async fn statistics_session(node: &Node) -> Result<Session> {
     let mut session = admin(node).await?;
     session
         .run(
@@ -27,39 +27,48 @@ pub(super) async fn for_sizes(node: &Node) -> Result<Session> {
     Ok(session)
 }
 
-pub(super) async fn names(session: &mut Session) -> Result<Vec<String>> {
-    let all = format!(
-        "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS} ORDER BY SCHEMA_NAME"
+pub(super) async fn database_names(session: &mut Session) -> Result<Vec<String>> {
+    let query = format!(
+        "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM_DATABASE} ORDER BY SCHEMA_NAME"
     );
-    Ok(session.rows("listing the databases", &all).await?.into_iter().flatten().flatten().collect())
+    Ok(session
+        .rows("listing the databases", &query)
+        .await?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect())
 }
 
 #[async_trait]
 impl DatabaseManager for MariaDb {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
-        let mut session = for_sizes(node).await?;
-        let mut all = vec![];
-        for name in names(&mut session).await? {
-            let size = format!(
+        let mut session = statistics_session(node).await?;
+        let mut databases = vec![];
+        for name in database_names(&mut session).await? {
+            let size_query = format!(
                 "SELECT COALESCE(SUM(DATA_LENGTH + INDEX_LENGTH), 0) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
                 literal(&name)
             );
             // A table may be locked.
-            let size_bytes =
-                session.one("reading sizes", &size).await.ok().and_then(|bytes| bytes.parse().ok());
-            all.push(Database {
+            let size_bytes = session
+                .scalar("reading sizes", &size_query)
+                .await
+                .ok()
+                .and_then(|bytes| bytes.parse().ok());
+            databases.push(Database {
                 size_bytes,
                 default: node.plan.accounts.user.database.as_ref() == Some(&name),
                 name,
             });
         }
-        Ok(all)
+        Ok(databases)
     }
 
     fn check_name(&self, name: &str) -> Result<()> {
-        let is_servers = ["mysql", "sys", "information_schema", "performance_schema"]
+        let is_system = ["mysql", "sys", "information_schema", "performance_schema"]
             .contains(&name.to_lowercase().as_str());
-        if is_servers || is_mainstays(name) || name.starts_with('#') {
+        if is_system || is_mainstays(name) || name.starts_with('#') {
             Err(reserved(name))
         } else {
             check_characters(name, 64)
@@ -72,11 +81,11 @@ impl DatabaseManager for MariaDb {
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
-        let mut session = admin(node).await?.patient();
+        let mut session = admin(node).await?.with_long_timeout();
         session
             .end_sessions(&format!(
                 "{} AND CAST(DB AS BINARY) = {}",
-                crate::connect::CLIENTS,
+                crate::connect::CLIENT_IDS,
                 literal(name)
             ))
             .await?;

@@ -9,7 +9,7 @@ use crate::{
     connect::{Session, admin, literal},
     dialect::{Vendor, dialect},
     event_owners,
-    mysql::{discover::plugins, login_cache},
+    mysql::{discover::plugin_dir, login_cache},
     read_only_sessions, time_zones,
     tools::base_dir,
     zone_setting,
@@ -25,14 +25,14 @@ use mainstay_engine_support::{host_files, private_file};
 
 /// The MySQL component with `MD5()` and `SHA1()`. Versions that have these functions built in lack
 /// its file.
-const HASHING: &str = "component_classic_hashing";
+const HASHING_COMPONENT: &str = "component_classic_hashing";
 
 #[async_trait]
 impl ServerMaintenance for MariaDb {
     async fn repair(&self, node: &Node) -> Result<()> {
         // The agent may have ended between the start of the server and that of its scheduler.
-        let events = event_owners::started(node).await;
-        ensure(node).await.and(events)
+        let scheduler_result = event_owners::after_start(node).await;
+        ensure(node).await.and(scheduler_result)
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn try_to_ensure(node: &Node) {
 
 /// Writes only what is missing, and may run at any moment.
 async fn ensure(node: &Node) -> Result<()> {
-    const DOING: &str = "installing its hash functions";
+    const ACTION: &str = "installing its hash functions";
     // This runs once for each process of the server, and so also after a crash.
     login_cache::fill(node).await;
     let mut session = admin(node).await?;
@@ -59,18 +59,21 @@ async fn ensure(node: &Node) -> Result<()> {
     }
     time_zones::load(&mut session).await?;
     if node.exposure == Exposure::Served {
-        if !files::is_file(zone_setting::marker(node)) {
-            node.put_files(vec![private_file(zone_setting::marker(node), String::new())]).await?;
+        if !files::is_file(zone_setting::marker_file(node)) {
+            node.put_files(vec![private_file(zone_setting::marker_file(node), String::new())])
+                .await?;
         }
         zone_setting::set_zone(node, &mut session).await?;
     }
-    let is_offered = dialect(node).vendor == Vendor::MySql
-        && plugins(&base_dir(node))
-            .is_some_and(|dir| host_files::is_file(dir.join(HASHING).with_extension("so")));
-    let installed =
-        format!("SELECT COUNT(*) FROM mysql.component WHERE component_urn = 'file://{HASHING}'");
-    if is_offered && session.one(DOING, &installed).await? == "0" {
-        session.run(DOING, &format!("INSTALL COMPONENT 'file://{HASHING}'")).await?;
+    let has_component = dialect(node).vendor == Vendor::MySql
+        && plugin_dir(&base_dir(node)).is_some_and(|dir| {
+            host_files::is_file(dir.join(HASHING_COMPONENT).with_extension("so"))
+        });
+    let installed = format!(
+        "SELECT COUNT(*) FROM mysql.component WHERE component_urn = 'file://{HASHING_COMPONENT}'"
+    );
+    if has_component && session.scalar(ACTION, &installed).await? == "0" {
+        session.run(ACTION, &format!("INSTALL COMPONENT 'file://{HASHING_COMPONENT}'")).await?;
     }
     if node.exposure == Exposure::Served && dialect(node).vendor == Vendor::MySql {
         allow_xa_recover(node, &mut session).await?;
@@ -83,14 +86,14 @@ async fn ensure(node: &Node) -> Result<()> {
 
 /// Lets the cluster's user list prepared transactions. In older clusters it lacks that privilege.
 async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
-    const DOING: &str = "allowing XA RECOVER";
+    const ACTION: &str = "allowing XA RECOVER";
     let user = literal(&node.plan.accounts.user.user);
     let lacking = format!(
         "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
             (SELECT 1 FROM mysql.global_grants g WHERE g.USER = {user} AND g.HOST = '%' AND g.PRIV = 'XA_RECOVER_ADMIN')"
     );
-    if session.one(DOING, &lacking).await? == "1" {
-        session.run(DOING, &format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await?;
+    if session.scalar(ACTION, &lacking).await? == "1" {
+        session.run(ACTION, &format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await?;
     }
     Ok(())
 }
@@ -98,9 +101,9 @@ async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
 /// Lets the cluster's user dump the routines of other definers. In older clusters it lacks that
 /// privilege.
 async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()> {
-    const DOING: &str = "allowing dumps of routines";
+    const ACTION: &str = "allowing dumps of routines";
     let user = literal(&node.plan.accounts.user.user);
-    let (right, granted) = match dialect(node).vendor {
+    let (privilege, granted) = match dialect(node).vendor {
         Vendor::MariaDb => (
             "SELECT ON mysql.proc",
             "mysql.tables_priv g WHERE g.Db = 'mysql' AND g.Table_name = 'proc'",
@@ -113,8 +116,8 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
         "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
             (SELECT 1 FROM {granted} AND g.User = {user} AND g.Host = '%')"
     );
-    if session.one(DOING, &lacking).await? == "1" {
-        session.run(DOING, &format!("GRANT {right} TO {user}@'%'")).await?;
+    if session.scalar(ACTION, &lacking).await? == "1" {
+        session.run(ACTION, &format!("GRANT {privilege} TO {user}@'%'")).await?;
     }
     Ok(())
 }
@@ -122,34 +125,34 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
 /// Excludes Mainstay's statements from the query statistics, which the server forgets at each stop.
 /// Also lets the cluster's user see all sessions.
 async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
-    const DOING: &str = "setting up monitoring";
+    const ACTION: &str = "setting up monitoring";
     // This is true until Mainstay is excluded or a client has run a statement in a database.
     const JUST_STARTED: &str = "SELECT NOT EXISTS (SELECT 1 FROM performance_schema.setup_actors WHERE USER = 'mainstay')
         AND NOT EXISTS (SELECT 1 FROM performance_schema.events_statements_summary_by_digest WHERE SCHEMA_NAME <> 'mysql')";
-    const NOT_OURS: [&str; 3] = [
+    const EXCLUDE_MAINSTAY: [&str; 3] = [
         "UPDATE performance_schema.threads SET INSTRUMENTED = 'NO' WHERE PROCESSLIST_USER IN ('mainstay', 'mainstay_replication')",
         "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay', 'NO', 'NO')",
         "INSERT IGNORE INTO performance_schema.setup_actors (HOST, USER, ENABLED, HISTORY) VALUES ('%', 'mainstay_replication', 'NO', 'NO')",
     ];
-    if session.one(DOING, "SELECT @@performance_schema").await? == "1" {
-        let is_first = session.one(DOING, JUST_STARTED).await? == "1";
-        session.run_all(DOING, &NOT_OURS.map(String::from)).await?;
-        if is_first {
+    if session.scalar(ACTION, "SELECT @@performance_schema").await? == "1" {
+        let has_just_started = session.scalar(ACTION, JUST_STARTED).await? == "1";
+        session.run_all(ACTION, &EXCLUDE_MAINSTAY.map(String::from)).await?;
+        if has_just_started {
             session
-                .run(DOING, "TRUNCATE performance_schema.events_statements_summary_by_digest")
+                .run(ACTION, "TRUNCATE performance_schema.events_statements_summary_by_digest")
                 .await?;
         }
     }
     let user = literal(&node.plan.accounts.user.user);
     if session
-        .one(
-            DOING,
+        .scalar(
+            ACTION,
             &format!("SELECT Process_priv FROM mysql.user WHERE User = {user} AND Host = '%'"),
         )
         .await?
         == "N"
     {
-        session.run(DOING, &format!("GRANT PROCESS ON *.* TO {user}@'%'")).await?;
+        session.run(ACTION, &format!("GRANT PROCESS ON *.* TO {user}@'%'")).await?;
     }
     Ok(())
 }

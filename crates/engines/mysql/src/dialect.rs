@@ -22,15 +22,15 @@ pub(super) const OTHER_PARAMETERS: Option<&str> = Some(
 
 /// Builds the error packet `ER_HOST_NOT_PRIVILEGED`, which replaces the server's greeting. Its
 /// header is the length in three bytes and the sequence number 0.
-fn refusal(why: &str) -> Vec<u8> {
-    let packet = [&[0xff][..], &1130u16.to_le_bytes(), why.as_bytes()].concat();
+fn refusal(reason: &str) -> Vec<u8> {
+    let packet = [&[0xff][..], &1130u16.to_le_bytes(), reason.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..], &packet].concat()
 }
 
 /// Builds the error packet `ER_SECURE_TRANSPORT_REQUIRED`. Its sequence number is 2, after the
 /// greeting and the client's response.
-fn plain_text_refusal(why: &str) -> Vec<u8> {
-    let packet = [&[0xff][..], &3159u16.to_le_bytes(), b"#HY000", why.as_bytes()].concat();
+fn plain_text_refusal(reason: &str) -> Vec<u8> {
+    let packet = [&[0xff][..], &3159u16.to_le_bytes(), b"#HY000", reason.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..3], &[2], &packet].concat()
 }
 
@@ -56,13 +56,13 @@ pub(super) struct Dialect {
     /// The dump tool, and the flags that only it knows.
     pub dump: (&'static str, &'static [&'static str]),
     /// The tool that prints a binary log, and the flags that only it knows.
-    pub read_log: (&'static str, &'static [&'static str]),
+    pub binlog_tool: (&'static str, &'static [&'static str]),
     /// The statement that must follow the format description event in a replay.
-    pub after_log_head: &'static str,
+    pub after_format_description: &'static str,
     /// The privileges that are needed to read a source's binary log.
-    pub to_read_log: &'static [&'static str],
+    pub binlog_read_privileges: &'static [&'static str],
     /// The privileges that are needed to replay a binary log.
-    pub to_replay_log: &'static str,
+    pub binlog_replay_privileges: &'static str,
     /// Whether the server accepts a password only over TLS.
     pub needs_tls: bool,
     pub has_galera: bool,
@@ -83,10 +83,10 @@ const MARIADB: Dialect = Dialect {
     parameters: crate::parameters::rows,
     client: "mariadb",
     dump: ("mariadb-dump", &[]),
-    read_log: ("mariadb-binlog", &["--skip-gtid-strict-mode", "--skip-annotate-row-events"]),
-    after_log_head: "",
-    to_read_log: &["REPLICATION SLAVE", "BINLOG MONITOR"],
-    to_replay_log: "BINLOG REPLAY",
+    binlog_tool: ("mariadb-binlog", &["--skip-gtid-strict-mode", "--skip-annotate-row-events"]),
+    after_format_description: "",
+    binlog_read_privileges: &["REPLICATION SLAVE", "BINLOG MONITOR"],
+    binlog_replay_privileges: "BINLOG REPLAY",
     needs_tls: false,
     has_galera: true,
     has_read_only_databases: false,
@@ -101,10 +101,10 @@ const MYSQL: Dialect = Dialect {
     parameters: crate::mysql::parameters::rows,
     client: "mysql",
     dump: ("mysqldump", &["--set-gtid-purged=OFF", "--column-statistics=0"]),
-    read_log: ("mysqlbinlog", &["--skip-gtids"]),
-    after_log_head: "SET @@SESSION.GTID_NEXT = 'AUTOMATIC'/*!*/;\n",
-    to_read_log: &["REPLICATION SLAVE", "REPLICATION CLIENT", "RELOAD"],
-    to_replay_log: "REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN",
+    binlog_tool: ("mysqlbinlog", &["--skip-gtids"]),
+    after_format_description: "SET @@SESSION.GTID_NEXT = 'AUTOMATIC'/*!*/;\n",
+    binlog_read_privileges: &["REPLICATION SLAVE", "REPLICATION CLIENT", "RELOAD"],
+    binlog_replay_privileges: "REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN",
     needs_tls: true,
     has_galera: false,
     has_read_only_databases: true,

@@ -14,8 +14,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const PLACES: [&str; 4] = ["usr/sbin", "usr/local/sbin", "usr/bin", "usr/local/bin"];
-const USERS: [&str; 2] = ["mysql", "nobody"];
+const BIN_DIRS: [&str; 4] = ["usr/sbin", "usr/local/sbin", "usr/bin", "usr/local/bin"];
+const OS_USERS: [&str; 2] = ["mysql", "nobody"];
 
 /// Describes how to recognise an installation of one vendor's server.
 pub(super) struct Server {
@@ -43,22 +43,24 @@ pub(super) async fn discover(
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
-        for bin_dir in PLACES.map(|place| root.join(place)) {
-            let Some(version) = version_of(server, runtime, &bin_dir, &env).await else { continue };
+        for bin_dir in BIN_DIRS.map(|dir| root.join(dir)) {
+            let Some(version) = installed_version(server, runtime, &bin_dir, &env).await else {
+                continue;
+            };
             found.push(InstalledEngine {
                 version,
                 bin_dir,
-                user: USERS.iter().find_map(|name| os_user(name)),
+                user: OS_USERS.iter().find_map(|name| os_user(name)),
                 env: env.clone(),
             });
         }
     }
-    found.retain(|i| version_key(&i.version) >= server.oldest.to_vec());
+    found.retain(|installed| version_key(&installed.version) >= server.oldest.to_vec());
     newest_first(found)
 }
 
 /// Returns the version of the server in `bin_dir`, or `None` if there is no usable one.
-async fn version_of(
+async fn installed_version(
     server: &Server,
     runtime: &dyn Runtime,
     bin_dir: &Path,
@@ -68,11 +70,11 @@ async fn version_of(
     if !host_files::is_file(&program) || !(server.has_backup)(bin_dir.parent()?) {
         return None;
     }
-    let exec = ToolCommand {
+    let command = ToolCommand {
         env: env.clone(),
         ..ToolCommand::new(program, ["--no-defaults", "--version"])
     };
-    let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
+    let out = runtime.exec(command).await.ok().filter(|out| out.status == 0)?;
     (server.version)(&String::from_utf8_lossy(&out.stdout))
 }
 

@@ -3,8 +3,8 @@
 use crate::{
     MariaDb,
     binlog::purge::purge,
-    config::pair,
-    connect::{CLIENTS, admin},
+    config::first_two_values,
+    connect::{CLIENT_IDS, admin},
     dialect::{Vendor, dialect},
 };
 use async_trait::async_trait;
@@ -16,12 +16,12 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode};
 
 /// Only whole files can be deleted, so they are small on a small disk.
-const FILE_SIZE: &str = "max_binlog_size";
-const LEAST_FILE_BYTES: u64 = 16 << 20;
+const MAX_BINLOG_SIZE: &str = "max_binlog_size";
+const MIN_BINLOG_BYTES: u64 = 16 << 20;
 
 /// Selects the limits that follow the disk. MySQL has no limit for temporary files. MariaDB has one
 /// for each table, and from 11.5 on one for all files.
-const LIMITS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('max_binlog_size', 'tmp_disk_table_size', 'max_tmp_total_space_usage')";
+const SHOW_LIMITS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('max_binlog_size', 'tmp_disk_table_size', 'max_tmp_total_space_usage')";
 
 /// Neither server reports which session owns a temporary file. These conditions find the statements
 /// that sort or fill a temporary table.
@@ -48,11 +48,11 @@ impl DiskLimits for MariaDb {
     ) -> Result<Option<String>> {
         // The server would wait for space, and hold the lock of its logs meanwhile.
         if request.space.is_full() {
-            let sentence = format!(
+            let message = format!(
                 "{} needs 1MB of free space to delete its logs; run `mainstay disk release` first",
                 node.plan.name
             );
-            return Err(Error::failed(ErrorCode::NoSpace, sentence));
+            return Err(Error::failed(ErrorCode::NoSpace, message));
         }
         let has_log = node.plan.peers.is_none() || !dialect(node).has_galera;
         let loss = if has_log { purge(node, request).await? } else { None };
@@ -63,35 +63,40 @@ impl DiskLimits for MariaDb {
     }
 
     async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
-        const DOING: &str = "cancelling a query";
-        let (sorts, what) = match dialect(node).vendor {
+        const ACTION: &str = "cancelling a query";
+        let (is_spilling, kill_scope) = match dialect(node).vendor {
             Vendor::MariaDb => (SORTS_IN_MARIADB, "QUERY"),
             // MySQL keeps a session's temporary tablespace until the session ends.
             Vendor::MySql => (SORTS_IN_MYSQL, "CONNECTION"),
         };
         let mut session = admin(node).await?;
         let longest = session
-            .one(DOING, &format!("{CLIENTS} AND TIME >= 1 AND {sorts} ORDER BY TIME DESC LIMIT 1"))
+            .scalar(
+                ACTION,
+                &format!("{CLIENT_IDS} AND TIME >= 1 AND {is_spilling} ORDER BY TIME DESC LIMIT 1"),
+            )
             .await?;
         let Ok(id) = longest.parse::<u64>() else { return Ok(false) };
-        session.run(DOING, &format!("KILL {what} {id}")).await.map(|()| true)
+        session.run(ACTION, &format!("KILL {kill_scope} {id}")).await.map(|()| true)
     }
 }
 
 /// Sets the limits in the running server. They last until its next start.
 async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
-    const DOING: &str = "setting its limits of disk space";
+    const ACTION: &str = "setting its limits of disk space";
     let mut session = admin(node).await?;
-    for (name, in_force) in session.rows(DOING, LIMITS).await?.into_iter().filter_map(pair) {
-        let Ok(in_force) = in_force.parse::<u64>() else { continue };
+    for (name, current) in
+        session.rows(ACTION, SHOW_LIMITS).await?.into_iter().filter_map(first_two_values)
+    {
+        let Ok(current) = current.parse::<u64>() else { continue };
         let wanted = match name.as_str() {
-            FILE_SIZE => round_down_to_step(request.space.total_bytes / 40)
-                .max(LEAST_FILE_BYTES)
-                .min(in_force),
+            MAX_BINLOG_SIZE => round_down_to_step(request.space.total_bytes / 40)
+                .max(MIN_BINLOG_BYTES)
+                .min(current),
             _ => request.space.temporary_files_limit(request.temporary_bytes),
         };
-        if wanted != in_force {
-            session.run(DOING, &format!("SET GLOBAL {name} = {wanted}")).await?;
+        if wanted != current {
+            session.run(ACTION, &format!("SET GLOBAL {name} = {wanted}")).await?;
         }
     }
     Ok(())

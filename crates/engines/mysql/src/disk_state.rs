@@ -2,9 +2,9 @@
 
 use crate::{
     binlog::{
-        end::{self, Kinds},
-        events::{GTID, GTID_LIST, listed},
-        walk::{long, number},
+        end::{self, EventTypes},
+        events::{GTID, GTID_LIST, parse_gtid_list},
+        walk::{read_u32, read_u64},
     },
     gtid::Gtid,
     role,
@@ -38,19 +38,20 @@ pub(crate) async fn read(
 
 /// Reads the last GTID from the binary logs. Other server IDs in them are former histories.
 pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<WalEnd>> {
-    let mut last_of = BTreeMap::new();
-    let list = end::read(data, &Kinds { list: GTID_LIST, gtid: GTID }, |server, event| {
-        if event.get(8..).is_some_and(|domain| number(domain) == 0) {
-            last_of.insert(u64::from(server), long(event));
-        }
-    })?;
-    let before = listed(&list.unwrap_or_default());
-    let all: Vec<Gtid> = before
+    let mut last_by_server = BTreeMap::new();
+    let gtid_list =
+        end::read(data, &EventTypes { list: GTID_LIST, gtid: GTID }, |server, event| {
+            if event.get(8..).is_some_and(|domain| read_u32(domain) == 0) {
+                last_by_server.insert(u64::from(server), read_u64(event));
+            }
+        })?;
+    let earlier = parse_gtid_list(&gtid_list.unwrap_or_default());
+    let gtids: Vec<Gtid> = earlier
         .into_iter()
-        .chain(last_of.into_iter().map(|(server, number)| Gtid { server, number }))
+        .chain(last_by_server.into_iter().map(|(server, number)| Gtid { server, number }))
         .collect();
-    let Some(last) = all.iter().max_by_key(|gtid| gtid.number) else { return Ok(None) };
-    let former_histories = all
+    let Some(last) = gtids.iter().max_by_key(|gtid| gtid.number) else { return Ok(None) };
+    let former_histories = gtids
         .iter()
         .filter(|gtid| gtid.server != last.server)
         .map(|gtid| gtid.position().history)

@@ -79,10 +79,10 @@ impl Engine for MariaDb {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        event_owners::started(node).await?;
-        galera::started(node).await?;
+        event_owners::after_start(node).await?;
+        galera::after_start(node).await?;
         defaults::try_to_ensure(node).await;
-        collations::started(node).await
+        collations::after_start(node).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -120,7 +120,7 @@ impl Engine for MariaDb {
 #[async_trait]
 impl SettingsManager for MariaDb {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
-        parameters::all(parameters::rows())
+        parameters::describe(parameters::rows())
     }
 
     fn resource_needs(
@@ -128,11 +128,15 @@ impl SettingsManager for MariaDb {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        sizing::needs(&sizing::MARIADB, &parameters::all(parameters::rows()), settings)
+        sizing::resource_needs(
+            &sizing::MARIADB,
+            &parameters::describe(parameters::rows()),
+            settings,
+        )
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
-        sizing::recommended(&sizing::MARIADB, &parameters::all(parameters::rows()), share)
+        sizing::recommended(&sizing::MARIADB, &parameters::describe(parameters::rows()), share)
     }
 
     fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {
@@ -144,7 +148,7 @@ impl SettingsManager for MariaDb {
     }
 
     async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        config::settings(node).await
+        config::current_settings(node).await
     }
 }
 
@@ -152,9 +156,9 @@ impl SettingsManager for MariaDb {
 impl ManagedServer for MariaDb {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         config::ensure_certificate(node).await?;
-        login_file::remove_left(node).await?;
+        login_file::remove_leftovers(node).await?;
         galera::prepare_start(node).await?;
-        Ok(binlog::startable(node))
+        Ok(binlog::node_for_start(node))
     }
 
     fn service(&self, node: &Node) -> ServiceSpec {

@@ -10,7 +10,7 @@ use crate::{
     events,
     name_list::first_few,
     names::REPLICATION,
-    parameters::Line,
+    parameters::ConfigLine,
     role,
 };
 use futures::future::try_join_all;
@@ -37,7 +37,7 @@ const STATES: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, STATUS FROM information_s
 type States = BTreeMap<String, String>;
 
 /// Returns the query for the events with this status, in the form that [`events::alter_all`] takes.
-fn with_status(status: &str) -> String {
+fn events_with_status(status: &str) -> String {
     format!(
         "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, COLLATION_CONNECTION FROM information_schema.EVENTS
           WHERE STATUS = '{status}'"
@@ -46,7 +46,7 @@ fn with_status(status: &str) -> String {
 
 /// Returns the configuration line that keeps the scheduler off until [`after_start`]. It must
 /// follow the chosen settings.
-pub(super) fn line(node: &Node) -> Option<Line> {
+pub(super) fn config_line(node: &Node) -> Option<ConfigLine> {
     node.plan.peers.is_some().then(|| (SCHEDULER, "OFF".into()))
 }
 
@@ -58,29 +58,29 @@ fn is_scheduler_wanted(node: &Node) -> bool {
 
 /// Gives up the events that came with a copy of another node, and then starts the scheduler. It
 /// must run before the node's role is written, which ends the first start.
-pub(super) async fn started(node: &Node) -> Result<()> {
-    const DOING: &str = "setting up its events";
+pub(super) async fn after_start(node: &Node) -> Result<()> {
+    const ACTION: &str = "setting up its events";
     if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
         return Ok(());
     }
     let mut session = admin(node).await?;
-    session.run(DOING, "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;
+    session.run(ACTION, "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;
     if role::is_first_start(&node.paths.data) {
         let replicated = match dialect(node).vendor {
             Vendor::MariaDb => "DISABLE ON SLAVE",
             Vendor::MySql => "DISABLE ON REPLICA",
         };
-        let copied = session.rows(DOING, &with_status(ENABLED)).await?;
-        events::alter_all(&mut session, DOING, copied, replicated).await?;
+        let copied = session.rows(ACTION, &events_with_status(ENABLED)).await?;
+        events::alter_all(&mut session, ACTION, copied, replicated).await?;
     }
     if is_scheduler_wanted(node) {
-        session.run(DOING, "SET GLOBAL event_scheduler = ON").await?;
+        session.run(ACTION, "SET GLOBAL event_scheduler = ON").await?;
     }
     // The other nodes see this node's events only with this privilege.
     let user = literal(REPLICATION);
     let granted = format!("SELECT Event_priv FROM mysql.user WHERE User = {user} AND Host = '%'");
-    if session.one(DOING, &granted).await? == "N" {
-        session.run(DOING, &format!("GRANT EVENT ON *.* TO {user}@'%'")).await?;
+    if session.scalar(ACTION, &granted).await? == "N" {
+        session.run(ACTION, &format!("GRANT EVENT ON *.* TO {user}@'%'")).await?;
     }
     Ok(())
 }
@@ -88,29 +88,29 @@ pub(super) async fn started(node: &Node) -> Result<()> {
 /// Makes `node` the owner of the events of the running `leaving`. The statements are replicated,
 /// which marks the events there.
 pub(super) async fn take_over(node: &Node, leaving: &ClusterPeer) -> Result<()> {
-    const DOING: &str = "taking over events";
+    const ACTION: &str = "taking over events";
     let mut owner = peer(node, leaving).await?;
     let mut session = admin(node).await?;
     for (status, change) in [(ENABLED, "ENABLE"), (DISABLED, "DISABLE")] {
-        let owned = owner.rows(DOING, &with_status(status)).await?;
-        events::alter_all(&mut session, DOING, owned, change).await?;
+        let owned = owner.rows(ACTION, &events_with_status(status)).await?;
+        events::alter_all(&mut session, ACTION, owned, change).await?;
     }
     Ok(())
 }
 
-async fn states(session: &mut Session) -> Result<States> {
+async fn read_states(session: &mut Session) -> Result<States> {
     let rows = session.rows("listing its events", STATES).await?;
-    let named = rows.iter().filter_map(|row| match row.as_slice() {
+    let entries = rows.iter().filter_map(|row| match row.as_slice() {
         [Some(database), Some(name), Some(status)] => {
             Some((format!("{database}.{name}"), status.clone()))
         }
         _ => None,
     });
-    Ok(named.collect())
+    Ok(entries.collect())
 }
 
-async fn states_of(node: &Node, other: &ClusterPeer) -> Result<States> {
-    states(&mut peer(node, other).await?).await
+async fn read_peer_states(node: &Node, other: &ClusterPeer) -> Result<States> {
+    read_states(&mut peer(node, other).await?).await
 }
 
 /// Names the events that do not run exactly once. A node outside the cluster cannot write, so its
@@ -124,46 +124,48 @@ pub(super) async fn warning(
     if !is_scheduler_wanted(node) {
         return Ok(None);
     }
-    let own = states(session).await?;
-    if own.is_empty() {
+    let local = read_states(session).await?;
+    if local.is_empty() {
         return Ok(None);
     }
     let connected = members.membership(node).await?.others;
-    let mut asked = vec![];
+    let mut reads = vec![];
     for other in peers {
         if connected.contains(&other.name) {
-            asked.push(states_of(node, other));
+            reads.push(read_peer_states(node, other));
         }
     }
-    let others = try_join_all(asked).await?;
-    let sentence = faults(&own, &others);
-    Ok(sentence.map(|sentence| EngineWarning { kind: EngineWarningKind::Other, sentence }))
+    let others = try_join_all(reads).await?;
+    let message = describe_faults(&local, &others);
+    Ok(message.map(|message| EngineWarning { kind: EngineWarningKind::Other, sentence: message }))
 }
 
 /// Describes the events that run on several nodes or on none, and says how to fix them.
-fn faults(own: &States, others: &[States]) -> Option<String> {
-    let mut doubled = vec![];
+fn describe_faults(local: &States, others: &[States]) -> Option<String> {
+    let mut duplicated = vec![];
     let mut orphaned = vec![];
-    for (name, status) in own {
-        let all = Vec::from_iter(others.iter().filter_map(|other| other.get(name)).chain([status]));
-        let count = |wanted: &str| all.iter().filter(|status| status.as_str() == wanted).count();
+    for (name, status) in local {
+        let statuses =
+            Vec::from_iter(others.iter().filter_map(|other| other.get(name)).chain([status]));
+        let count =
+            |wanted: &str| statuses.iter().filter(|status| status.as_str() == wanted).count();
         // A node that lacks the event is applying its creation or removal.
-        let is_everywhere = all.len() > others.len();
+        let is_everywhere = statuses.len() > others.len();
         if count(ENABLED) > 1 {
-            doubled.push(name.clone());
+            duplicated.push(name.clone());
         } else if is_everywhere && count(ENABLED) + count(DISABLED) == 0 {
             orphaned.push(name.clone());
         }
     }
-    let mut found = vec![];
-    if !doubled.is_empty() {
-        found.push(format!("scheduled events run on several nodes: {}", first_few(&doubled)));
+    let mut problems = vec![];
+    if !duplicated.is_empty() {
+        problems.push(format!("scheduled events run on several nodes: {}", first_few(&duplicated)));
     }
     if !orphaned.is_empty() {
-        found.push(format!("scheduled events run on no node: {}", first_few(&orphaned)));
+        problems.push(format!("scheduled events run on no node: {}", first_few(&orphaned)));
     }
     let remedy = "run ALTER EVENT ... ENABLE once for each, or DISABLE if it must not run";
-    (!found.is_empty()).then(|| format!("{}; {remedy}", found.join("; ")))
+    (!problems.is_empty()).then(|| format!("{}; {remedy}", problems.join("; ")))
 }
 
 #[cfg(test)]
@@ -174,17 +176,17 @@ mod tests {
     fn an_event_needs_exactly_one_owner() {
         const REPLICATED: &str = "SLAVESIDE_DISABLED";
         let with = |status: &str| States::from([("shop.bill".to_string(), status.to_string())]);
-        for (own, other, fault) in [
+        for (local, other, fault) in [
             (ENABLED, REPLICATED, None),
             (REPLICATED, ENABLED, None),
             (REPLICATED, DISABLED, None),
             (ENABLED, ENABLED, Some("scheduled events run on several nodes: shop.bill")),
             (REPLICATED, REPLICATED, Some("scheduled events run on no node: shop.bill")),
         ] {
-            let found = faults(&with(own), &[with(other), with(REPLICATED)]);
-            let first = found.as_deref().and_then(|sentence| sentence.split(';').next());
-            assert_eq!(first, fault, "{own} {other}");
+            let found = describe_faults(&with(local), &[with(other), with(REPLICATED)]);
+            let first = found.as_deref().and_then(|message| message.split(';').next());
+            assert_eq!(first, fault, "{local} {other}");
         }
-        assert_eq!(faults(&with(REPLICATED), &[States::new()]), None);
+        assert_eq!(describe_faults(&with(REPLICATED), &[States::new()]), None);
     }
 }

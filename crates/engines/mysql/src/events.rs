@@ -6,25 +6,25 @@ use mainstay_drivers::Result;
 
 /// Selects the events that MariaDB disabled on a replica. A one-time event whose time has passed is
 /// left out, because it would run again.
-const ASLEEP: &str = "SELECT db, name, definer, collation_connection FROM mysql.event
+const DISABLED_ON_REPLICA: &str = "SELECT db, name, definer, collation_connection FROM mysql.event
  WHERE status = 'SLAVESIDE_DISABLED' AND (execute_at IS NULL OR execute_at > UTC_TIMESTAMP())";
 
 /// Enables the events that MariaDB disabled on a replica.
-pub(super) async fn wake(session: &mut Session) -> Result<()> {
-    wake_all(session, ASLEEP).await
+pub(super) async fn enable_replicated(session: &mut Session) -> Result<()> {
+    enable_selected(session, DISABLED_ON_REPLICA).await
 }
 
 /// Enables the events that `query` selects, as database, name, definer and collation.
-pub(super) async fn wake_all(session: &mut Session, asleep: &str) -> Result<()> {
-    const DOING: &str = "enabling its events";
-    let events = session.rows(DOING, asleep).await?;
-    alter_all(session, DOING, events, "ENABLE").await
+pub(super) async fn enable_selected(session: &mut Session, query: &str) -> Result<()> {
+    const ACTION: &str = "enabling its events";
+    let events = session.rows(ACTION, query).await?;
+    alter_all(session, ACTION, events, "ENABLE").await
 }
 
 /// Applies `change`, such as `ENABLE`, to events given as database, name, definer and collation.
 pub(super) async fn alter_all(
     session: &mut Session,
-    doing: &str,
+    action: &str,
     events: Rows,
     change: &str,
 ) -> Result<()> {
@@ -33,19 +33,19 @@ pub(super) async fn alter_all(
             continue;
         };
         // An event compares texts by the collation of the session that last altered it.
-        let own = collation
+        let event_collation = collation
             .as_deref()
             .filter(|name| name.starts_with("utf8mb4"))
             .map_or("@@collation_connection".into(), literal);
-        let before = format!(
-            "SET @mainstay_collation = @@collation_connection, collation_connection = {own}"
+        let set_collation = format!(
+            "SET @mainstay_collation = @@collation_connection, collation_connection = {event_collation}"
         );
         session
             .run_all(
-                doing,
+                action,
                 &[
-                    before,
-                    statement(database, name, definer, change),
+                    set_collation,
+                    alter_statement(database, name, definer, change),
                     "SET collation_connection = @mainstay_collation".into(),
                 ],
             )
@@ -56,7 +56,7 @@ pub(super) async fn alter_all(
 
 /// Builds the `ALTER EVENT`. It names the definer, which would otherwise become Mainstay's user. A
 /// user name may contain `@`, but a host cannot.
-fn statement(database: &str, name: &str, definer: &str, change: &str) -> String {
+fn alter_statement(database: &str, name: &str, definer: &str, change: &str) -> String {
     let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
     format!(
         "ALTER DEFINER = {}@{} EVENT {}.{} {change}",
@@ -74,6 +74,6 @@ mod tests {
     #[test]
     fn an_event_keeps_its_definer() {
         let expected = "ALTER DEFINER = 'o''dd@name'@'%' EVENT `shop`.`a``b` ENABLE";
-        assert_eq!(statement("shop", "a`b", "o'dd@name@%", "ENABLE"), expected);
+        assert_eq!(alter_statement("shop", "a`b", "o'dd@name@%", "ENABLE"), expected);
     }
 }

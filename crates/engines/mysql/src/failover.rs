@@ -3,7 +3,7 @@
 
 use crate::{
     MariaDb,
-    connect::{Named, Session, admin, admin_if_running},
+    connect::{NamedRow, Session, admin, admin_if_running},
     disk_state, events, gtid,
     role::{self, Role},
 };
@@ -18,16 +18,16 @@ use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
 use tokio::time::sleep;
 
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long running write statements may continue after writes were stopped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a replica that is being promoted may make no progress in applying its relay log.
-pub(super) const STILL: Duration = Duration::from_secs(120);
+pub(super) const APPLY_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[async_trait]
 impl FailoverControl for MariaDb {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        position(node, &mut admin(node).await?).await
+        current_position(node, &mut admin(node).await?).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
@@ -36,17 +36,17 @@ impl FailoverControl for MariaDb {
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin(node).await?;
-        if status(&mut session).await?.is_some() {
-            let sentence = format!(
+        if replica_status(&mut session).await?.is_some() {
+            let message = format!(
                 "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
+            return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         refuse_writes(node, &mut session).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.
-        Ok(WritesStopped { position: position(node, &mut session).await?, stopped: false })
+        Ok(WritesStopped { position: current_position(node, &mut session).await?, stopped: false })
     }
 
     async fn resume_writes(&self, node: &Node) -> Result<()> {
@@ -64,47 +64,47 @@ impl FailoverControl for MariaDb {
         wanted: &WalPosition,
         timeout: Duration,
     ) -> Result<()> {
-        let mut wait = Wait::new(timeout, LOOK_EVERY);
+        let mut wait = Wait::new(timeout, POLL_INTERVAL);
         let mut session = admin(node).await?;
         loop {
-            let held = session.one("reading its position", gtid::HELD).await?;
-            let missing = gtid::missing(&held, wanted);
+            let executed = session.scalar("reading its position", gtid::SELECT_EXECUTED).await?;
+            let missing = gtid::missing_bytes(&executed, wanted);
             if missing == Some(0) {
                 return Ok(());
             }
-            if status(&mut session).await?.is_none() {
-                let sentence = format!(
+            if replica_status(&mut session).await?.is_none() {
+                let message = format!(
                     "{} does not have the writes up to {} and does not follow any more",
                     node.plan.name, wanted.text
                 );
                 return Err(Error::conflict(
                     ErrorCode::OtherHistory,
-                    format!("{sentence}; rebuild it"),
+                    format!("{message}; rebuild it"),
                 ));
             }
             if !wait.tick().await {
                 let bytes = missing.map_or("an unknown number of".into(), |n| format!("about {n}"));
-                let sentence = format!(
+                let message = format!(
                     "{} is still missing {bytes} bytes up to {} after {timeout:?}",
                     node.plan.name, wanted.text
                 );
-                return Err(Error::timed_out(sentence).with_code(ErrorCode::ReplicaBehind));
+                return Err(Error::timed_out(message).with_code(ErrorCode::ReplicaBehind));
             }
         }
     }
 
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin(node).await?;
-        let is_primary = status(&mut session).await?.is_none()
+        let is_primary = replica_status(&mut session).await?.is_none()
             && role::is_replica(&node.paths.data) == Some(false);
-        if is_primary && session.one("reading its role", "SELECT @@read_only").await? == "0" {
-            return events::wake(&mut session).await;
+        if is_primary && session.scalar("reading its role", "SELECT @@read_only").await? == "0" {
+            return events::enable_replicated(&mut session).await;
         }
         session.run("stopping replication", "STOP SLAVE IO_THREAD").await?;
-        apply_all(node, &mut session).await?;
+        apply_relay_log(node, &mut session).await?;
         session.run("stopping replication", "STOP SLAVE").await?;
-        role::take(node, &mut session, "becoming primary", &Role::Primary).await?;
-        events::wake(&mut session).await
+        role::assume(node, &mut session, "becoming primary", &Role::Primary).await?;
+        events::enable_replicated(&mut session).await
     }
 
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
@@ -118,19 +118,22 @@ impl FailoverControl for MariaDb {
         };
         refuse_writes(node, &mut session).await?;
         session.run("stopping replication", "STOP SLAVE").await?;
-        role::take(node, &mut session, "following its primary", &role).await
+        role::assume(node, &mut session, "following its primary", &role).await
     }
 }
 
-async fn status(session: &mut Session) -> Result<Option<Named>> {
-    session.named("reading its replication", "SHOW SLAVE STATUS").await
+async fn replica_status(session: &mut Session) -> Result<Option<NamedRow>> {
+    session.named_row("reading its replication", "SHOW SLAVE STATUS").await
 }
 
-async fn position(node: &Node, session: &mut Session) -> Result<WalPosition> {
-    let variable =
-        if status(session).await?.is_some() { "@@gtid_slave_pos" } else { "@@gtid_binlog_pos" };
-    let list = session.one("reading its position", &format!("SELECT {variable}")).await?;
-    gtid::position(&list).ok_or_else(|| {
+async fn current_position(node: &Node, session: &mut Session) -> Result<WalPosition> {
+    let variable = if replica_status(session).await?.is_some() {
+        "@@gtid_slave_pos"
+    } else {
+        "@@gtid_binlog_pos"
+    };
+    let gtids = session.scalar("reading its position", &format!("SELECT {variable}")).await?;
+    gtid::position(&gtids).ok_or_else(|| {
         Error::failed(
             ErrorCode::NoPosition,
             format!("{} does not report its replication position", node.plan.name),
@@ -152,35 +155,36 @@ pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<
 }
 
 /// Waits until the replica has applied its relay log.
-async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
-    let mut last = None;
-    let mut wait = Wait::new(STILL, LOOK_EVERY);
-    while let Some(status) = status(session).await? {
-        let text = |key: &str| status.get(key).cloned().unwrap_or_default();
-        let applied = (text("Relay_Master_Log_File"), text("Exec_Master_Log_Pos"));
+async fn apply_relay_log(node: &Node, session: &mut Session) -> Result<()> {
+    let mut last_applied = None;
+    let mut wait = Wait::new(APPLY_STALL_TIMEOUT, POLL_INTERVAL);
+    while let Some(status) = replica_status(session).await? {
+        let field = |key: &str| status.get(key).cloned().unwrap_or_default();
+        let applied = (field("Relay_Master_Log_File"), field("Exec_Master_Log_Pos"));
         // The relay log may end with a partial transaction, which is never applied. So the GTIDs
         // are compared too.
-        let held =
-            gtid::position(&session.one("reading its position", "SELECT @@gtid_slave_pos").await?);
-        if applied == (text("Master_Log_File"), text("Read_Master_Log_Pos"))
-            || held.is_some() && held == gtid::position(&text("Gtid_IO_Pos"))
+        let executed = gtid::position(
+            &session.scalar("reading its position", "SELECT @@gtid_slave_pos").await?,
+        );
+        if applied == (field("Master_Log_File"), field("Read_Master_Log_Pos"))
+            || executed.is_some() && executed == gtid::position(&field("Gtid_IO_Pos"))
         {
             break;
         }
-        if last.as_ref() != Some(&applied) {
-            last = Some(applied);
+        if last_applied.as_ref() != Some(&applied) {
+            last_applied = Some(applied);
             wait.reset();
         }
-        if text("Slave_SQL_Running") != "Yes" || !wait.tick().await {
-            let why = text("Last_SQL_Error");
-            let sentence = format!(
-                "{} has received changes that it does not apply{}{why}",
+        if field("Slave_SQL_Running") != "Yes" || !wait.tick().await {
+            let reason = field("Last_SQL_Error");
+            let message = format!(
+                "{} has received changes that it does not apply{}{reason}",
                 node.plan.name,
-                if why.is_empty() { "" } else { ": " }
+                if reason.is_empty() { "" } else { ": " }
             );
             return Err(Error::conflict(
                 ErrorCode::ReplicaIncomplete,
-                format!("{sentence}; choose another replica"),
+                format!("{message}; choose another replica"),
             ));
         }
     }

@@ -10,13 +10,13 @@
 
 use crate::{
     MariaDb,
-    config::{self, main_file, pair},
+    config::{self, first_two_values, main_file},
     connect::{Session, admin},
     event_owners,
-    galera_config::provider,
+    galera_config::provider_library,
     role::{self, Role},
     storage_engines,
-    tools::{succeeded, tool},
+    tools::{require_success, tool},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -27,20 +27,20 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::{FileSpec, InstanceState},
 };
-use mainstay_engine_support::{arg as text, served_instance};
+use mainstay_engine_support::{arg, served_instance};
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{collections::BTreeMap, path::Path};
 
 /// Galera's saved state: the state UUID and the sequence number.
-const STATE: &str = "grastate.dat";
+const STATE_FILE: &str = "grastate.dat";
 /// This file exists while a state snapshot transfer (SST) is being received.
-const COPYING: &str = "sst_in_progress";
+const SST_MARKER: &str = "sst_in_progress";
 /// A state snapshot transfer deletes this file first, and restores it when it is complete.
-const TABLES: &str = "ibdata1";
+const SYSTEM_TABLESPACE: &str = "ibdata1";
 /// The state UUID of a server that crashed during DDL or during a state snapshot transfer.
-const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
+const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 
-const STANDING: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_ready', 'wsrep_cluster_status', \
+const WSREP_STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_ready', 'wsrep_cluster_status', \
                         'wsrep_local_state_comment', 'wsrep_cluster_state_uuid', 'wsrep_last_committed')";
 const MEMBERS: &str = "SELECT node_name FROM mysql.wsrep_cluster_members";
 
@@ -78,9 +78,9 @@ impl MultiPrimary for MariaDb {
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let mut session = admin(node).await?;
-        let standing = standing(&mut session).await?;
-        let text = |key: &str| standing.get(key).map(String::as_str).unwrap_or_default();
-        let serves = text("wsrep_ready") == "ON" && text("wsrep_cluster_status") == "Primary";
+        let status = wsrep_status(&mut session).await?;
+        let field = |key: &str| status.get(key).map(String::as_str).unwrap_or_default();
+        let serves = field("wsrep_ready") == "ON" && field("wsrep_cluster_status") == "Primary";
         let mut others = vec![];
         if serves {
             let names = session
@@ -91,16 +91,16 @@ impl MultiPrimary for MariaDb {
                 .flatten();
             others = names.filter(|name| *name != node.plan.name).collect();
         }
-        let why = format!(
+        let reason = format!(
             "it is not connected to a majority of the nodes (state {}, {})",
-            text("wsrep_cluster_status"),
-            text("wsrep_local_state_comment")
+            field("wsrep_cluster_status"),
+            field("wsrep_local_state_comment")
         );
         Ok(QuorumStatus {
             serves,
             others,
-            position: position_in(&standing),
-            detail: (!serves).then_some(why),
+            position: parse_position(&status),
+            detail: (!serves).then_some(reason),
         })
     }
 }
@@ -114,17 +114,17 @@ impl ClusterBootstrap for MariaDb {
     }
 
     async fn last_position(&self, node: &Node) -> Result<WalPosition> {
-        let noted = State::read(node)?;
-        if is_partial(&node.paths.data, noted.as_ref()) {
-            let sentence = format!(
+        let saved = SavedState::read(node)?;
+        if is_partial(&node.paths.data, saved.as_ref()) {
+            let message = format!(
                 "{} has only a part of the data: it was being copied from another node",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::CopyIncomplete, sentence));
+            return Err(Error::conflict(ErrorCode::CopyIncomplete, message));
         }
-        let known = match &noted {
-            Some(state) if state.number >= 0 => state.clone(),
-            _ => recovered(node).await?,
+        let known = match &saved {
+            Some(state) if state.seqno >= 0 => state.clone(),
+            _ => recover_state(node).await?,
         };
         let missing = || {
             Error::failed(
@@ -132,95 +132,97 @@ impl ClusterBootstrap for MariaDb {
                 format!("the data of {} does not say which changes it has", node.plan.name),
             )
         };
-        last(noted.as_ref(), &known).ok_or_else(missing)
+        bootstrap_position(saved.as_ref(), &known).ok_or_else(missing)
     }
 }
 
-async fn standing(session: &mut Session) -> Result<BTreeMap<String, String>> {
+async fn wsrep_status(session: &mut Session) -> Result<BTreeMap<String, String>> {
     Ok(session
-        .rows("looking for the other nodes", STANDING)
+        .rows("looking for the other nodes", WSREP_STATUS)
         .await?
         .into_iter()
-        .filter_map(pair)
+        .filter_map(first_two_values)
         .collect())
 }
 
-fn position_in(standing: &BTreeMap<String, String>) -> Option<WalPosition> {
-    let state = State {
-        history: standing.get("wsrep_cluster_state_uuid")?.clone(),
-        number: standing.get("wsrep_last_committed")?.parse().ok()?,
+fn parse_position(status: &BTreeMap<String, String>) -> Option<WalPosition> {
+    let state = SavedState {
+        uuid: status.get("wsrep_cluster_state_uuid")?.clone(),
+        seqno: status.get("wsrep_last_committed")?.parse().ok()?,
     };
     state.position()
 }
 
 /// Returns the position of the running node, for its backups.
 pub(super) async fn position(session: &mut Session) -> Result<Option<WalPosition>> {
-    Ok(position_in(&standing(session).await?))
+    Ok(parse_position(&wsrep_status(session).await?))
 }
 
 /// A position as Galera saves it in `grastate.dat`.
 #[derive(Debug, Clone, PartialEq)]
-struct State {
+struct SavedState {
     /// The cluster's state UUID.
-    history: String,
+    uuid: String,
     /// The sequence number of the last transaction, or -1 if it is unknown.
-    number: i64,
+    seqno: i64,
 }
 
-impl State {
+impl SavedState {
     /// Returns `None` if there is no saved state, as on a new node or in restored data.
-    fn read(node: &Node) -> Result<Option<State>> {
-        match files::read_to_string(node.paths.data.join(STATE)) {
-            Ok(text) => Ok(State::parse(&text)),
+    fn read(node: &Node) -> Result<Option<SavedState>> {
+        match files::read_to_string(node.paths.data.join(STATE_FILE)) {
+            Ok(text) => Ok(SavedState::parse(&text)),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(e) => Err(Error::from(e).context(format!("reading {STATE} of {}", node.plan.name))),
+            Err(e) => {
+                Err(Error::from(e).context(format!("reading {STATE_FILE} of {}", node.plan.name)))
+            }
         }
     }
 
-    fn parse(text: &str) -> Option<State> {
+    fn parse(text: &str) -> Option<SavedState> {
         let value = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
-        Some(State { history: value("uuid:")?.into(), number: value("seqno:")?.parse().ok()? })
+        Some(SavedState { uuid: value("uuid:")?.into(), seqno: value("seqno:")?.parse().ok()? })
     }
 
     /// Returns the content of `grastate.dat`. Every node is marked `safe_to_bootstrap`, because
     /// Mainstay chooses the one that bootstraps.
     fn text(&self) -> String {
-        let history = &self.history;
-        let number = self.number;
+        let uuid = &self.uuid;
+        let seqno = self.seqno;
         format!(
-            "# GALERA saved state\nversion: 2.1\nuuid:    {history}\nseqno:   {number}\nsafe_to_bootstrap: 1\n"
+            "# GALERA saved state\nversion: 2.1\nuuid:    {uuid}\nseqno:   {seqno}\nsafe_to_bootstrap: 1\n"
         )
     }
 
     fn position(&self) -> Option<WalPosition> {
-        let number = u64::try_from(self.number).ok().filter(|_| self.history != NO_HISTORY)?;
-        let text = format!("{}:{number}", self.history);
-        Some(WalPosition::from_transactions(format!("galera/{}", self.history), text, number))
+        let seqno = u64::try_from(self.seqno).ok().filter(|_| self.uuid != NIL_UUID)?;
+        let text = format!("{}:{seqno}", self.uuid);
+        Some(WalPosition::from_transactions(format!("galera/{}", self.uuid), text, seqno))
     }
 }
 
 /// Whether the data is from an interrupted state snapshot transfer. If the saved state has a
 /// sequence number, the transfer had not begun to replace the data.
-fn is_partial(data: &Path, noted: Option<&State>) -> bool {
+fn is_partial(data: &Path, saved: Option<&SavedState>) -> bool {
     // A failed transfer deletes its marker, but leaves no system tablespace either.
-    let is_copy = files::exists(data.join(COPYING)) || !files::exists(data.join(TABLES));
-    is_copy && noted.is_none_or(|state| state.number < 0)
+    let is_transfer =
+        files::exists(data.join(SST_MARKER)) || !files::exists(data.join(SYSTEM_TABLESPACE));
+    is_transfer && saved.is_none_or(|state| state.seqno < 0)
 }
 
 /// Returns the position `known`, lowered by one byte if the saved state shows an interruption that
 /// may have left the data incomplete. A node with equal data then bootstraps, and this one gets a
 /// state transfer.
-fn last(noted: Option<&State>, known: &State) -> Option<WalPosition> {
+fn bootstrap_position(saved: Option<&SavedState>, known: &SavedState) -> Option<WalPosition> {
     let position = known.position()?;
-    let doubt = u64::from(noted.is_some_and(|state| state.history == NO_HISTORY));
-    Some(WalPosition { bytes: position.bytes.saturating_sub(doubt), ..position })
+    let penalty = u64::from(saved.is_some_and(|state| state.uuid == NIL_UUID));
+    Some(WalPosition { bytes: position.bytes.saturating_sub(penalty), ..position })
 }
 
 /// Runs `--wsrep-recover`, which performs crash recovery and prints the last position.
-async fn recovered(node: &Node) -> Result<State> {
-    let args =
-        vec![format!("--defaults-file={}", text(&main_file(node))), "--wsrep-recover".into()];
-    let out = succeeded(
+async fn recover_state(node: &Node) -> Result<SavedState> {
+    let args = vec![format!("--defaults-file={}", arg(&main_file(node))), "--wsrep-recover".into()];
+    let output = require_success(
         "mariadbd --wsrep-recover",
         node,
         node.runtime.exec(tool(node, "mariadbd", args)?).await?,
@@ -231,14 +233,14 @@ async fn recovered(node: &Node) -> Result<State> {
             format!("the server does not say which changes {} has", node.plan.name),
         )
     };
-    last_change(&out.stderr).ok_or_else(missing)
+    parse_recovered_state(&output.stderr).ok_or_else(missing)
 }
 
 /// Parses the log line `… WSREP: Recovered position: 6c2…:17`. More may follow after a comma.
-fn last_change(said: &str) -> Option<State> {
-    let found = said.lines().rev().find_map(|line| line.split("Recovered position: ").nth(1))?;
-    let (history, number) = found.split(',').next()?.trim().rsplit_once(':')?;
-    Some(State { history: history.into(), number: number.parse().ok()? })
+fn parse_recovered_state(log: &str) -> Option<SavedState> {
+    let position = log.lines().rev().find_map(|line| line.split("Recovered position: ").nth(1))?;
+    let (uuid, seqno) = position.split(',').next()?.trim().rsplit_once(':')?;
+    Some(SavedState { uuid: uuid.into(), seqno: seqno.parse().ok()? })
 }
 
 /// Saves the node's recovered position before a start, so that an incremental state transfer is
@@ -247,18 +249,18 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
         return Ok(());
     }
-    provider(node)?;
+    provider_library(node)?;
     if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
         return Ok(());
     }
-    let Some(mut state) = State::read(node)? else { return Ok(()) };
-    let is_whole = state.history != NO_HISTORY && !files::exists(node.paths.data.join(COPYING));
-    if state.number < 0 && is_whole {
-        let found = recovered(node).await?;
-        state.number = if found.history == state.history { found.number } else { state.number };
+    let Some(mut state) = SavedState::read(node)? else { return Ok(()) };
+    let is_intact = state.uuid != NIL_UUID && !files::exists(node.paths.data.join(SST_MARKER));
+    if state.seqno < 0 && is_intact {
+        let recovered = recover_state(node).await?;
+        state.seqno = if recovered.uuid == state.uuid { recovered.seqno } else { state.seqno };
     }
     let spec = FileSpec {
-        path: node.paths.data.join(STATE),
+        path: node.paths.data.join(STATE_FILE),
         content: state.text().into_bytes(),
         mode: 0o600,
     };
@@ -267,13 +269,13 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
 
 /// Writes the role file, which a state transfer deletes. Also deletes a leftover transfer marker,
 /// which would make the data count as partial after the next crash.
-pub(super) async fn started(node: &Node) -> Result<()> {
+pub(super) async fn after_start(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() {
         return Ok(());
     }
-    match unblocked::remove_file(node.paths.data.join(COPYING)).await {
+    match unblocked::remove_file(node.paths.data.join(SST_MARKER)).await {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-            return Err(Error::from(e).context(format!("removing {COPYING}")));
+            return Err(Error::from(e).context(format!("removing {SST_MARKER}")));
         }
         _ => {}
     }
@@ -293,24 +295,24 @@ mod tests {
 
     #[test]
     fn a_state_is_read_as_it_is_written() {
-        let state = State { history: HISTORY.into(), number: 17 };
-        assert_eq!(State::parse(&state.text()), Some(state.clone()));
+        let state = SavedState { uuid: HISTORY.into(), seqno: 17 };
+        assert_eq!(SavedState::parse(&state.text()), Some(state.clone()));
         let position = state.position().unwrap();
         assert_eq!(
             (position.text, position.bytes),
             (format!("{HISTORY}:17"), 17 * TRANSACTION_BYTES)
         );
-        for (history, number) in [(HISTORY, -1), (NO_HISTORY, 17)] {
-            assert_eq!(State { history: history.into(), number }.position(), None);
+        for (uuid, seqno) in [(HISTORY, -1), (NIL_UUID, 17)] {
+            assert_eq!(SavedState { uuid: uuid.into(), seqno }.position(), None);
         }
-        assert_eq!(State::parse("uuid: x\n"), None);
+        assert_eq!(SavedState::parse("uuid: x\n"), None);
     }
 
     #[test]
     fn doubtful_data_is_older_than_equal_data_only() {
-        let known = |number| State { history: HISTORY.into(), number };
-        let crashed = State { history: NO_HISTORY.into(), number: -1 };
-        let bytes = |noted, number| last(noted, &known(number)).unwrap().bytes;
+        let known = |seqno| SavedState { uuid: HISTORY.into(), seqno };
+        let crashed = SavedState { uuid: NIL_UUID.into(), seqno: -1 };
+        let bytes = |saved, seqno| bootstrap_position(saved, &known(seqno)).unwrap().bytes;
         assert!(bytes(None, 16) < bytes(Some(&crashed), 17));
         assert!(bytes(Some(&crashed), 17) < bytes(Some(&known(-1)), 17));
     }
@@ -319,14 +321,14 @@ mod tests {
     fn an_interrupted_copy_is_told_from_data() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str| std::fs::write(dir.path().join(name), "").unwrap();
-        let [clean, running] = [17, -1].map(|number| State { history: HISTORY.into(), number });
-        let is_partial = |noted| is_partial(dir.path(), noted);
+        let [clean, running] = [17, -1].map(|seqno| SavedState { uuid: HISTORY.into(), seqno });
+        let is_partial = |saved| is_partial(dir.path(), saved);
         assert!(is_partial(None), "it is empty");
         assert!(is_partial(Some(&running)), "it is empty");
-        write(TABLES);
+        write(SYSTEM_TABLESPACE);
         assert!(!is_partial(None));
         assert!(!is_partial(Some(&running)));
-        write(COPYING);
+        write(SST_MARKER);
         assert!(is_partial(Some(&running)));
         assert!(!is_partial(Some(&clean)));
     }
@@ -338,9 +340,12 @@ mod tests {
                 "2026-12-23 16:58:03 0 [Note] WSREP: Recovered position: {HISTORY}:17{rest}\n2026 [Note] bye\n"
             )
         };
-        for said in [line(""), line(",0-1-9")] {
-            assert_eq!(last_change(&said), Some(State { history: HISTORY.into(), number: 17 }));
+        for log in [line(""), line(",0-1-9")] {
+            assert_eq!(
+                parse_recovered_state(&log),
+                Some(SavedState { uuid: HISTORY.into(), seqno: 17 })
+            );
         }
-        assert_eq!(last_change("[ERROR] no space"), None);
+        assert_eq!(parse_recovered_state("[ERROR] no space"), None);
     }
 }

@@ -15,11 +15,11 @@ use mainstay_model::{
 };
 
 /// The harmless privilege for each system database.
-const SHIELDS: [(&str, &str); 3] =
+const SYSTEM_DATABASE_GRANTS: [(&str, &str); 3] =
     [("mysql", "REFERENCES"), ("sys", "REFERENCES"), ("performance_schema", "LOCK TABLES")];
 
 /// The statements for a user's account, which differ between the vendors.
-pub(super) struct Login {
+pub(super) struct LoginStatements {
     /// Creates the account locked, unless it exists.
     pub create: String,
     /// Set the passwords and limits, and unlock the account unless the user is disabled.
@@ -29,7 +29,7 @@ pub(super) struct Login {
 pub(super) async fn ensure_all(
     node: &Node,
     session: &mut Session,
-    login: &(dyn Fn(&DbAccount) -> Login + Sync),
+    login: &(dyn Fn(&DbAccount) -> LoginStatements + Sync),
 ) -> Result<()> {
     for account in node.plan.accounts.users.iter().filter(|_| node.exposure == Exposure::Served) {
         ensure(node, session, &account.user, login(account)).await?;
@@ -42,24 +42,25 @@ pub(super) async fn ensure(
     node: &Node,
     session: &mut Session,
     user: &DbUser,
-    login: Login,
+    login: LoginStatements,
 ) -> Result<()> {
-    let doing = format!("setting up user {}", sanitize(&user.name));
-    let who = format!("{}@'%'", literal(&user.name));
-    let log_rights = match dialect(node).vendor {
+    let action = format!("setting up user {}", sanitize(&user.name));
+    let account_name = format!("{}@'%'", literal(&user.name));
+    let binlog_privileges = match dialect(node).vendor {
         Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
         // Debezium locks the tables for its snapshot. In MariaDB that takes RELOAD, which can also
         // delete the binary log.
         Vendor::MySql => "REPLICATION SLAVE, REPLICATION CLIENT, FLUSH_TABLES",
     };
-    session.run(&doing, &login.create).await?;
+    session.run(&action, &login.create).await?;
     let mut statements = vec![];
-    if has_other_rights(session, user).await? {
-        statements.push(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {who}"));
+    if has_excess_privileges(session, user).await? {
+        statements.push(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {account_name}"));
     }
-    statements
-        .extend(SHIELDS.map(|(database, right)| format!("GRANT {right} ON {database}.* TO {who}")));
-    let rights = match user.access {
+    statements.extend(SYSTEM_DATABASE_GRANTS.map(|(database, privilege)| {
+        format!("GRANT {privilege} ON {database}.* TO {account_name}")
+    }));
+    let privileges = match user.access {
         DbAccess::ReadOnly => "SELECT, SHOW VIEW",
         DbAccess::Replication => "SELECT, SHOW VIEW, LOCK TABLES",
         DbAccess::ReadWrite => {
@@ -68,14 +69,16 @@ pub(super) async fn ensure(
         DbAccess::Owner => "ALL PRIVILEGES",
     };
     statements.extend(
-        patterns(user)
+        database_patterns(user)
             .iter()
-            .map(|pattern| format!("GRANT {rights} ON {}.* TO {who}", ident(pattern))),
+            .map(|pattern| format!("GRANT {privileges} ON {}.* TO {account_name}", ident(pattern))),
     );
-    statements
-        .extend(user.is_replication_user().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
+    statements.extend(
+        user.is_replication_user()
+            .then(|| format!("GRANT {binlog_privileges} ON *.* TO {account_name}")),
+    );
     statements.extend(login.set);
-    session.run_all(&doing, &statements).await
+    session.run_all(&action, &statements).await
 }
 
 /// Grants `FLUSH_TABLES` to a replication user of MySQL. Earlier versions of Mainstay created these
@@ -84,57 +87,57 @@ pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result
     if dialect(node).vendor != Vendor::MySql {
         return Ok(());
     }
-    let doing = format!("updating the rights of user {}", sanitize(name));
+    let action = format!("updating the rights of user {}", sanitize(name));
     let user = literal(name);
     let outdated = format!(
         "SELECT COUNT(*) FROM mysql.user u WHERE User = {user} AND Host = '%' AND Repl_slave_priv = 'Y' AND NOT @@read_only
             AND NOT EXISTS (SELECT 1 FROM mysql.global_grants g WHERE g.USER = u.User AND g.HOST = u.Host AND g.PRIV = 'FLUSH_TABLES')"
     );
     let mut session = admin(node).await?;
-    if session.one(&doing, &outdated).await? == "0" {
+    if session.scalar(&action, &outdated).await? == "0" {
         return Ok(());
     }
-    session.run(&doing, &format!("GRANT FLUSH_TABLES ON *.* TO {user}@'%'")).await
+    session.run(&action, &format!("GRANT FLUSH_TABLES ON *.* TO {user}@'%'")).await
 }
 
 /// Returns the database patterns of the user's grants. The wildcards `_` and `%` in names are
 /// escaped.
-fn patterns(user: &DbUser) -> Vec<String> {
-    let exactly =
-        |name: &String| name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
+fn database_patterns(user: &DbUser) -> Vec<String> {
+    let escape = |name: &String| name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
     if user.databases.is_empty() {
         vec!["%".into()]
     } else {
-        user.databases.iter().map(exactly).collect()
+        user.databases.iter().map(escape).collect()
     }
 }
 
 /// Whether the account has privileges that the user must not have, as an account of the same name
 /// in restored data may. Revoking affects open sessions, so it is done only then.
-async fn has_other_rights(session: &mut Session, user: &DbUser) -> Result<bool> {
-    let doing = "reading the rights of a user";
-    let of_user = format!("WHERE User = {} AND Host = '%'", literal(&user.name));
+async fn has_excess_privileges(session: &mut Session, user: &DbUser) -> Result<bool> {
+    let action = "reading the rights of a user";
+    let user_filter = format!("WHERE User = {} AND Host = '%'", literal(&user.name));
     let flag = |is_set: bool| if is_set { "Y" } else { "N" };
     let flags = [
         matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner),
         user.access == DbAccess::Owner,
     ]
     .map(flag);
-    let expected: Vec<_> = patterns(user)
+    let expected: Vec<_> = database_patterns(user)
         .iter()
         .map(|pattern| [pattern, flags[0], flags[1]].map(|text| Some(text.to_string())))
         .collect();
     let granted = session
         .rows(
-            doing,
+            action,
             &format!(
-                "SELECT Db, Insert_priv, Drop_priv FROM mysql.db {of_user} AND Select_priv = 'Y'"
+                "SELECT Db, Insert_priv, Drop_priv FROM mysql.db {user_filter} AND Select_priv = 'Y'"
             ),
         )
         .await?;
-    let replicates =
-        session.one(doing, &format!("SELECT Repl_slave_priv FROM mysql.user {of_user}")).await?
-            == "Y";
+    let replicates = session
+        .scalar(action, &format!("SELECT Repl_slave_priv FROM mysql.user {user_filter}"))
+        .await?
+        == "Y";
     Ok(granted.iter().any(|row| expected.iter().all(|wanted| row != wanted))
         || replicates && !user.is_replication_user())
 }

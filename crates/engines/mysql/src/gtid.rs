@@ -15,12 +15,12 @@ const DOMAIN: &str = "0";
 
 /// Parses a comma-separated list of GTIDs such as `0-77-12`, and skips those of other domains.
 pub(super) fn parse(list: &str) -> Vec<Gtid> {
-    let one = |text: &str| {
+    let parse_gtid = |text: &str| {
         let mut parts = text.trim().split('-');
         (parts.next()? == DOMAIN).then_some(())?;
         Some(Gtid { server: parts.next()?.parse().ok()?, number: parts.next()?.parse().ok()? })
     };
-    list.split(',').filter_map(one).collect()
+    list.split(',').filter_map(parse_gtid).collect()
 }
 
 impl Gtid {
@@ -34,7 +34,8 @@ impl Gtid {
 
 /// Selects the last GTIDs of all transactions that a server has, whether it wrote or replicated
 /// them.
-pub(super) const HELD: &str = "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_state)";
+pub(super) const SELECT_EXECUTED: &str =
+    "SELECT CONCAT(@@gtid_slave_pos, ',', @@gtid_binlog_state)";
 
 /// Returns the position of the newest GTID in the list.
 pub(super) fn position(list: &str) -> Option<WalPosition> {
@@ -43,9 +44,9 @@ pub(super) fn position(list: &str) -> Option<WalPosition> {
 
 /// Returns how many bytes a server with the GTIDs `executed` is behind `wanted`, or `None` if it
 /// has no transaction of that history.
-pub(super) fn missing(held: &str, wanted: &WalPosition) -> Option<u64> {
-    let held = parse(held).into_iter().map(Gtid::position);
-    held.filter_map(|held| held.bytes_behind(wanted)).min()
+pub(super) fn missing_bytes(executed: &str, wanted: &WalPosition) -> Option<u64> {
+    let positions = parse(executed).into_iter().map(Gtid::position);
+    positions.filter_map(|position| position.bytes_behind(wanted)).min()
 }
 
 #[cfg(test)]
@@ -58,8 +59,8 @@ mod tests {
         assert_eq!((at("0-77-12").history, at("0-77-12").bytes), ("0/77".into(), 12 * 1024));
         assert_eq!(at("0-77-26,0-100-28").text, "0-100-28");
         assert_eq!((position(""), position("1-2-3"), position("0-x-3")), (None, None, None));
-        assert_eq!(missing("0-77-26,0-100-28", &at("0-77-27")), Some(1024));
-        assert_eq!(missing("0-77-26,0-100-28", &at("0-77-20")), Some(0));
-        assert_eq!(missing("0-77-26", &at("0-100-20")), None);
+        assert_eq!(missing_bytes("0-77-26,0-100-28", &at("0-77-27")), Some(1024));
+        assert_eq!(missing_bytes("0-77-26,0-100-28", &at("0-77-20")), Some(0));
+        assert_eq!(missing_bytes("0-77-26", &at("0-100-20")), None);
     }
 }

@@ -23,7 +23,7 @@ const CONNECTIONS: &str = "
 SELECT COUNT(*) AS used, @@max_connections AS most FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('system user', 'event_scheduler') AND ID <> CONNECTION_ID()";
 
-pub(super) async fn connections(
+pub(super) async fn connection_limit(
     node: &Node,
     session: &mut Session,
 ) -> sqlx::Result<Option<NodeLimit>> {
@@ -59,7 +59,7 @@ impl HealthChecks for MariaDb {
         };
         report.warnings.extend(event_owners::warning(node, &mut session, members).await?);
         if report.has_slow_session() {
-            report.add_lock_holders(&workload::waits(node, &mut session).await?);
+            report.add_lock_holders(&workload::lock_waits(node, &mut session).await?);
         }
         Ok(report)
     }

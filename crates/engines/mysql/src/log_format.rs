@@ -7,10 +7,10 @@ use mainstay_model::{Time, server_log::LogSeverity};
 
 /// The start of an entry in the slow query log. The `# Time:` line before it cannot serve as that,
 /// because the server omits it if the time has not changed.
-const SLOW: &str = "# User@Host: ";
+const SLOW_ENTRY_START: &str = "# User@Host: ";
 
 /// Parses the time at the start of a line of the error log.
-pub(super) fn time(line: &str) -> Option<Time> {
+pub(super) fn parse_time(line: &str) -> Option<Time> {
     let mut words = line.split_whitespace();
     let first =
         words.next().filter(|first| line.starts_with(first) && first.get(4..5) == Some("-"))?;
@@ -23,7 +23,7 @@ pub(super) fn time(line: &str) -> Option<Time> {
 
 impl LogFormat for MariaDb {
     fn parse_line(&self, line: &str) -> LogLine {
-        if line.starts_with(SLOW) {
+        if line.starts_with(SLOW_ENTRY_START) {
             return LogLine::Begins { at: None, severity: LogSeverity::Info, is_slow: true };
         }
         let is_heading = line.ends_with("started with:")
@@ -31,7 +31,7 @@ impl LogFormat for MariaDb {
         if is_heading || line.starts_with("# Time: ") || line.starts_with("Tcp port: ") {
             return LogLine::Ignored;
         }
-        let Some(at) = time(line) else {
+        let Some(at) = parse_time(line) else {
             let seconds = line
                 .strip_prefix("SET timestamp=")
                 .and_then(|rest| rest.trim_end_matches(';').parse().ok());
@@ -49,7 +49,7 @@ impl LogFormat for MariaDb {
 
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
-        if line.starts_with(SLOW) {
+        if line.starts_with(SLOW_ENTRY_START) {
             let figures = text
                 .lines()
                 .take(3)
@@ -58,8 +58,8 @@ impl LogFormat for MariaDb {
             return format!("{line}\n{figures}\n{REDACTED}");
         }
         match ["'", "Query:", "Statement:"].iter().filter_map(|mark| line.find(mark)).min() {
-            _ if time(line).is_none() => REDACTED.into(),
-            Some(kept) => format!("{}{REDACTED}", &line[..kept]),
+            _ if parse_time(line).is_none() => REDACTED.into(),
+            Some(query_start) => format!("{}{REDACTED}", &line[..query_start]),
             None if line.len() < text.len() => format!("{line}\n{REDACTED}"),
             None => line.into(),
         }
@@ -100,9 +100,9 @@ mod tests {
             "2026-12-29  8:31:50 0 [Note] InnoDB: deadlock\nUPDATE t SET a = secret",
             "WHERE secret",
         ] {
-            let left = MariaDb.redact_queries(entry);
-            assert!(left.ends_with(REDACTED), "{left}");
-            assert!(!left.contains("secret"), "{left}");
+            let redacted = MariaDb.redact_queries(entry);
+            assert!(redacted.ends_with(REDACTED), "{redacted}");
+            assert!(!redacted.contains("secret"), "{redacted}");
         }
     }
 }

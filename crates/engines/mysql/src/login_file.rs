@@ -4,10 +4,10 @@
 use crate::{
     dialect::dialect,
     names::{ADMIN, socket},
-    replicate::quoted,
+    replicate::quote_option,
 };
 use mainstay_drivers::{Result, engine::Node, files, runtime::InstanceState};
-use mainstay_engine_support::{arg as text, private_file, remove_file, served_instance};
+use mainstay_engine_support::{arg, private_file, remove_file, served_instance};
 use mainstay_model::Secret;
 use std::path::{Path, PathBuf};
 
@@ -19,12 +19,12 @@ pub(super) struct LoginFile(PathBuf);
 impl LoginFile {
     /// Writes an option file for the administrator.
     pub async fn for_admin(node: &Node) -> Result<LoginFile> {
-        LoginFile::of(node, ADMIN, &node.plan.accounts.admin, None).await
+        LoginFile::for_user(node, ADMIN, &node.plan.accounts.admin, None).await
     }
 
     /// Writes an option file for any user, on the node's socket. Only the command-line client
     /// accepts a `database`.
-    pub async fn of(
+    pub async fn for_user(
         node: &Node,
         user: &str,
         password: &Secret,
@@ -33,11 +33,11 @@ impl LoginFile {
         // MySQL's tools no longer know `skip-ssl`.
         let tls = if dialect(node).needs_tls { "" } else { "skip-ssl\n" };
         let database =
-            database.map(|name| format!("database = {}\n", quoted(name))).unwrap_or_default();
-        let user = quoted(user);
-        let password = quoted(password.reveal());
-        let socket = quoted(&text(&socket(node)));
-        LoginFile::with(
+            database.map(|name| format!("database = {}\n", quote_option(name))).unwrap_or_default();
+        let user = quote_option(user);
+        let password = quote_option(password.reveal());
+        let socket = quote_option(&arg(&socket(node)));
+        LoginFile::with_content(
             node,
             format!(
                 "[client]\n{tls}{database}user = {user}\npassword = {password}\nsocket = {socket}\n"
@@ -47,7 +47,7 @@ impl LoginFile {
     }
 
     /// Writes a file with this content. Its name is random, because two backups may run at once.
-    pub async fn with(node: &Node, content: String) -> Result<LoginFile> {
+    pub async fn with_content(node: &Node, content: String) -> Result<LoginFile> {
         // The guard comes first, so that a partly written file is deleted too.
         let file = LoginFile(
             node.paths.run.join(format!("{PREFIX}-{:08x}{SUFFIX}", rand::random::<u32>())),
@@ -62,7 +62,7 @@ impl LoginFile {
 
     /// Returns the option that names the file. It must be a tool's first argument.
     pub fn argument(&self) -> String {
-        format!("--defaults-file={}", text(&self.0))
+        format!("--defaults-file={}", arg(&self.0))
     }
 }
 
@@ -74,7 +74,7 @@ impl Drop for LoginFile {
 }
 
 /// Deletes leftover option files, unless the server is running: then a backup may be using one.
-pub(super) async fn remove_left(node: &Node) -> Result<()> {
+pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
     if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 
 use crate::{
     connect::{self, Session, ident},
-    databases::OF_USERS,
+    databases::NOT_SYSTEM_DATABASE,
     dialect::{Vendor, dialect},
     transactions,
 };
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 /// Rolls back prepared transactions, whose rows would appear when somebody commits them.
 pub(super) async fn before_script(node: &Node) -> Result<()> {
-    let mut session = connect::admin(node).await?.patient();
+    let mut session = connect::admin(node).await?.with_long_timeout();
     // The list has a limit, so it is read until it is empty.
     loop {
         let prepared = transactions::prepared(&mut session, node).await?;
@@ -38,12 +38,12 @@ pub(super) async fn after_script(
     masked: &BTreeSet<String>,
     keep: &[String],
 ) -> Result<Vec<String>> {
-    let mut session = connect::admin(node).await?.patient();
+    let mut session = connect::admin(node).await?.with_long_timeout();
     // MySQL detaches a prepared transaction from its session, so the script's `COMMIT` succeeds.
     if !transactions::prepared(&mut session, node).await?.is_empty() {
-        let sentence = "the script left an XA transaction prepared, so the copied data is not used; \
+        let message = "the script left an XA transaction prepared, so the copied data is not used; \
                         end it with XA COMMIT";
-        return Err(Error::failed(ErrorCode::ScriptFailed, sentence).with_field("script"));
+        return Err(Error::failed(ErrorCode::ScriptFailed, message).with_field("script"));
     }
     let notes = drop_databases(node, &mut session, masked, keep).await?;
     match dialect(node).vendor {
@@ -68,22 +68,27 @@ async fn drop_databases(
     masked: &BTreeSet<String>,
     keep: &[String],
 ) -> Result<Vec<String>> {
-    let doing = "deleting the other databases";
+    let action = "deleting the other databases";
     let listing = format!(
-        "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS}"
+        "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM_DATABASE}"
     );
-    let all: Vec<(String, String)> =
-        session.rows(doing, &listing).await?.into_iter().filter_map(crate::config::pair).collect();
-    let unknown = keep.iter().filter(|name| all.iter().all(|(found, _)| found != *name));
+    let databases: Vec<(String, String)> = session
+        .rows(action, &listing)
+        .await?
+        .into_iter()
+        .filter_map(crate::config::first_two_values)
+        .collect();
+    let unknown =
+        keep.iter().filter(|name| databases.iter().all(|(existing, _)| existing != *name));
     let mut notes: Vec<String> = unknown
         .map(|name| format!("the backup has no database {} to keep", sanitize(name)))
         .collect();
-    session.run(doing, "SET SESSION foreign_key_checks = 0").await?;
-    for (name, collation) in &all {
-        let is_own = node.plan.accounts.user.database.as_ref() == Some(name);
+    session.run(action, "SET SESSION foreign_key_checks = 0").await?;
+    for (name, collation) in &databases {
+        let is_default = node.plan.accounts.user.database.as_ref() == Some(name);
         let shown = sanitize(name);
         if masked.contains(name) {
-            if !is_own {
+            if !is_default {
                 notes.push(format!("database {shown} is kept, as the script selects it with USE"));
             }
             continue;
@@ -93,13 +98,13 @@ async fn drop_databases(
             continue;
         }
         if dialect(node).has_read_only_databases {
-            session.run(doing, &format!("ALTER DATABASE {} READ ONLY = 0", ident(name))).await?;
+            session.run(action, &format!("ALTER DATABASE {} READ ONLY = 0", ident(name))).await?;
         }
-        session.run(doing, &format!("DROP DATABASE {}", ident(name))).await?;
-        if is_own {
+        session.run(action, &format!("DROP DATABASE {}", ident(name))).await?;
+        if is_default {
             // The credentials of the copy name this database, so it has to exist.
             let create = format!("CREATE DATABASE {} COLLATE {}", ident(name), ident(collation));
-            session.run(doing, &create).await?;
+            session.run(action, &create).await?;
             notes.push(format!(
                 "database {shown} is empty on the copy, as the script changes no table there"
             ));
@@ -115,34 +120,34 @@ async fn drop_databases(
 /// Runs `statement` for each row of `listing`. It gets the row's values as quoted identifiers.
 async fn for_each<const N: usize>(
     session: &mut Session,
-    doing: &str,
+    action: &str,
     listing: &str,
     statement: impl Fn([String; N]) -> String,
 ) -> Result<()> {
-    for row in session.rows(doing, listing).await? {
+    for row in session.rows(action, listing).await? {
         let names: Vec<String> = row.into_iter().flatten().map(|name| ident(&name)).collect();
         let names = names.try_into().map_err(|_| {
             Error::failed(
                 ErrorCode::EngineRefused,
-                format!("{doing}: a name is missing in the reply"),
+                format!("{action}: a name is missing in the reply"),
             )
         })?;
-        session.rows(doing, &statement(names)).await?;
+        session.rows(action, &statement(names)).await?;
     }
     Ok(())
 }
 
 /// Drops MySQL's histograms, which contain values of their columns.
 async fn drop_histograms(session: &mut Session) -> Result<()> {
-    const ALL: &str =
+    const HISTOGRAMS: &str =
         "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_STATISTICS";
-    let doing = "deleting the histograms";
-    for_each(session, doing, ALL, |[database, table, column]| {
+    let action = "deleting the histograms";
+    for_each(session, action, HISTOGRAMS, |[database, table, column]| {
         format!("ANALYZE TABLE {database}.{table} DROP HISTOGRAM ON {column}")
     })
     .await?;
     // `ANALYZE TABLE` reports a failure in its result set, not as an error.
-    match session.rows(doing, ALL).await?.is_empty() {
+    match session.rows(action, HISTOGRAMS).await?.is_empty() {
         true => Ok(()),
         false => Err(Error::failed(
             ErrorCode::ScriptFailed,
@@ -155,7 +160,7 @@ async fn drop_histograms(session: &mut Session) -> Result<()> {
 /// was before the script, and statistics contain values.
 async fn drop_history(session: &mut Session) -> Result<()> {
     let versioned = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {OF_USERS}"
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED' AND TABLE_SCHEMA {NOT_SYSTEM_DATABASE}"
     );
     for_each(session, "deleting the history of rows", &versioned, |[database, table]| {
         format!("DELETE HISTORY FROM {database}.{table}")
@@ -167,12 +172,12 @@ async fn drop_history(session: &mut Session) -> Result<()> {
 /// Rebuilds the MyISAM and Aria tables. They leave deleted rows in their files, where `REPAIR
 /// TABLE` can find them again.
 async fn drop_deleted_rows(session: &mut Session) -> Result<()> {
-    let doing = "rewriting the MyISAM and Aria tables";
+    let action = "rewriting the MyISAM and Aria tables";
     let tables = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE ENGINE IN ('MyISAM', 'Aria') AND TABLE_TYPE <> 'SEQUENCE' AND TABLE_SCHEMA {OF_USERS}"
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE ENGINE IN ('MyISAM', 'Aria') AND TABLE_TYPE <> 'SEQUENCE' AND TABLE_SCHEMA {NOT_SYSTEM_DATABASE}"
     );
-    session.run(doing, "SET SESSION system_versioning_alter_history = KEEP").await?;
-    for_each(session, doing, &tables, |[database, table]| {
+    session.run(action, "SET SESSION system_versioning_alter_history = KEEP").await?;
+    for_each(session, action, &tables, |[database, table]| {
         format!("ALTER TABLE {database}.{table} FORCE")
     })
     .await

@@ -7,7 +7,7 @@ use mainstay_model::{Error, ErrorCode};
 use std::collections::BTreeSet;
 
 /// Selects the server's time in whole seconds, like the times in [`created_before_query`].
-pub(super) const CLOCK: &str = "SELECT UNIX_TIMESTAMP()";
+pub(super) const SELECT_TIME: &str = "SELECT UNIX_TIMESTAMP()";
 
 /// Selects the MyISAM and Aria tables with the names of their files, which are encoded differently.
 /// System tables are left out, because nobody renames them.
@@ -19,18 +19,19 @@ SELECT TABLE_SCHEMA, TABLE_NAME,
 
 /// Fails if a table from before `started_at`, by the server's clock, is not in `captured`. Call it
 /// right after the tool has ended, because a table that is renamed later would seem lost.
-pub(super) async fn refuse_lost(
+pub(super) async fn ensure_none_lost(
     node: &Node,
     captured: &BTreeSet<String>,
-    began: &str,
+    started_at: &str,
 ) -> Result<()> {
-    const DOING: &str = "looking for renamed tables";
-    let mut session = admin(node).await?.patient();
+    const ACTION: &str = "looking for renamed tables";
+    let mut session = admin(node).await?.with_long_timeout();
     let mut lost = vec![];
-    for row in session.rows(DOING, TABLES).await? {
+    for row in session.rows(ACTION, TABLES).await? {
         let [Some(database), Some(name), Some(path)] = row.as_slice() else { continue };
         if !captured.contains(path)
-            && session.one(DOING, &is_older(database, name, began)).await? != "0"
+            && session.scalar(ACTION, &created_before_query(database, name, started_at)).await?
+                != "0"
         {
             lost.push(format!("{database}.{name}"));
         }
@@ -38,19 +39,19 @@ pub(super) async fn refuse_lost(
     if lost.is_empty() {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "tables were renamed during the backup and are not in it: {}; run the backup again",
         lost.join(", ")
     );
-    Err(Error::failed(ErrorCode::TablesRenamed, format!("node {}: {sentence}", node.plan.name)))
+    Err(Error::failed(ErrorCode::TablesRenamed, format!("node {}: {message}", node.plan.name)))
 }
 
 /// Returns a query that counts the table if it was created before `started_at`. A rename keeps the
 /// creation time. A table from the same second may be newer than the backup, so it does not count.
 /// The query opens the table, so it is run only for missing tables.
-fn is_older(database: &str, name: &str, began: &str) -> String {
+fn created_before_query(database: &str, name: &str, started_at: &str) -> String {
     let table = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", literal(database), literal(name));
     format!(
-        "SELECT COUNT(*) FROM information_schema.TABLES WHERE {table} AND UNIX_TIMESTAMP(CREATE_TIME) < {began}"
+        "SELECT COUNT(*) FROM information_schema.TABLES WHERE {table} AND UNIX_TIMESTAMP(CREATE_TIME) < {started_at}"
     )
 }

@@ -3,13 +3,13 @@
 use mainstay_model::error::sanitize;
 
 /// The most names that a message lists.
-const NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Returns the first names and the number of the others. Clients choose the names, so control
 /// characters are escaped.
 pub(super) fn first_few(names: &[String]) -> String {
-    let first = Vec::from_iter(names.iter().take(NAMED).map(|name| sanitize(name))).join(", ");
-    match names.len().saturating_sub(NAMED) {
+    let first = Vec::from_iter(names.iter().take(MAX_LISTED).map(|name| sanitize(name))).join(", ");
+    match names.len().saturating_sub(MAX_LISTED) {
         0 => first,
         more => format!("{first} and {more} more"),
     }

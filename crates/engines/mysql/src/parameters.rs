@@ -55,7 +55,7 @@ pub(super) fn binary_log_expiry() -> Row {
 
 /// Returns MariaDB's parameters.
 pub(super) fn rows() -> Vec<Row> {
-    [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
+    [memory(), sessions(), monitoring(), text_and_search()].into_iter().flatten().collect()
 }
 
 fn memory() -> Vec<Row> {
@@ -194,7 +194,7 @@ fn sessions() -> Vec<Row> {
     ]
 }
 
-fn watching() -> Vec<Row> {
+fn monitoring() -> Vec<Row> {
     vec![
         Row("slow_query_log", ON_OFF, "off", false, "Log slow statements"),
         Row(
@@ -222,7 +222,7 @@ fn watching() -> Vec<Row> {
     ]
 }
 
-fn searching() -> Vec<Row> {
+fn text_and_search() -> Vec<Row> {
     vec![
         Row(
             "group_concat_max_len",
@@ -248,7 +248,7 @@ fn searching() -> Vec<Row> {
     ]
 }
 
-pub(super) fn all(rows: Vec<Row>) -> Vec<Parameter> {
+pub(super) fn describe(rows: Vec<Row>) -> Vec<Parameter> {
     rows.into_iter().map(Parameter::from).collect()
 }
 
@@ -263,14 +263,14 @@ pub(super) struct MySqlSetting {
 }
 
 /// Returns the value that each parameter should have. Fails if a chosen value is invalid.
-pub(super) fn wanted(
+pub(super) fn wanted_settings(
     rows: Vec<Row>,
     settings: &BTreeMap<String, String>,
 ) -> Result<Vec<MySqlSetting>> {
-    let one = |Row(name, kind, default, needs_restart, _)| {
+    let setting = |Row(name, kind, default, needs_restart, _)| {
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
-        let value = as_server_reads(name, &kind, text).ok_or_else(|| {
+        let value = to_server_value(name, &kind, text).ok_or_else(|| {
             Error::invalid(
                 name,
                 format!(
@@ -281,17 +281,17 @@ pub(super) fn wanted(
         })?;
         Ok(MySqlSetting { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
     };
-    rows.into_iter().map(one).collect()
+    rows.into_iter().map(setting).collect()
 }
 
 /// Returns the chosen values as lines for the configuration file. An unknown name or an invalid
 /// value never reaches the file, even if it is in the plan.
-pub(super) fn chosen(
+pub(super) fn chosen_lines(
     rows: Vec<Row>,
     settings: &BTreeMap<String, String>,
 ) -> Vec<(&'static str, String)> {
     rows.into_iter()
-        .filter_map(|row| Some((row.0, as_server_reads(row.0, &row.1, settings.get(row.0)?)?)))
+        .filter_map(|row| Some((row.0, to_server_value(row.0, &row.1, settings.get(row.0)?)?)))
         .collect()
 }
 
@@ -316,7 +316,7 @@ impl MySqlSetting {
     }
 
     /// Formats a value that the server reports for people, such as `128MB` for a size.
-    pub fn in_words(&self, reported: &str) -> String {
+    pub fn display_value(&self, reported: &str) -> String {
         match self.kind {
             ParameterKind::Size { .. } => {
                 reported.parse().map_or_else(|_| reported.into(), format_size)
@@ -330,10 +330,10 @@ impl MySqlSetting {
     }
 
     /// Returns the pending change if the server's value in `current` is not the wanted one.
-    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<PendingSetting> {
-        let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
-        let value = self.in_words(&self.value);
-        let in_force = self.in_words(reported);
+    pub fn pending_change(&self, current: &BTreeMap<String, String>) -> Option<PendingSetting> {
+        let reported = current.get(self.name).filter(|reported| **reported != self.value)?;
+        let value = self.display_value(&self.value);
+        let in_force = self.display_value(reported);
         Some(PendingSetting {
             name: self.name.into(),
             value,
@@ -345,7 +345,7 @@ impl MySqlSetting {
 }
 
 /// Converts a value into the form that the server reads and reports. `None` if it is invalid.
-fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<String> {
+fn to_server_value(name: &str, kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Size { .. } => Some(parse_size(value)?.to_string()),
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
@@ -354,13 +354,13 @@ fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<Stri
         ParameterKind::Decimal { .. } => {
             value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}"))
         }
-        ParameterKind::Text { .. } => text_settings::as_server_reads(name, value),
+        ParameterKind::Text { .. } => text_settings::to_server_value(name, value),
         ParameterKind::Duration { .. } => None,
     }
 }
 
 /// The name and value of an option in a configuration file.
-pub(super) type Line = (&'static str, String);
+pub(super) type ConfigLine = (&'static str, String);
 
 #[cfg(test)]
 mod tests {
@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn names_are_unique_and_harmless_and_defaults_are_values() {
         for rows in [rows, mysql::parameters::rows] {
-            let all = all(rows());
+            let all = describe(rows());
             let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
             assert_eq!(names.len(), all.len());
             for part in [
@@ -392,7 +392,7 @@ mod tests {
             ] {
                 assert!(!names.iter().any(|n| n.contains(part)), "{part}");
             }
-            assert_eq!(wanted(rows(), &BTreeMap::new()).unwrap().len(), all.len());
+            assert_eq!(wanted_settings(rows(), &BTreeMap::new()).unwrap().len(), all.len());
         }
     }
 
@@ -403,9 +403,9 @@ mod tests {
             ("datadir", "/etc"),
             ("max_connections", "10\nread_only=0"),
         ]);
-        assert_eq!(chosen(rows(), &given), [("sort_buffer_size", (4 * MB).to_string())]);
+        assert_eq!(chosen_lines(rows(), &given), [("sort_buffer_size", (4 * MB).to_string())]);
         assert_eq!(
-            wanted(rows(), &settings(&[("wait_timeout", "soon")]))
+            wanted_settings(rows(), &settings(&[("wait_timeout", "soon")]))
                 .err()
                 .and_then(|e| e.field)
                 .as_deref(),

@@ -1,23 +1,25 @@
 //! Probes a node with a login on the private socket and a few short queries.
 
 use crate::{
-    connect::{Session, TOO_MANY_CONNECTIONS, by_name, is_timeout, server_error, try_admin, words},
+    connect::{
+        Session, TOO_MANY_CONNECTIONS, by_name, error_message, is_timeout, server_error, try_admin,
+    },
     dialect::{Vendor, dialect},
     health, mysql,
-    observe::{observe, waiting},
+    observe::{observe, pending_settings},
     role, start_limits,
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
 use mainstay_engine_support::{by_process, is_backlog_full};
 use mainstay_model::{Time, node::NodeObservation};
 
-const STANDING: &str = "
+const SERVER_STATUS: &str = "
 SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied,
        (SELECT COUNT(*) FROM information_schema.PROCESSLIST
          WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')) AS clients";
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, connect_and_observe(node, now)).await {
         Ok(observed) => observed,
         Err(_) => NodeObservation::unknown(
             now,
@@ -26,7 +28,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
-async fn look(node: &Node, now: Time) -> NodeObservation {
+async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
     let mut session = match try_admin(node).await {
         Ok(session) => session,
         // The server listens but does not answer, so it hangs and its state is unknown.
@@ -40,68 +42,71 @@ async fn look(node: &Node, now: Time) -> NodeObservation {
                     "clients use all connections; close some in the application, or raise max_connections",
                 );
             }
-            Some((_, said)) => {
+            Some((_, message)) => {
                 return NodeObservation::unknown(
                     now,
-                    format!("the server rejected Mainstay's login: {said}"),
+                    format!("the server rejected Mainstay's login: {message}"),
                 );
             }
-            None => return without_server(node, now, &words(&e)).await,
+            None => return observe_process(node, now, &error_message(&e)).await,
         },
     };
-    match seen_with_limits(node, &mut session, now).await {
+    match observe_with_limits(node, &mut session, now).await {
         Ok(observed) => {
             mysql::login_cache::refresh(node, session).await;
             observed
         }
         Err(e) => NodeObservation::unknown(
             now,
-            format!("the server accepted the login, but did not answer: {}", words(&e)),
+            format!("the server accepted the login, but did not answer: {}", error_message(&e)),
         ),
     }
 }
 
-async fn seen_with_limits(
+async fn observe_with_limits(
     node: &Node,
     session: &mut Session,
     now: Time,
 ) -> sqlx::Result<NodeObservation> {
-    let mut observed = seen(node, session, now).await?;
-    observed.health.limits.extend(health::connections(node, session).await?);
+    let mut observed = observe_replication(node, session, now).await?;
+    observed.health.limits.extend(health::connection_limit(node, session).await?);
     observed.health.is_start_outdated = start_limits::lacks_relay_limit(node, session).await?;
     Ok(observed)
 }
 
-pub(crate) async fn seen(
+pub(crate) async fn observe_replication(
     node: &Node,
     session: &mut Session,
     now: Time,
 ) -> sqlx::Result<NodeObservation> {
     if dialect(node).vendor == Vendor::MySql {
-        return mysql::probe::seen(node, session, now).await;
+        return mysql::probe::observe_replication(node, session, now).await;
     }
-    let standing = session.try_rows(STANDING).await?.first().map(by_name).unwrap_or_default();
-    let following = session.try_rows("SHOW SLAVE STATUS").await?.first().map(by_name);
-    let followers = session.try_rows("SHOW SLAVE HOSTS").await?;
-    let replicas = followers.iter().filter_map(|row| by_name(row).remove("Host")).collect();
+    let server_status =
+        session.try_rows(SERVER_STATUS).await?.first().map(by_name).unwrap_or_default();
+    let replica_status = session.try_rows("SHOW SLAVE STATUS").await?.first().map(by_name);
+    let replica_hosts = session.try_rows("SHOW SLAVE HOSTS").await?;
+    let replicas = replica_hosts.iter().filter_map(|row| by_name(row).remove("Host")).collect();
     // The role file says replica, but replication could not start.
-    let idle = node.exposure == Exposure::Served
-        && following.is_none()
+    let is_idle = node.exposure == Exposure::Served
+        && replica_status.is_none()
         && role::is_replica(&node.paths.data) == Some(true);
-    let mut observed =
-        NodeObservation { replicas, ..observe(&standing, following.as_ref(), idle, now) };
+    let mut observed = NodeObservation {
+        replicas,
+        ..observe(&server_status, replica_status.as_ref(), is_idle, now)
+    };
     if node.exposure == Exposure::Served {
-        observed.pending_settings = waiting(node, session).await?;
+        observed.pending_settings = pending_settings(node, session).await?;
     }
     Ok(observed)
 }
 
 /// Judges a node that does not answer on its socket by its process and its data.
-async fn without_server(node: &Node, now: Time, why: &str) -> NodeObservation {
+async fn observe_process(node: &Node, now: Time, reason: &str) -> NodeObservation {
     // In a multi-primary cluster, a node without data gets it from another node.
     by_process(
         node,
-        NodeObservation::unknown(now, format!("no answer on the socket: {why}")),
+        NodeObservation::unknown(now, format!("no answer on the socket: {reason}")),
         node.plan.peers.is_none().then(|| role::file(&node.paths.data)),
     )
     .await
@@ -110,17 +115,18 @@ async fn without_server(node: &Node, now: Time, why: &str) -> NodeObservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::Named;
+    use crate::connect::NamedRow;
     use mainstay_model::node::NodeRole;
 
-    fn named(pairs: &[(&str, &str)]) -> Named {
+    fn named(pairs: &[(&str, &str)]) -> NamedRow {
         pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
     }
 
     #[test]
     fn a_replica_follows_when_both_of_its_threads_run() {
-        let standing = named(&[("written", "0-7-3"), ("applied", "0-9-4"), ("clients", "2")]);
-        let with = |pairs: &[(&str, &str)]| observe(&standing, Some(&named(pairs)), false, Time(0));
+        let server_status = named(&[("written", "0-7-3"), ("applied", "0-9-4"), ("clients", "2")]);
+        let with =
+            |pairs: &[(&str, &str)]| observe(&server_status, Some(&named(pairs)), false, Time(0));
         let up = with(&[
             ("Slave_IO_Running", "Yes"),
             ("Slave_SQL_Running", "Yes"),
@@ -142,11 +148,11 @@ mod tests {
             (stopped.apply_error.as_deref(), up.apply_error),
             (Some("Duplicate entry"), None)
         );
-        let primary = observe(&standing, None, false, Time(0));
+        let primary = observe(&server_status, None, false, Time(0));
         assert_eq!(
             (primary.role, primary.link_up, primary.position.unwrap().bytes),
             (Some(NodeRole::Primary), None, 3 * 1024)
         );
-        assert_eq!(observe(&standing, None, true, Time(0)).link_up, Some(false));
+        assert_eq!(observe(&server_status, None, true, Time(0)).link_up, Some(false));
     }
 }

@@ -20,13 +20,13 @@ pub(super) async fn ensure(node: &Node, session: &mut Session) -> Result<()> {
         && version_key(&node.installed.version) < vec![11, 1];
     let variable = if has_old_name { "tx_read_only" } else { "transaction_read_only" };
     let statement =
-        format!("SET GLOBAL init_connect = {}", literal(&first_statement(variable, &names)));
+        format!("SET GLOBAL init_connect = {}", literal(&init_connect_statement(variable, &names)));
     session.run("making sessions of read-only users read-only", &statement).await
 }
 
 /// Returns the statement that makes the sessions of these users read-only. The names are in
 /// hexadecimal, so that they mean the same in every client's character set and SQL mode.
-fn first_statement(variable: &str, names: &[&str]) -> String {
+fn init_connect_statement(variable: &str, names: &[&str]) -> String {
     if names.is_empty() {
         return String::new();
     }
@@ -42,9 +42,9 @@ mod tests {
 
     #[test]
     fn only_clusters_with_read_only_users_run_a_statement() {
-        assert_eq!(first_statement("v", &[]), "");
+        assert_eq!(init_connect_statement("v", &[]), "");
         assert_eq!(
-            first_statement("v", &["a", "'"]),
+            init_connect_statement("v", &["a", "'"]),
             "SET SESSION v = (HEX(CURRENT_USER()) IN ('614025', '274025'))"
         );
     }

@@ -32,13 +32,14 @@ impl Rewinder for MariaDb {
         _: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
         let end = primary_wal_end(self.read_disk_state(old).await?)?.position;
-        let held = peer(old, upstream).await?.one("comparing histories", gtid::HELD).await?;
-        let positions = gtid::parse(&held).into_iter().map(gtid::Gtid::position);
-        let taken_over = positions
+        let executed =
+            peer(old, upstream).await?.scalar("comparing histories", gtid::SELECT_EXECUTED).await?;
+        let positions = gtid::parse(&executed).into_iter().map(gtid::Gtid::position);
+        let replicated = positions
             .filter(|position| position.history == end.history)
             .map(|position| position.bytes)
             .max();
-        require_same_end(end.bytes, taken_over.unwrap_or(0), upstream)?;
+        require_same_end(end.bytes, replicated.unwrap_or(0), upstream)?;
         Ok(Box::new(MariaDb))
     }
 
@@ -68,22 +69,26 @@ impl RewindPlan for MariaDb {
 
 /// Fails unless the former primary has exactly those of its transactions that the new primary has
 /// replicated. Both numbers measure the former primary's transactions.
-pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &ClusterPeer) -> Result<()> {
-    let sentence = match own.cmp(&taken_over) {
+pub(crate) fn require_same_end(
+    written: u64,
+    replicated: u64,
+    upstream: &ClusterPeer,
+) -> Result<()> {
+    let message = match written.cmp(&replicated) {
         Ordering::Equal => return Ok(()),
         Ordering::Greater => format!("it has transactions that {} lacks", upstream.name),
         Ordering::Less => {
             format!("its binary log has lost transactions that it sent to {}", upstream.name)
         }
     };
-    Err(Error::conflict(ErrorCode::Diverged, sentence))
+    Err(Error::conflict(ErrorCode::Diverged, message))
 }
 
 /// Makes the server read all tables and indexes, and fails if one is damaged or is not InnoDB.
 pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
-    const DOING: &str = "checking its tables";
-    let mut session = admin(node).await?.patient();
-    for row in session.rows(DOING, USER_TABLES).await? {
+    const ACTION: &str = "checking its tables";
+    let mut session = admin(node).await?.with_long_timeout();
+    for row in session.rows(ACTION, USER_TABLES).await? {
         let [Some(database), Some(name), engine] = row.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));
         if engine.as_deref().is_some_and(|engine| engine != "InnoDB") {
@@ -93,18 +98,18 @@ pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
             ));
         }
         // `CHECK TABLE` does not read long values, which have pages of their own.
-        let sums = session.rows(DOING, &format!("CHECKSUM TABLE {table} EXTENDED")).await?;
-        if sums.iter().flatten().any(Option::is_none) {
+        let checksums = session.rows(ACTION, &format!("CHECKSUM TABLE {table} EXTENDED")).await?;
+        if checksums.iter().flatten().any(Option::is_none) {
             return Err(Error::integrity(format!("its table {table} cannot be read")));
         }
     }
-    let failed = restore_checks::read_all(node)
+    let failed = restore_checks::check_all_tables(node)
         .await?
         .into_iter()
         .find(|check| check.failed())
         .map(|check| check.detail);
     let logged = damage::recent(node, jiff::Timestamp::now().into()).await?;
-    failed
-        .or(logged)
-        .map_or(Ok(()), |place| Err(Error::integrity(format!("its data is damaged: {place}"))))
+    failed.or(logged).map_or(Ok(()), |location| {
+        Err(Error::integrity(format!("its data is damaged: {location}")))
+    })
 }

@@ -2,13 +2,13 @@
 
 use crate::{
     MariaDb,
-    capture::{LAST, STREAM, capture},
+    capture::{LAST_FILE_NAMES, STREAM_FILE, capture},
     config::isolated_files,
     connect::{Session, admin},
     counts, defaults, events,
     names::{ADMIN, USER},
-    replicate::{NOTES, prepare},
-    restore_checks::{is_alarm, read_all},
+    replicate::{BACKUP_INFO_FILES, prepare_copy},
+    restore_checks::{check_all_tables, reports_damage},
     role::{self, Role},
     unpack::UnpackProcess,
 };
@@ -40,8 +40,8 @@ impl Backups for MariaDb {
         capture(node, None, progress).await
     }
 
-    async fn check_compatible(&self, node: &Node, facts: &BackupMetadata) -> Result<()> {
-        same_series(node, facts)
+    async fn check_compatible(&self, node: &Node, metadata: &BackupMetadata) -> Result<()> {
+        require_same_series(node, metadata)
     }
 
     fn delta_method(&self) -> Option<DeltaMethod> {
@@ -52,22 +52,25 @@ impl Backups for MariaDb {
         Some(Arc::new(StreamedRestore::new(node)))
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        StreamedRestore::new(node).prepare_restore(facts).await
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        StreamedRestore::new(node).prepare_restore(metadata).await
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
         defaults::try_to_ensure(node).await;
-        let mut session = admin(node).await?.patient();
+        let mut session = admin(node).await?.with_long_timeout();
         // The data may have the replication position of an earlier primary.
         session.run("forgetting replication", "DELETE FROM mysql.gtid_slave_pos").await?;
-        events::wake(&mut session).await?;
-        Ok(vec![login(&mut session).await?, table_counts(&mut session, facts).await?])
+        events::enable_replicated(&mut session).await?;
+        Ok(vec![
+            check_started(&mut session).await?,
+            check_table_counts(&mut session, metadata).await?,
+        ])
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        read_all(node).await
+        check_all_tables(node).await
     }
 
     /// Galera seeds new nodes by its own state transfer.
@@ -76,29 +79,30 @@ impl Backups for MariaDb {
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
-        is_alarm(line)
+        reports_damage(line)
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
         let data = &node.paths.data;
-        for file in NOTES.iter().map(|name| data.join(name)).chain(isolated_files(node)) {
+        for file in BACKUP_INFO_FILES.iter().map(|name| data.join(name)).chain(isolated_files(node))
+        {
             remove_file(&file).await?;
         }
         role::write(node, data, &Role::Primary).await.map(drop)
     }
 
     fn download_file(&self) -> Option<&'static str> {
-        Some(STREAM)
+        Some(STREAM_FILE)
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
-        (captured == Path::new(STREAM)).then(|| STREAM.into())
+        (captured == Path::new(STREAM_FILE)).then(|| STREAM_FILE.into())
     }
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         vec![
-            format!("# MariaDB {version} or a later {}; DIR is the folder to which {STREAM} was restored", series(version)),
-            format!("mbstream -x -C DIR < DIR/{STREAM}"),
+            format!("# MariaDB {version} or a later {}; DIR is the folder to which {STREAM_FILE} was restored", series(version)),
+            format!("mbstream -x -C DIR < DIR/{STREAM_FILE}"),
             "mariadb-backup --prepare --target-dir=DIR".into(),
             "chown -R mysql: DIR".into(),
             "# mysql must be able to enter DIR and every folder above it.".into(),
@@ -116,16 +120,20 @@ pub(super) fn series(version: &str) -> String {
 }
 
 /// Fails unless the node runs the backup's release series, in the same or a later version.
-pub(super) fn same_series(node: &Node, facts: &BackupMetadata) -> Result<()> {
-    let theirs = &facts.engine_version;
-    let ours = &node.installed.version;
-    if series(theirs) == series(ours) && version_key(theirs) <= version_key(ours) {
+pub(super) fn require_same_series(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+    let backup_version = &metadata.engine_version;
+    let node_version = &node.installed.version;
+    if series(backup_version) == series(node_version)
+        && version_key(backup_version) <= version_key(node_version)
+    {
         return Ok(());
     }
-    let sentence = format!("the backup was made by version {theirs}, but this node runs {ours}");
+    let message = format!(
+        "the backup was made by version {backup_version}, but this node runs {node_version}"
+    );
     Err(Error::conflict(
         ErrorCode::VersionMismatch,
-        format!("{sentence}; install {theirs} or a later {}", series(theirs)),
+        format!("{message}; install {backup_version} or a later {}", series(backup_version)),
     ))
 }
 
@@ -151,33 +159,33 @@ impl RestoreHooks for StreamedRestore {
     /// Sends the stream, which is the backup's only file, to `mbstream`.
     fn wrap_file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         // `prepare_restore` tries again, and reports the error.
-        let Ok((unpacking, feed)) = UnpackProcess::start(&self.node, &self.handle) else {
+        let Ok((unpacking, writer)) = UnpackProcess::start(&self.node, &self.handle) else {
             return Ok(out);
         };
         *self.unpacking.lock() = Some(unpacking);
-        Ok(Box::new(feed))
+        Ok(Box::new(writer))
     }
 
-    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn prepare_restore(&self, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let node = &self.node;
         let data = &self.node.paths.data;
-        same_series(node, facts)?;
-        let begun = self.unpacking.lock().take();
-        let unpacking = match begun {
+        require_same_series(node, metadata)?;
+        let started = self.unpacking.lock().take();
+        let unpacking = match started {
             Some(unpacking) => unpacking,
             None => {
                 give_to(node, data).await?;
-                UnpackProcess::of_file(node).await?
+                UnpackProcess::start_from_file(node).await?
             }
         };
         unpacking.finish(node).await?;
-        if !LAST.iter().any(|name| files::is_file(data.join(name))) {
+        if !LAST_FILE_NAMES.iter().any(|name| files::is_file(data.join(name))) {
             return Err(Error::integrity(format!(
                 "the backup in {} has no end, so it is not complete",
                 data.display()
             )));
         }
-        prepare(node, data).await?;
+        prepare_copy(node, data).await?;
         Ok(vec![Check::new("stream", true, "all checksums fit, and the log was applied")])
     }
 
@@ -186,8 +194,8 @@ impl RestoreHooks for StreamedRestore {
     }
 }
 
-async fn login(session: &mut Session) -> Result<Check> {
-    let version = session.one("reading its version", "SELECT VERSION()").await?;
+async fn check_started(session: &mut Session) -> Result<Check> {
+    let version = session.scalar("reading its version", "SELECT VERSION()").await?;
     Ok(Check::new(
         "started",
         true,
@@ -196,19 +204,22 @@ async fn login(session: &mut Session) -> Result<Check> {
 }
 
 /// Compares the number of tables in each database with that in the backup's metadata.
-pub(super) async fn table_counts(session: &mut Session, facts: &BackupMetadata) -> Result<Check> {
-    let now = counts::tables(session).await?;
+pub(super) async fn check_table_counts(
+    session: &mut Session,
+    metadata: &BackupMetadata,
+) -> Result<Check> {
+    let counted = counts::tables(session).await?;
     let differs = |(name, wanted): (&String, &u64)| {
-        let found = now.get(name).copied().unwrap_or(0);
+        let found = counted.get(name).copied().unwrap_or(0);
         (found != *wanted).then(|| format!("{name}: {wanted} in the backup, {found} now"))
     };
-    let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
-    let detail = if wrong.is_empty() {
-        format!("{} tables", now.values().sum::<u64>())
+    let differences: Vec<_> = metadata.exact.iter().filter_map(differs).collect();
+    let detail = if differences.is_empty() {
+        format!("{} tables", counted.values().sum::<u64>())
     } else {
-        wrong.join("; ")
+        differences.join("; ")
     };
-    Ok(Check::new("table_counts", wrong.is_empty(), detail))
+    Ok(Check::new("table_counts", differences.is_empty(), detail))
 }
 
 #[cfg(test)]

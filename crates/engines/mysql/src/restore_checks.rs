@@ -11,46 +11,47 @@ SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES
  ORDER BY TABLE_SCHEMA, TABLE_NAME";
 
 /// Runs `CHECK TABLE` on each table and counts its rows, which reads them.
-pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
-    const DOING: &str = "checking its tables";
-    let mut session = admin(node).await?.patient();
+pub(super) async fn check_all_tables(node: &Node) -> Result<Vec<Check>> {
+    const ACTION: &str = "checking its tables";
+    let mut session = admin(node).await?.with_long_timeout();
     let mut tables = 0u64;
     let mut rows = 0u64;
-    let mut wrong = vec![];
-    for table in session.rows(DOING, TABLES).await? {
+    let mut problems = vec![];
+    for table in session.rows(ACTION, TABLES).await? {
         let [Some(database), Some(name)] = table.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));
-        let said = session.rows(DOING, &format!("CHECK TABLE {table}")).await?;
+        let messages = session.rows(ACTION, &format!("CHECK TABLE {table}")).await?;
         // The columns are `Table`, `Op`, `Msg_type` and `Msg_text`. Corruption is reported as an
         // error, so notes and warnings are ignored.
-        for row in said {
+        for row in messages {
             if let [_, _, Some(kind), text] = row.as_slice()
                 && kind.eq_ignore_ascii_case("error")
             {
-                wrong.push(format!("{database}.{name}: {}", text.as_deref().unwrap_or_default()));
+                problems
+                    .push(format!("{database}.{name}: {}", text.as_deref().unwrap_or_default()));
             }
         }
-        let counted = session.one(DOING, &format!("SELECT COUNT(*) FROM {table}")).await;
+        let counted = session.scalar(ACTION, &format!("SELECT COUNT(*) FROM {table}")).await;
         match counted {
-            Ok(n) => rows += n.parse::<u64>().unwrap_or(0),
+            Ok(count) => rows += count.parse::<u64>().unwrap_or(0),
             Err(e) if e.is_transient() => return Err(e),
-            Err(e) => wrong.push(format!("{database}.{name}: {}", e.message)),
+            Err(e) => problems.push(format!("{database}.{name}: {}", e.message)),
         }
         tables += 1;
     }
-    let detail = if wrong.is_empty() {
+    let detail = if problems.is_empty() {
         format!("CHECK TABLE found no errors in {tables} tables")
     } else {
-        wrong.join("; ")
+        problems.join("; ")
     };
     Ok(vec![
-        Check::new("check_table", wrong.is_empty(), detail),
+        Check::new("check_table", problems.is_empty(), detail),
         Check::new("row_counts", true, format!("{rows} rows can be read")),
     ])
 }
 
 /// Whether this line of the error log reports corruption or a crash.
-pub(super) fn is_alarm(line: &str) -> bool {
+pub(super) fn reports_damage(line: &str) -> bool {
     const DAMAGE: [&str; 7] = [
         "got signal",
         "Assertion failure",
@@ -60,5 +61,5 @@ pub(super) fn is_alarm(line: &str) -> bool {
         "Incorrect key file",
         "checksum mismatch",
     ];
-    DAMAGE.iter().any(|words| line.contains(words))
+    DAMAGE.iter().any(|phrase| line.contains(phrase))
 }

@@ -21,10 +21,10 @@ use std::{
     time::Duration,
 };
 
-const REPLICA: &str = "-- replica";
+const REPLICA_MARKER: &str = "-- replica";
 /// Marks a role file of MySQL until the first start is complete.
-pub(super) const FIRST: &str = "-- first start";
-const WRITABLE: &str = "SET GLOBAL read_only = OFF";
+pub(super) const FIRST_START_MARKER: &str = "-- first start";
+const ACCEPT_WRITES: &str = "SET GLOBAL read_only = OFF";
 
 pub(super) enum Role<'a> {
     Primary,
@@ -36,26 +36,26 @@ pub(super) fn file(data: &Path) -> PathBuf {
 }
 
 /// Returns a new server ID. No ID is used twice: see [`super::gtid`].
-fn new_id() -> u32 {
+fn new_server_id() -> u32 {
     rand::random::<u32>().max(2)
 }
 
 impl Role<'_> {
     /// Returns the statements that give a running server this role.
     fn statements(&self) -> Vec<String> {
-        let id = format!("SET GLOBAL server_id = {}", new_id());
+        let set_server_id = format!("SET GLOBAL server_id = {}", new_server_id());
         match self {
             Role::Primary => vec![
                 "RESET SLAVE ALL".into(),
-                id,
+                set_server_id,
                 "SET SESSION server_id = @@GLOBAL.server_id".into(),
                 // This only writes a first transaction with the new server ID, so that the position
                 // differs from that of the previous primary.
                 "FLUSH USER_RESOURCES".into(),
-                WRITABLE.into(),
+                ACCEPT_WRITES.into(),
             ],
             Role::ReplicaOf { address, port, password } => vec![
-                id,
+                set_server_id,
                 // The node has every transaction in its binary log, whether it replicated or wrote
                 // it. A new copy has no binary log yet.
                 "SET GLOBAL gtid_slave_pos = IF(@@gtid_binlog_pos = '', @@gtid_slave_pos, @@gtid_binlog_pos)".into(),
@@ -74,7 +74,7 @@ impl Role<'_> {
     pub fn first_line(&self) -> &'static str {
         match self {
             Role::Primary => "-- primary",
-            Role::ReplicaOf { .. } => REPLICA,
+            Role::ReplicaOf { .. } => REPLICA_MARKER,
         }
     }
 }
@@ -83,11 +83,11 @@ impl Role<'_> {
 pub(super) async fn write(node: &Node, data: &Path, role: &Role<'_>) -> Result<Vec<String>> {
     let statements = role.statements();
     let text = statements.iter().fold(format!("{}\n", role.first_line()), |all, s| all + s + ";\n");
-    put(node, data, text).await?;
+    write_text(node, data, text).await?;
     Ok(statements)
 }
 
-pub(super) async fn put(node: &Node, data: &Path, text: String) -> Result<()> {
+pub(super) async fn write_text(node: &Node, data: &Path, text: String) -> Result<()> {
     let spec = FileSpec { path: file(data), content: text.into_bytes(), mode: 0o600 };
     node.put_files(vec![spec]).await
 }
@@ -102,32 +102,32 @@ pub(super) async fn read(data: &Path) -> Result<String> {
 /// Writes the role file and applies the role to the running server. If the server refuses to become
 /// a primary, the old file is put back. A replica's file always stays, so that the node never
 /// starts writable again.
-pub(super) async fn take(
+pub(super) async fn assume(
     node: &Node,
     session: &mut Session,
-    doing: &str,
+    action: &str,
     role: &Role<'_>,
 ) -> Result<()> {
-    let former = read(&node.paths.data).await?;
+    let old_text = read(&node.paths.data).await?;
     let statements = write(node, &node.paths.data, role).await?;
-    let done = run(session, doing, &statements).await;
-    if matches!(role, Role::Primary) && done.as_ref().is_err_and(|e| !e.is_transient()) {
+    let result = run_statements(session, action, &statements).await;
+    if matches!(role, Role::Primary) && result.as_ref().is_err_and(|e| !e.is_transient()) {
         // After a transient error the server may have become a primary, so the new file stays then.
-        put(node, &node.paths.data, former).await?;
+        write_text(node, &node.paths.data, old_text).await?;
     }
-    done
+    result
 }
 
 /// Runs the role's statements, and kills all client sessions before writes are allowed. A session
 /// keeps the server ID that it began with. If an older one could write, the binary log would
 /// alternate between two IDs, and a copy taken then would report the promotion as its position.
-async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Result<()> {
+async fn run_statements(session: &mut Session, action: &str, statements: &[String]) -> Result<()> {
     for statement in statements {
-        if statement == WRITABLE {
+        if statement == ACCEPT_WRITES {
             wait_for_logins(session).await?;
             session.end_clients().await?;
         }
-        session.run(doing, statement).await?;
+        session.run(action, statement).await?;
     }
     Ok(())
 }
@@ -136,12 +136,12 @@ async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Resul
 async fn wait_for_logins(session: &mut Session) -> Result<()> {
     const LOGGING_IN: &str =
         "FROM information_schema.PROCESSLIST WHERE USER = 'unauthenticated user'";
-    let last = session
-        .one("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}"))
+    let last_id = session
+        .scalar("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}"))
         .await?;
-    let count_pending = format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}");
+    let count_pending = format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last_id}");
     let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(10));
-    while last != "0" && session.one("looking for clients", &count_pending).await? != "0" {
+    while last_id != "0" && session.scalar("looking for clients", &count_pending).await? != "0" {
         if !wait.tick().await {
             break;
         }
@@ -150,20 +150,20 @@ async fn wait_for_logins(session: &mut Session) -> Result<()> {
 }
 
 /// Whether the role file has this replication password.
-pub(super) fn knows(data: &Path, password: &Secret) -> bool {
+pub(super) fn has_password(data: &Path, password: &Secret) -> bool {
     files::read_to_string(file(data)).is_ok_and(|text| text.contains(&literal(password.reveal())))
 }
 
 /// Whether the role file is a replica's. `None` if it cannot be read.
 pub(super) fn is_replica(data: &Path) -> Option<bool> {
-    files::read_to_string(file(data)).ok().map(|text| text.starts_with(REPLICA))
+    files::read_to_string(file(data)).ok().map(|text| text.starts_with(REPLICA_MARKER))
 }
 
 /// Whether the data is new or copied from another node, and its first start is not complete.
 /// Galera's state transfer deletes the file, and MySQL's file says so.
 pub(super) fn is_first_start(data: &Path) -> bool {
     match files::read_to_string(file(data)) {
-        Ok(text) => text.contains(FIRST),
+        Ok(text) => text.contains(FIRST_START_MARKER),
         Err(e) => e.kind() == std::io::ErrorKind::NotFound,
     }
 }

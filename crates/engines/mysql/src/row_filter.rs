@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 
 /// No value has more characters, since no packet is larger.
-const ALL_CHARS: usize = 1 << 30;
+const MAX_VALUE_CHARS: usize = 1 << 30;
 
 impl SqlColumn for Column {
     fn name(&self) -> &str {
@@ -26,7 +26,7 @@ impl SqlColumn for Column {
     }
 
     fn compare(&self, operator: RowOperator, value: &str) -> Result<String> {
-        let left = if self.kind == "json" { as_text(self) } else { self.readable() };
+        let left = if self.kind == "json" { as_text(self) } else { self.readable_expression() };
         let hex_digits = value
             .strip_prefix("0x")
             .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
@@ -35,9 +35,9 @@ impl SqlColumn for Column {
                 "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "double"
                 | "bit" | "year",
                 _,
-            ) => number(self, value)?,
-            ("float", _) => format!("CAST({} AS FLOAT)", number(self, value)?),
-            (_, Some(digits)) if self.is_bytes() => format!("UNHEX('{digits}')"),
+            ) => number_literal(self, value)?,
+            ("float", _) => format!("CAST({} AS FLOAT)", number_literal(self, value)?),
+            (_, Some(digits)) if self.is_binary() => format!("UNHEX('{digits}')"),
             _ => literal(value),
         };
         Ok(format!("{left} {} {right}", operator.as_sql()))
@@ -49,12 +49,12 @@ impl SqlColumn for Column {
 }
 
 fn as_text(column: &Column) -> String {
-    format!("CONVERT({} USING utf8mb4)", column.beginning(ALL_CHARS))
+    format!("CONVERT({} USING utf8mb4)", column.prefix_expression(MAX_VALUE_CHARS))
 }
 
 /// Checks that the value is a number, and returns it unquoted. The server might compare a quoted
 /// one with the precision of a `DOUBLE`.
-fn number(column: &Column, value: &str) -> Result<String> {
+fn number_literal(column: &Column, value: &str) -> Result<String> {
     let is_boolean = ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word));
     if is_boolean || value.parse::<f64>().is_ok_and(f64::is_finite) {
         Ok(value.into())
@@ -90,7 +90,7 @@ pub(crate) async fn check_times(
             _ => continue,
         };
         let cast = format!("SELECT CAST({} AS {kind}) IS NULL", literal(value));
-        if session.one("checking the filter", &cast).await? != "0" {
+        if session.scalar("checking the filter", &cast).await? != "0" {
             return Err(wrong_type(column, value, expected));
         }
     }

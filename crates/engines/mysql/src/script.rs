@@ -22,11 +22,11 @@ use std::collections::{BTreeSet, VecDeque};
 /// These settings change what a statement means or returns.
 const CLIENT_SETTINGS: [&str; 3] = [SQL_MODE, TIME_ZONE, "group_concat_max_len"];
 /// A statement that begins with one of these may have semicolons in its body.
-const COMPOUND: [&str; 9] =
+const COMPOUND_KEYWORDS: [&str; 9] =
     ["CREATE", "ALTER", "BEGIN", "IF", "CASE", "FOR", "WHILE", "LOOP", "REPEAT"];
 const MAX_BODY_STATEMENTS: usize = 1000;
 const PARSE_ERROR: u16 = 1064;
-const DOING: &str = "running the script";
+const ACTION: &str = "running the script";
 
 #[async_trait]
 impl ScriptRunner for MariaDb {
@@ -47,34 +47,35 @@ impl ScriptRunner for MariaDb {
 /// statement that changes a definition ends the transaction, but the caller discards the data after
 /// an error anyway.
 async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, BTreeSet<String>)> {
-    let mut session = connect::user(node, &session_settings(node, masking)?).await?.patient();
-    let own = node.plan.accounts.user.database.clone().unwrap_or_default();
-    if !own.is_empty() {
-        session.run("opening its database", &format!("USE {}", ident(&own))).await?;
+    let mut session =
+        connect::user(node, &session_settings(node, masking)?).await?.with_long_timeout();
+    let default_database = node.plan.accounts.user.database.clone().unwrap_or_default();
+    if !default_database.is_empty() {
+        session.run("opening its database", &format!("USE {}", ident(&default_database))).await?;
     }
-    let modes = session.one(DOING, "SELECT @@sql_mode").await?;
+    let modes = session.scalar(ACTION, "SELECT @@sql_mode").await?;
     let mut rest = split(&masking.script, !modes.contains("NO_BACKSLASH_ESCAPES"))?;
-    let mut current = own.clone();
-    let mut selected = BTreeSet::from([own.clone()]);
+    let mut current = default_database.clone();
+    let mut selected = BTreeSet::from([default_database.clone()]);
     let mut targets = BTreeSet::new();
     let mut changes = vec![];
     let mut transaction = OpenTransaction::default();
     while let Some(mut statement) = rest.pop_front() {
         transaction.check(&statement)?;
-        complete(&mut session, &mut statement, &mut rest).await?;
+        join_compound_statement(&mut session, &mut statement, &mut rest).await?;
         let rows = execute(node, &mut session, &statement).await?;
         transaction.record(&statement, rows);
         if statement.keyword == "USE" {
-            current = session.one(DOING, "SELECT DATABASE()").await?;
+            current = session.scalar(ACTION, "SELECT DATABASE()").await?;
             selected.insert(current.clone());
         }
-        targets.extend(target(&statement, rows, &current));
+        targets.extend(target_database(&statement, rows, &current));
         changes.extend(statement.change(rows));
     }
     session.run("committing the script", "COMMIT").await?;
     // A script that works nowhere fails later, unless its owner wants the data as it is.
     if targets.is_empty() {
-        targets.insert(own);
+        targets.insert(default_database);
     }
     Ok((changes, &targets & &selected))
 }
@@ -82,9 +83,11 @@ async fn run_script(node: &Node, masking: &Masking) -> Result<(Vec<RowChange>, B
 /// Returns the `SET` statement for the script's session. It applies the source's settings, which
 /// the isolated instance lacks.
 fn session_settings(node: &Node, masking: &Masking) -> Result<String> {
-    let all = parameters::wanted((dialect(node).parameters)(), &masking.source_settings)?;
-    let chosen =
-        all.iter().filter(|setting| setting.is_chosen && CLIENT_SETTINGS.contains(&setting.name));
+    let settings =
+        parameters::wanted_settings((dialect(node).parameters)(), &masking.source_settings)?;
+    let chosen = settings
+        .iter()
+        .filter(|setting| setting.is_chosen && CLIENT_SETTINGS.contains(&setting.name));
     let mut assignments = vec!["autocommit = 0".to_string()];
     assignments.extend(chosen.map(|setting| setting.assignment(&setting.value)));
     Ok(format!("SET SESSION {}", assignments.join(", ")))
@@ -110,28 +113,28 @@ fn split(script: &str, backslash_escapes: bool) -> Result<VecDeque<Statement>> {
         }
     }
     if splitter.is_unfinished() {
-        let sentence = format!(
+        let message = format!(
             "the script cannot run: the statement in line {first_line} has no end; close its quotes and comments"
         );
-        return Err(Error::failed(ErrorCode::ScriptFailed, sentence).with_field("script"));
+        return Err(Error::failed(ErrorCode::ScriptFailed, message).with_field("script"));
     }
     Ok(statements)
 }
 
 /// Joins what was split inside the body of a routine or block. Only the server's parser knows where
 /// such a body ends, and `PREPARE` asks it without running anything.
-async fn complete(
+async fn join_compound_statement(
     session: &mut Session,
     statement: &mut Statement,
     rest: &mut VecDeque<Statement>,
 ) -> Result<()> {
-    if !COMPOUND.contains(&statement.keyword.as_str()) {
+    if !COMPOUND_KEYWORDS.contains(&statement.keyword.as_str()) {
         return Ok(());
     }
     for _ in 0..MAX_BODY_STATEMENTS {
         let text = hex::encode(&statement.sql);
         session
-            .run(DOING, &format!("SET @mainstay_sql = CONVERT(X'{text}' USING utf8mb4)"))
+            .run(ACTION, &format!("SET @mainstay_sql = CONVERT(X'{text}' USING utf8mb4)"))
             .await?;
         let parsed = session.try_rows("PREPARE mainstay_sql FROM @mainstay_sql").await;
         if !parsed.is_err_and(|e| matches!(connect::server_error(&e), Some((PARSE_ERROR, _)))) {
@@ -156,12 +159,12 @@ async fn execute(node: &Node, session: &mut Session, statement: &Statement) -> R
             format!(
                 "the script failed in line {}, so the copied data is not used: {}",
                 statement.line,
-                connect::words(&e)
+                connect::error_message(&e)
             ),
         ),
         _ => Error::unavailable(
             ErrorCode::EngineLost,
-            format!("the connection was lost while the script ran: {}", connect::words(&e)),
+            format!("the connection was lost while the script ran: {}", connect::error_message(&e)),
         ),
     })?;
     match before {
@@ -184,7 +187,7 @@ async fn written_rows(node: &Node, session: &mut Session) -> Result<u64> {
 
 /// Returns the database of the first table or routine that the statement works on. A statement that
 /// only reads or prepares has none, so that a preamble cannot make a database count as masked.
-fn target(statement: &Statement, rows: u64, current: &str) -> Option<String> {
+fn target_database(statement: &Statement, rows: u64, current: &str) -> Option<String> {
     const BEFORE_NAME: &str = "UPDATE INSERT REPLACE TRUNCATE CALL ALTER DROP LOW_PRIORITY IGNORE \
                                INTO FROM TABLE IF EXISTS";
     let code = without_comments(&statement.sql).join(";");
@@ -227,14 +230,15 @@ fn split_name(text: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{split, target};
+    use super::{split, target_database};
 
     #[test]
     fn statements_are_found_with_their_lines() {
         let script =
             "-- use notes;\nuse Shop;\n/* USE old; */ UPDATE t\nSET a = '; use x'; # use y;\nDO 1";
         let found = split(script, true).unwrap();
-        let found: Vec<_> = found.iter().map(|one| (one.line, one.keyword.as_str())).collect();
+        let found: Vec<_> =
+            found.iter().map(|statement| (statement.line, statement.keyword.as_str())).collect();
         assert_eq!(found, [(2, "USE"), (3, "UPDATE"), (5, "DO")]);
     }
 
@@ -257,7 +261,7 @@ mod tests {
             ("SET foreign_key_checks = 0", None),
         ] {
             let statements = split(sql, true).unwrap();
-            assert_eq!(target(&statements[0], 0, "app").as_deref(), database, "{sql}");
+            assert_eq!(target_database(&statements[0], 0, "app").as_deref(), database, "{sql}");
         }
     }
 }

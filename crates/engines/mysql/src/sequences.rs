@@ -2,7 +2,7 @@
 
 use crate::{
     connect::{Session, ident, literal},
-    databases::{OF_USERS, for_sizes},
+    databases::{NOT_SYSTEM_DATABASE, statistics_session},
     dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -13,11 +13,11 @@ use mainstay_model::{
 };
 use std::collections::{BTreeMap, HashMap};
 
-const DOING: &str = "reading the auto-increment counters";
+const ACTION: &str = "reading the auto-increment counters";
 const COLUMN_ADVICE: &str =
     "change the column to BIGINT with ALTER TABLE, which rewrites the table";
 const SEQUENCE_ADVICE: &str = "raise its MAXVALUE with ALTER SEQUENCE";
-const TABLES_A_STATEMENT: usize = 500;
+const TABLES_PER_STATEMENT: usize = 500;
 
 /// InnoDB has the counters of the tables that are open, under the names of their files. For a
 /// sequence it has the number of changes.
@@ -31,19 +31,21 @@ const ACTIVITY_IN_MYSQL: &str = "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT
 /// Returns the counter that is nearest to its maximum. Reading a counter opens its table, so only
 /// the tables that are due according to `cache` are read.
 pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
-    let mut session = for_sizes(node).await?.patient();
+    let mut session = statistics_session(node).await?.with_long_timeout();
     let is_mariadb = matches!(dialect(node).vendor, Vendor::MariaDb);
-    if !is_mariadb && session.one(DOING, "SELECT @@performance_schema").await? != "1" {
+    if !is_mariadb && session.scalar(ACTION, "SELECT @@performance_schema").await? != "1" {
         *cache = SequenceCache::default();
     }
-    let activity =
-        activity(&mut session, if is_mariadb { ACTIVITY_IN_MARIADB } else { ACTIVITY_IN_MYSQL })
-            .await?;
-    let all = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA {OF_USERS}"
+    let activity = read_activity(
+        &mut session,
+        if is_mariadb { ACTIVITY_IN_MARIADB } else { ACTIVITY_IN_MYSQL },
+    )
+    .await?;
+    let tables_query = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE}"
     );
     let mut due: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for row in session.rows(DOING, &all).await? {
+    for row in session.rows(ACTION, &tables_query).await? {
         let Ok([Some(database), Some(table)]) = <[_; 2]>::try_from(row) else { continue };
         let key = cache_key(&database, &table);
         if cache.mark_and_check_due(&key, activity.get(&key).copied()) {
@@ -51,7 +53,7 @@ pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Op
         }
     }
     for (database, tables) in &due {
-        for batch in tables.chunks(TABLES_A_STATEMENT) {
+        for batch in tables.chunks(TABLES_PER_STATEMENT) {
             let mut counters = read_counters(&mut session, database, batch).await?;
             for table in batch {
                 let key = cache_key(database, table);
@@ -70,14 +72,14 @@ fn cache_key(database: &str, table: &str) -> String {
 }
 
 /// Reads a number for each table that changes when its counter may have changed.
-async fn activity(session: &mut Session, statement: &str) -> Result<HashMap<String, u64>> {
+async fn read_activity(session: &mut Session, statement: &str) -> Result<HashMap<String, u64>> {
     let entry = |row: Vec<Option<String>>| {
         let Ok([Some(database), Some(table), Some(number)]) = <[_; 3]>::try_from(row) else {
             return None;
         };
         Some((cache_key(&database, &table), number.parse::<u64>().ok()?))
     };
-    Ok(session.rows(DOING, statement).await?.into_iter().filter_map(entry).collect())
+    Ok(session.rows(ACTION, statement).await?.into_iter().filter_map(entry).collect())
 }
 
 #[derive(Default)]
@@ -94,24 +96,24 @@ async fn read_counters(
     tables: &[String],
 ) -> Result<HashMap<String, Counter>> {
     let names: Vec<String> = tables.iter().map(|table| literal(table)).collect();
-    let chosen =
+    let table_filter =
         format!("TABLE_SCHEMA = {} AND TABLE_NAME IN ({})", literal(database), names.join(", "));
     let values = format!(
         "SELECT TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES
-          WHERE {chosen} AND (AUTO_INCREMENT > 0 OR TABLE_TYPE = 'SEQUENCE')"
+          WHERE {table_filter} AND (AUTO_INCREMENT > 0 OR TABLE_TYPE = 'SEQUENCE')"
     );
     let mut counters: HashMap<String, Counter> = HashMap::new();
-    for row in session.rows(DOING, &values).await? {
+    for row in session.rows(ACTION, &values).await? {
         let Ok([Some(table), next]) = <[_; 2]>::try_from(row) else { continue };
         let next = next.and_then(|next| next.parse::<u64>().ok());
         let limit =
-            if next.is_none() { of_sequence(session, database, &table).await? } else { None };
+            if next.is_none() { sequence_usage(session, database, &table).await? } else { None };
         counters.insert(table, Counter { next, limit });
     }
     let columns = format!(
-        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE {chosen} AND EXTRA LIKE '%auto_increment%'"
+        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE {table_filter} AND EXTRA LIKE '%auto_increment%'"
     );
-    for row in session.rows(DOING, &columns).await? {
+    for row in session.rows(ACTION, &columns).await? {
         let Ok([Some(table), Some(column), Some(kind)]) = <[_; 3]>::try_from(row) else { continue };
         let Some(counter) = counters.get_mut(&table) else { continue };
         let Some((next, max)) = counter.next.filter(|next| *next > 1).zip(highest_value(&kind))
@@ -131,7 +133,7 @@ async fn read_counters(
 }
 
 /// Returns how much of a sequence is used. `None` for one that cycles.
-async fn of_sequence(
+async fn sequence_usage(
     session: &mut Session,
     database: &str,
     name: &str,
@@ -141,7 +143,7 @@ async fn of_sequence(
         ident(database),
         ident(name)
     );
-    let cells = session.rows(DOING, &state).await?.concat();
+    let cells = session.rows(ACTION, &state).await?.concat();
     let numbers: Vec<i128> =
         cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
     let [not_cached, min, max, increment, cached] = numbers[..] else { return Ok(None) };

@@ -11,28 +11,29 @@ use std::collections::BTreeMap;
 const MB: u64 = 1 << 20;
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
 /// The monitoring settings that are recommended for every size: name, value and reason.
-const WATCHING: [(&str, &str, &str); 3] = [
+const MONITORING: [(&str, &str, &str); 3] = [
     ("performance_schema", "on", "to show top queries and who blocks whom"),
     ("slow_query_log", "on", "to find slow queries in the log"),
     ("long_query_time", "1", "to find slow queries in the log"),
 ];
 
 /// The parameter that sets the size of the redo log, and the reason to recommend a larger one.
-pub(super) struct Log {
+pub(super) struct RedoLog {
     pub name: &'static str,
-    pub why: &'static str,
+    pub reason: &'static str,
 }
 
-pub(super) const MARIADB: Log =
-    Log { name: "innodb_log_file_size", why: "for backups while many changes are written" };
+pub(super) const MARIADB: RedoLog =
+    RedoLog { name: "innodb_log_file_size", reason: "for backups while many changes are written" };
 
-pub(super) fn needs(
-    log: &Log,
-    all: &[Parameter],
+pub(super) fn resource_needs(
+    log: &RedoLog,
+    parameters: &[Parameter],
     settings: &BTreeMap<String, String>,
 ) -> Vec<ResourceNeed> {
-    let default = |name: &str| all.iter().find(|p| p.name == name).map(|p| p.default.clone());
-    let one = |name: &'static str, resource| {
+    let default =
+        |name: &str| parameters.iter().find(|p| p.name == name).map(|p| p.default.clone());
+    let need = |name: &'static str, resource| {
         let bytes = settings
             .get(name)
             .cloned()
@@ -40,7 +41,7 @@ pub(super) fn needs(
             .and_then(|value| parse_size(&value))?;
         Some(ResourceNeed { bytes, resource, settings: vec![name] })
     };
-    [one(BUFFER_POOL, Resource::Memory), one(log.name, Resource::Disk)]
+    [need(BUFFER_POOL, Resource::Memory), need(log.name, Resource::Disk)]
         .into_iter()
         .flatten()
         .collect()
@@ -50,28 +51,28 @@ pub(super) fn needs(
 /// backups need the rest. The redo log grows with the share too: a backup fails if the server
 /// overwrites the log before the storage has taken it.
 pub(super) fn recommended(
-    log: &Log,
+    log: &RedoLog,
     defaults: &[Parameter],
     share: &ResourceShare,
 ) -> Vec<RecommendedSetting> {
-    let whole = |bytes: u64| bytes / (128 * MB) * (128 * MB);
-    let pages = whole(share.memory_bytes / 2).max(128 * MB);
-    let log_bytes = whole((share.memory_bytes / 8).min(share.disk_bytes / 20)).min(1024 * MB);
+    let round_down = |bytes: u64| bytes / (128 * MB) * (128 * MB);
+    let pool_bytes = round_down(share.memory_bytes / 2).max(128 * MB);
+    let log_bytes = round_down((share.memory_bytes / 8).min(share.disk_bytes / 20)).min(1024 * MB);
     let reason = format!(
         "half of the {} of memory available to one node here",
         approximate_size(share.memory_bytes)
     );
-    let chosen = [(BUFFER_POOL, pages, reason), (log.name, log_bytes, log.why.to_string())];
+    let chosen = [(BUFFER_POOL, pool_bytes, reason), (log.name, log_bytes, log.reason.to_string())];
     let exceeds_default = |name: &str, bytes: u64| {
         defaults.iter().any(|p| p.name == name && parse_size(&p.default) < Some(bytes))
     };
     let chosen = chosen.into_iter().filter(|(name, bytes, _)| exceeds_default(name, *bytes));
-    let watching = WATCHING
+    let monitoring = MONITORING
         .into_iter()
         .filter(|(name, value, _)| defaults.iter().any(|p| p.name == *name && p.default != *value));
-    let watching = watching.map(|(name, value, reason)| (name, value.into(), reason.into()));
+    let monitoring = monitoring.map(|(name, value, reason)| (name, value.into(), reason.into()));
     let all =
-        chosen.map(|(name, bytes, reason)| (name, format_size(bytes), reason)).chain(watching);
+        chosen.map(|(name, bytes, reason)| (name, format_size(bytes), reason)).chain(monitoring);
     all.map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
         .collect()
 }
@@ -87,13 +88,13 @@ pub(super) fn memory_to_prepare(settings: &BTreeMap<String, String>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::parameters::{all, rows},
+        super::parameters::{describe, rows},
         *,
     };
 
     #[test]
     fn a_server_leaves_room_for_others() {
-        let all = all(rows());
+        let all = describe(rows());
         let chosen = recommended(
             &MARIADB,
             &all,
@@ -101,7 +102,11 @@ mod tests {
         );
         let named: Vec<_> = chosen.iter().map(|r| (r.name.as_str(), r.value.as_str())).collect();
         assert_eq!(named[..2], [(BUFFER_POOL, "2GB"), (MARIADB.name, "512MB")]);
-        let needs = needs(&MARIADB, &all, &chosen.into_iter().map(|r| (r.name, r.value)).collect());
+        let needs = resource_needs(
+            &MARIADB,
+            &all,
+            &chosen.into_iter().map(|r| (r.name, r.value)).collect(),
+        );
         assert_eq!(
             (needs[0].bytes, needs[0].resource, needs[1].bytes),
             (2 << 30, Resource::Memory, 512 * MB)

@@ -10,7 +10,7 @@ pub(crate) struct Splitter {
     /// False with the SQL mode `NO_BACKSLASH_ESCAPES`.
     pub backslash_escapes: bool,
     statement: Vec<u8>,
-    place: LexerState,
+    state: LexerState,
     /// Whether the console's lines had more than whitespace and comments since the last delimiter.
     has_code: bool,
 }
@@ -40,7 +40,7 @@ impl Default for Splitter {
             delimiter: b";".to_vec(),
             backslash_escapes: true,
             statement: vec![],
-            place: LexerState::Plain,
+            state: LexerState::Plain,
             has_code: false,
         }
     }
@@ -52,15 +52,15 @@ impl Splitter {
     }
 
     pub fn is_in_quotes(&self) -> bool {
-        matches!(self.place, LexerState::Quote(_))
+        matches!(self.state, LexerState::Quote(_))
     }
 
     pub fn is_in_comment(&self) -> bool {
-        self.place == LexerState::Comment
+        self.state == LexerState::Comment
     }
 
     pub fn is_unfinished(&self) -> bool {
-        self.has_code || self.place != LexerState::Plain
+        self.has_code || self.state != LexerState::Plain
     }
 
     pub fn len(&self) -> usize {
@@ -76,11 +76,11 @@ impl Splitter {
     }
 
     pub fn open_comment(&mut self) {
-        self.place = LexerState::Comment;
+        self.state = LexerState::Comment;
     }
 
     /// Appends these bytes to the current statement.
-    pub fn go_on(&mut self, text: &[u8]) {
+    pub fn append(&mut self, text: &[u8]) {
         self.statement.extend_from_slice(text);
     }
 
@@ -91,7 +91,7 @@ impl Splitter {
     /// Takes the last statement of a dump, which lacks its delimiter. `None` if a quote or a
     /// comment is still open.
     pub fn rest(&mut self) -> Option<Vec<u8>> {
-        (self.place == LexerState::Plain).then(|| std::mem::take(&mut self.statement))
+        (self.state == LexerState::Plain).then(|| std::mem::take(&mut self.statement))
     }
 
     /// Reads one line of the console, and returns the statements that it completes. It refuses
@@ -99,18 +99,18 @@ impl Splitter {
     pub fn line(&mut self, line: &str) -> Vec<String> {
         let mut words = line.split_whitespace();
         if !self.is_unfinished()
-            && words.next().is_some_and(|w| w.eq_ignore_ascii_case("delimiter"))
+            && words.next().is_some_and(|word| word.eq_ignore_ascii_case("delimiter"))
         {
             self.delimiter = words.next().unwrap_or(";").into();
             return vec![];
         }
-        let mut whole = Vec::new();
+        let mut statements = Vec::new();
         let mut at = 0;
         while at < line.len() {
             let rest = &line.as_bytes()[at..];
             let (span, length) = self.console_span(rest);
             if span == Span::Delimiter {
-                whole.extend(
+                statements.extend(
                     self.has_code
                         .then(|| String::from_utf8_lossy(&self.statement).trim().to_string()),
                 );
@@ -121,15 +121,15 @@ impl Splitter {
                     .get(at..)
                     .is_some_and(|text| text.starts_with(|c: char| !c.is_whitespace()));
                 self.has_code |= is_visible && matches!(span, Span::Plain | Span::Quoted);
-                self.go_on(&rest[..length]);
+                self.append(&rest[..length]);
             }
             at += length;
         }
-        self.go_on(b"\n");
+        self.append(b"\n");
         if !self.is_unfinished() {
             self.clear();
         }
-        whole
+        statements
     }
 
     /// Reads the next span like [`Splitter::span`], except that no statement ends between `/*!` and
@@ -147,16 +147,16 @@ impl Splitter {
     /// Reads the next span from the rest of a line, which is not empty and has no line end. Returns
     /// its kind and its length.
     pub fn span(&mut self, rest: &[u8]) -> (Span, usize) {
-        match (self.place, rest) {
-            (LexerState::Comment, _) => (Span::Comment, self.comment(rest)),
-            (LexerState::Quote(quote), _) => (Span::Quoted, self.quoted(quote, rest)),
+        match (self.state, rest) {
+            (LexerState::Comment, _) => (Span::Comment, self.comment_length(rest)),
+            (LexerState::Quote(quote), _) => (Span::Quoted, self.quoted_length(quote, rest)),
             (_, [first, ..])
                 if *first == self.delimiter[0] && rest.starts_with(&self.delimiter) =>
             {
                 (Span::Delimiter, self.delimiter.len())
             }
             (_, [quote @ (b'\'' | b'"' | b'`'), ..]) => {
-                self.place = LexerState::Quote(*quote);
+                self.state = LexerState::Quote(*quote);
                 (Span::Quoted, 1)
             }
             (_, [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r', ..]) => {
@@ -171,20 +171,20 @@ impl Splitter {
     }
 
     /// Returns how many bytes belong to the open block comment.
-    fn comment(&mut self, rest: &[u8]) -> usize {
+    fn comment_length(&mut self, rest: &[u8]) -> usize {
         let Some(end) = rest.windows(2).position(|pair| pair == b"*/") else { return rest.len() };
-        self.place = LexerState::Plain;
+        self.state = LexerState::Plain;
         end + 2
     }
 
     /// Returns how many bytes belong to the open quote. A doubled quote is read as the end of one
     /// string and the start of another, which has the same effect.
-    fn quoted(&mut self, quote: u8, rest: &[u8]) -> usize {
+    fn quoted_length(&mut self, quote: u8, rest: &[u8]) -> usize {
         let escapes = self.backslash_escapes && quote != b'`';
         match rest.iter().position(|byte| *byte == quote || escapes && *byte == b'\\') {
             None => rest.len(),
             Some(at) if rest[at] == quote => {
-                self.place = LexerState::Plain;
+                self.state = LexerState::Plain;
                 at + 1
             }
             // A backslash may be the last byte of its line.
@@ -203,12 +203,12 @@ pub(crate) fn without_comments(text: &str) -> Vec<String> {
             let (span, length) = splitter.span(rest);
             match span {
                 Span::Delimiter => statements.push(splitter.take()),
-                Span::Comment | Span::LineComment => splitter.go_on(b" "),
-                Span::Quoted | Span::Plain => splitter.go_on(&rest[..length]),
+                Span::Comment | Span::LineComment => splitter.append(b" "),
+                Span::Quoted | Span::Plain => splitter.append(&rest[..length]),
             }
             rest = &rest[length..];
         }
-        splitter.go_on(b"\n");
+        splitter.append(b"\n");
     }
     statements.push(splitter.take());
     statements.iter().map(|statement| String::from_utf8_lossy(statement).into_owned()).collect()
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn delimiters_inside_are_none() {
-        for one in [
+        for statement in [
             "select ';', 'a\\';', \"b;\"\"\"",
             "select 1 -- ;",
             "select 1 # ;",
@@ -251,7 +251,11 @@ mod tests {
             "select `a;b`",
             "/*! set @a = 1 */",
         ] {
-            assert_eq!(split(&format!("{one}\n;")), (vec![one.to_string()], false), "{one}");
+            assert_eq!(
+                split(&format!("{statement}\n;")),
+                (vec![statement.to_string()], false),
+                "{statement}"
+            );
         }
         for open in ["select 'a;", "select \"a;", "select `a;", "select /* ;", "select"] {
             assert_eq!(split(open), (vec![], true), "{open}");
@@ -260,7 +264,7 @@ mod tests {
 
     #[test]
     fn the_console_passes_on_what_was_typed() {
-        for one in [
+        for statement in [
             "/* é; */ select 'a\\\n\\é;'",
             "/*! do 1; do 2 */",
             "select 1 \\G",
@@ -269,7 +273,11 @@ mod tests {
             "--a",
             "do --\tit's\n1",
         ] {
-            assert_eq!(split(&format!("{one};")), (vec![one.to_string()], false), "{one}");
+            assert_eq!(
+                split(&format!("{statement};")),
+                (vec![statement.to_string()], false),
+                "{statement}"
+            );
         }
         assert_eq!(split("\u{a0}/* a\n*/;"), (vec![], false));
         assert_eq!(

@@ -4,7 +4,7 @@
 use crate::{
     connect::{Session, by_name},
     dialect::{Vendor, dialect},
-    parameters::Line,
+    parameters::ConfigLine,
 };
 use mainstay_drivers::{
     disk_limits::round_down_to_step,
@@ -12,11 +12,11 @@ use mainstay_drivers::{
 };
 
 const RELAY_LIMIT: &str = "relay_log_space_limit";
-const LEAST_RELAY_BYTES: u64 = 64 << 20;
-const MOST_RELAY_FILE_BYTES: u64 = 256 << 20;
+const MIN_RELAY_BYTES: u64 = 64 << 20;
+const MAX_RELAY_FILE_BYTES: u64 = 256 << 20;
 
 /// Returns the limits as configuration lines. They follow the size of the disk, not its free space.
-pub(super) fn lines(node: &Node) -> Vec<Line> {
+pub(super) fn lines(node: &Node) -> Vec<ConfigLine> {
     let Some(disk) = node.paths.data.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok())
     else {
         return vec![];
@@ -40,16 +40,15 @@ pub(super) async fn lacks_relay_limit(node: &Node, session: &mut Session) -> sql
     Ok(is_unlimited && lines(node).iter().any(|(name, _)| *name == RELAY_LIMIT))
 }
 
-fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Line> {
+fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<ConfigLine> {
     let mut lines = vec![];
     if disk_bytes == 0 {
         return lines;
     }
     if !is_multi_primary {
-        let relay_bytes = round_down_to_step(disk_bytes / 10).max(LEAST_RELAY_BYTES);
+        let relay_bytes = round_down_to_step(disk_bytes / 10).max(MIN_RELAY_BYTES);
         lines.push((RELAY_LIMIT, relay_bytes.to_string()));
-        lines
-            .push(("max_relay_log_size", (relay_bytes / 4).min(MOST_RELAY_FILE_BYTES).to_string()));
+        lines.push(("max_relay_log_size", (relay_bytes / 4).min(MAX_RELAY_FILE_BYTES).to_string()));
     }
     // MySQL has temporary tables in files of each session, for which there is no limit.
     if vendor == Vendor::MariaDb {

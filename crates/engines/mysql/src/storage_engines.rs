@@ -20,40 +20,44 @@ use mainstay_model::{
 };
 
 /// Lists the tables as `shop.log (MyISAM)`. Views have no engine. `filter` is an SQL condition.
-async fn unreplicated(node: &Node, session: &mut Session, filter: &str) -> Result<Vec<String>> {
+async fn unreplicated_tables(
+    node: &Node,
+    session: &mut Session,
+    filter: &str,
+) -> Result<Vec<String>> {
     let harmless = match dialect(node).vendor {
         Vendor::MariaDb => "'InnoDB', 'BLACKHOLE', 'FEDERATED'",
         // MySQL refuses rows for a MEMORY table, and backs up its definition.
         Vendor::MySql => "'InnoDB', 'BLACKHOLE', 'FEDERATED', 'MEMORY'",
     };
-    let question = format!(
+    let query = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
           WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
             AND ENGINE NOT IN ({harmless}) AND {filter} ORDER BY 1, 2"
     );
-    let rows = session.rows("looking for tables that are not replicated", &question).await?;
-    let named = rows.iter().filter_map(|row| match row.as_slice() {
+    let rows = session.rows("looking for tables that are not replicated", &query).await?;
+    let tables = rows.iter().filter_map(|row| match row.as_slice() {
         [Some(database), Some(name), Some(engine)] => Some(format!("{database}.{name} ({engine})")),
         _ => None,
     });
-    Ok(named.collect())
+    Ok(tables.collect())
 }
 
 /// Describes the rows that only `leaving` has. If that is another node, `node` knows its tables but
 /// not their rows, so any such table is an error.
 pub(super) async fn sole_rows(node: &Node, leaving: &ClusterPeer) -> Result<Option<String>> {
     // A MEMORY table is emptied at each stop anyway. Only MyISAM and Aria count their rows exactly.
-    const LASTING: &str = "ENGINE <> 'MEMORY'";
+    const PERSISTENT: &str = "ENGINE <> 'MEMORY'";
     const WITH_ROWS: &str =
         "ENGINE <> 'MEMORY' AND NOT (ENGINE IN ('MyISAM', 'Aria') AND TABLE_ROWS <=> 0)";
-    let is_own = leaving.name == node.plan.name;
-    let filter = if is_own { WITH_ROWS } else { LASTING };
-    let tables = unreplicated(node, &mut admin(node).await?, filter).await?;
+    let is_local = leaving.name == node.plan.name;
+    let filter = if is_local { WITH_ROWS } else { PERSISTENT };
+    let tables = unreplicated_tables(node, &mut admin(node).await?, filter).await?;
     if tables.is_empty() {
         return Ok(None);
     }
     let rows = format!("rows of {}, which are not replicated", first_few(&tables));
-    if is_own {
+    if is_local {
         return Ok(Some(rows));
     }
     Err(Error::conflict(ErrorCode::CoverageUnknown, format!("it may have {rows}")))
@@ -64,12 +68,12 @@ pub(super) async fn warning(node: &Node, session: &mut Session) -> Result<Option
     if node.plan.peers.is_none() {
         return Ok(None);
     }
-    let tables = unreplicated(node, session, "TRUE").await?;
+    let tables = unreplicated_tables(node, session, "TRUE").await?;
     if tables.is_empty() {
         return Ok(None);
     }
     let tables = first_few(&tables);
-    let sentence = match dialect(node).vendor {
+    let message = match dialect(node).vendor {
         // `ALTER TABLE` would convert different rows on each node.
         Vendor::MariaDb => format!(
             "the rows of {tables} are not replicated, and are lost with the node that wrote them; \
@@ -80,5 +84,5 @@ pub(super) async fn warning(node: &Node, session: &mut Session) -> Result<Option
              convert each with ALTER TABLE ... ENGINE = InnoDB, or drop it"
         ),
     };
-    Ok(Some(EngineWarning { kind: EngineWarningKind::TooFewCopies, sentence }))
+    Ok(Some(EngineWarning { kind: EngineWarningKind::TooFewCopies, sentence: message }))
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 pub(super) const MAGIC: &[u8] = b"XBSTCK01";
 /// The length of a chunk's header: magic number, flags, type, and the length of the path.
-const HEAD: usize = 14;
+const HEADER_BYTES: usize = 14;
 /// A longer path means that the stream is damaged.
-const LONGEST: usize = 4096;
+const MAX_PATH_BYTES: usize = 4096;
 
 /// The parts of a chunk that are not content.
 #[derive(Clone, Copy)]
 enum ChunkField {
-    Head,
+    Header,
     Path(u8),
     Sizes,
     Offset,
@@ -23,15 +23,15 @@ enum ChunkField {
 /// An incremental parser of the stream's chunks that skips their content.
 pub(super) struct StreamFiles {
     /// The field that is being read.
-    part: ChunkField,
+    field: ChunkField,
     /// The length of that field.
-    length: usize,
+    field_length: usize,
     /// The bytes of that field that have arrived.
-    read: Vec<u8>,
+    field_bytes: Vec<u8>,
     /// How many bytes of content come before that field.
-    content: u64,
+    content_to_skip: u64,
     /// The type and path of the last chunk.
-    last: (u8, String),
+    last_chunk: (u8, String),
     has_definitions: bool,
     tables: BTreeSet<String>,
 }
@@ -39,11 +39,11 @@ pub(super) struct StreamFiles {
 impl StreamFiles {
     pub fn new() -> StreamFiles {
         StreamFiles {
-            part: ChunkField::Head,
-            length: HEAD,
-            read: vec![],
-            content: 0,
-            last: (0, String::new()),
+            field: ChunkField::Header,
+            field_length: HEADER_BYTES,
+            field_bytes: vec![],
+            content_to_skip: 0,
+            last_chunk: (0, String::new()),
             has_definitions: false,
             tables: BTreeSet::new(),
         }
@@ -58,21 +58,22 @@ impl StreamFiles {
 
     /// Parses bytes up to the end of a chunk that renames a file, and returns how many those were.
     /// `None` if it has parsed all bytes without finding such a chunk.
-    pub fn pass_until_renamed(&mut self, all: &[u8]) -> Option<usize> {
-        let mut bytes = all;
+    pub fn pass_until_renamed(&mut self, input: &[u8]) -> Option<usize> {
+        let mut bytes = input;
         loop {
-            let skipped = bytes.len().min(usize::try_from(self.content).unwrap_or(usize::MAX));
-            self.content -= skipped as u64;
-            let taken = bytes.len().min(skipped + self.length - self.read.len());
-            self.read.extend_from_slice(&bytes[skipped..taken]);
+            let skipped =
+                bytes.len().min(usize::try_from(self.content_to_skip).unwrap_or(usize::MAX));
+            self.content_to_skip -= skipped as u64;
+            let taken = bytes.len().min(skipped + self.field_length - self.field_bytes.len());
+            self.field_bytes.extend_from_slice(&bytes[skipped..taken]);
             bytes = &bytes[taken..];
-            if self.content > 0 || self.read.len() < self.length {
+            if self.content_to_skip > 0 || self.field_bytes.len() < self.field_length {
                 return None;
             }
-            let is_renamed = matches!(self.part, ChunkField::NewPath);
-            self.end_part();
+            let is_renamed = matches!(self.field, ChunkField::NewPath);
+            self.end_field();
             if is_renamed {
-                return Some(all.len() - bytes.len());
+                return Some(input.len() - bytes.len());
             }
         }
     }
@@ -84,7 +85,8 @@ impl StreamFiles {
 
     /// Returns the path of the file whose end marker is the last thing in the stream so far.
     pub fn ended_with(&self) -> Option<&str> {
-        (self.read.is_empty() && self.last.0 == b'E').then_some(self.last.1.as_str())
+        (self.field_bytes.is_empty() && self.last_chunk.0 == b'E')
+            .then_some(self.last_chunk.1.as_str())
     }
 
     /// Returns the MyISAM and Aria tables in the stream, by their file names: `shop/my@0020table`.
@@ -92,63 +94,69 @@ impl StreamFiles {
         &self.tables
     }
 
-    fn end_part(&mut self) {
-        let read = std::mem::take(&mut self.read);
-        let path = || String::from_utf8_lossy(&read).trim_start_matches("./").to_string();
-        let (next_field, length) = match self.part {
-            ChunkField::Head if read.starts_with(MAGIC) && number(&read[10..]) <= LONGEST => {
-                (ChunkField::Path(read[9]), number(&read[10..]))
+    fn end_field(&mut self) {
+        let field_bytes = std::mem::take(&mut self.field_bytes);
+        let path = || String::from_utf8_lossy(&field_bytes).trim_start_matches("./").to_string();
+        let (next_field, length) = match self.field {
+            ChunkField::Header
+                if field_bytes.starts_with(MAGIC)
+                    && read_length(&field_bytes[10..]) <= MAX_PATH_BYTES =>
+            {
+                (ChunkField::Path(field_bytes[9]), read_length(&field_bytes[10..]))
             }
-            ChunkField::Head => {
+            ChunkField::Header => {
                 // The stream is damaged, so all the rest is skipped.
-                self.content = u64::MAX;
-                (ChunkField::Head, HEAD)
+                self.content_to_skip = u64::MAX;
+                (ChunkField::Header, HEADER_BYTES)
             }
-            ChunkField::Path(kind) => self.begin(kind, path()),
+            ChunkField::Path(kind) => self.begin_chunk(kind, path()),
             ChunkField::Sizes => {
-                self.content = read.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-                (ChunkField::Head, HEAD)
+                self.content_to_skip =
+                    field_bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+                (ChunkField::Header, HEADER_BYTES)
             }
-            ChunkField::NewLength => (ChunkField::NewPath, number(&read).min(LONGEST)),
+            ChunkField::NewLength => {
+                (ChunkField::NewPath, read_length(&field_bytes).min(MAX_PATH_BYTES))
+            }
             ChunkField::NewPath => {
-                self.tables.extend(table_of(&path()));
-                (ChunkField::Head, HEAD)
+                self.tables.extend(table_of_index_file(&path()));
+                (ChunkField::Header, HEADER_BYTES)
             }
-            ChunkField::Offset => (ChunkField::Head, HEAD),
+            ChunkField::Offset => (ChunkField::Header, HEADER_BYTES),
         };
-        self.part = next_field;
-        self.length = length;
+        self.field = next_field;
+        self.field_length = length;
     }
 
     /// Records a chunk, and returns the field that follows its path, with its length. The types are
     /// `P` (payload), `R` (rename), `D` (delete), `S` (seek) and `E` (end of file).
-    fn begin(&mut self, kind: u8, path: String) -> (ChunkField, usize) {
-        match (kind, table_of(&path)) {
+    fn begin_chunk(&mut self, kind: u8, path: String) -> (ChunkField, usize) {
+        match (kind, table_of_index_file(&path)) {
             (b'R' | b'D', Some(table)) => {
                 self.tables.remove(&table);
             }
             (_, table) => self.tables.extend(table),
         }
         self.has_definitions |= kind == b'P' && path.ends_with(".frm");
-        self.last = (kind, path);
+        self.last_chunk = (kind, path);
         match kind {
             b'P' => (ChunkField::Sizes, 20),
             b'R' => (ChunkField::NewLength, 4),
             b'S' => (ChunkField::Offset, 8),
-            _ => (ChunkField::Head, HEAD),
+            _ => (ChunkField::Header, HEADER_BYTES),
         }
     }
 }
 
-fn number(bytes: &[u8]) -> usize {
+fn read_length(bytes: &[u8]) -> usize {
     bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize)
 }
 
 /// Returns the table of a MyISAM or Aria index file, which even an empty table has.
 /// `shop/a#P#p0.MYI` belongs to `shop/a`.
-fn table_of(path: &str) -> Option<String> {
-    let (stem, kind) = path.rsplit_once('.')?;
-    ["MYI", "MAI"].contains(&kind).then(|| stem.split('#').next().unwrap_or(stem).to_string())
+fn table_of_index_file(path: &str) -> Option<String> {
+    let (stem, extension) = path.rsplit_once('.')?;
+    ["MYI", "MAI"].contains(&extension).then(|| stem.split('#').next().unwrap_or(stem).to_string())
 }
 
 #[cfg(test)]

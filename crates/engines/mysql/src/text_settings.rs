@@ -8,34 +8,34 @@ use std::collections::BTreeMap;
 pub(super) const SQL_MODE: &str = "sql_mode";
 pub(super) const TIME_ZONE: &str = "time_zone";
 
-const MODES: &str = "ALLOW_INVALID_DATES ANSI ANSI_QUOTES ERROR_FOR_DIVISION_BY_ZERO HIGH_NOT_PRECEDENCE IGNORE_SPACE NO_AUTO_VALUE_ON_ZERO \
+const COMMON_MODES: &str = "ALLOW_INVALID_DATES ANSI ANSI_QUOTES ERROR_FOR_DIVISION_BY_ZERO HIGH_NOT_PRECEDENCE IGNORE_SPACE NO_AUTO_VALUE_ON_ZERO \
     NO_BACKSLASH_ESCAPES NO_DIR_IN_CREATE NO_ENGINE_SUBSTITUTION NO_UNSIGNED_SUBTRACTION NO_ZERO_DATE NO_ZERO_IN_DATE ONLY_FULL_GROUP_BY \
     PIPES_AS_CONCAT REAL_AS_FLOAT STRICT_ALL_TABLES STRICT_TRANS_TABLES TRADITIONAL";
 pub(super) const MARIADB_MODES: &str =
     "EMPTY_STRING_IS_NULL NO_AUTO_CREATE_USER SIMULTANEOUS_ASSIGNMENT TIME_ROUND_FRACTIONAL";
 pub(super) const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
-pub(super) fn validate(own_modes: &str, settings: &BTreeMap<String, String>) -> Result<()> {
-    let known = || split_list(MODES).chain(split_list(own_modes));
+pub(super) fn validate(vendor_modes: &str, settings: &BTreeMap<String, String>) -> Result<()> {
+    let known = || split_list(COMMON_MODES).chain(split_list(vendor_modes));
     let mut modes = settings.get(SQL_MODE).into_iter().flat_map(|modes| split_list(modes));
     if let Some(mode) = modes.find(|mode| !known().any(|known| known.eq_ignore_ascii_case(mode))) {
-        let sentence = format!(
+        let message = format!(
             "\"{}\" is not an SQL mode; available modes: {}",
             sanitize(mode),
             known().collect::<Vec<_>>().join(", ")
         );
-        return Err(Error::invalid("settings.sql_mode", sentence));
+        return Err(Error::invalid("settings.sql_mode", message));
     }
     match settings
         .get(TIME_ZONE)
         .filter(|zone| !is_offset(zone) && !is_named(zone) && !zone.eq_ignore_ascii_case("SYSTEM"))
     {
         Some(zone) => {
-            let sentence = format!(
+            let message = format!(
                 "\"{}\" is not a time zone; examples: Europe/Berlin, UTC, +02:00",
                 sanitize(zone)
             );
-            Err(Error::invalid("settings.time_zone", sentence))
+            Err(Error::invalid("settings.time_zone", message))
         }
         None => Ok(()),
     }
@@ -58,7 +58,7 @@ fn is_named(zone: &str) -> bool {
 
 /// Returns the value in the server's form, without quotes. `None` if it has a character that is
 /// unsafe between quotes.
-pub(super) fn as_server_reads(name: &str, value: &str) -> Option<String> {
+pub(super) fn to_server_value(name: &str, value: &str) -> Option<String> {
     let value = if name == SQL_MODE {
         split_list(value).collect::<Vec<_>>().join(",").to_uppercase()
     } else {

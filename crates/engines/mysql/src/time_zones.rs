@@ -9,55 +9,60 @@ use mainstay_drivers::Result;
 use mainstay_model::Error;
 use std::collections::{BTreeMap, BTreeSet};
 
-const DOING: &str = "loading the time zones";
+const ACTION: &str = "loading the time zones";
 /// The range of loaded transitions: from just before the first time that the servers convert, to
 /// 2038, where their own tools end.
-const SECONDS: (i64, i64) = (-2 * 86_400, i32::MAX as i64);
-const ROWS_AT_ONCE: usize = 5000;
+const TIME_RANGE: (i64, i64) = (-2 * 86_400, i32::MAX as i64);
+const ROWS_PER_STATEMENT: usize = 5000;
 
 #[derive(Debug, Default, PartialEq)]
 struct Rules {
     /// The transition types: seconds east of UTC, whether it is daylight saving time, and the
     /// abbreviation.
-    kinds: Vec<(i32, bool, String)>,
+    types: Vec<(i32, bool, String)>,
     /// The transitions: the Unix time from which a type applies, and the index of that type.
-    changes: Vec<(i64, usize)>,
+    transitions: Vec<(i64, usize)>,
 }
 
 impl Rules {
     fn read(zone: &TimeZone) -> Rules {
-        let begin = Timestamp::constant(SECONDS.0, 0);
+        let begin = Timestamp::constant(TIME_RANGE.0, 0);
         let first = zone.to_offset_info(begin);
         let mut rules = Rules::default();
         rules.add(
-            SECONDS.0,
+            TIME_RANGE.0,
             (first.offset().seconds(), first.dst().is_dst(), first.abbreviation().into()),
         );
-        for change in
-            zone.following(begin).take_while(|change| change.timestamp().as_second() < SECONDS.1)
+        for transition in zone
+            .following(begin)
+            .take_while(|transition| transition.timestamp().as_second() < TIME_RANGE.1)
         {
             rules.add(
-                change.timestamp().as_second(),
-                (change.offset().seconds(), change.dst().is_dst(), change.abbreviation().into()),
+                transition.timestamp().as_second(),
+                (
+                    transition.offset().seconds(),
+                    transition.dst().is_dst(),
+                    transition.abbreviation().into(),
+                ),
             );
         }
         rules
     }
 
     fn add(&mut self, second: i64, kind: (i32, bool, String)) {
-        let number = self.kinds.iter().position(|known| *known == kind).unwrap_or(self.kinds.len());
-        if number == self.kinds.len() {
-            self.kinds.push(kind);
+        let number = self.types.iter().position(|known| *known == kind).unwrap_or(self.types.len());
+        if number == self.types.len() {
+            self.types.push(kind);
         }
-        self.changes.push((second, number));
+        self.transitions.push((second, number));
     }
 
     fn checksum(&self) -> u32 {
-        let changes = self
-            .changes
+        let transitions = self
+            .transitions
             .iter()
-            .flat_map(|(second, kind)| [*second, *kind as i64, self.kinds[*kind].0.into()]);
-        crc32c::crc32c(&changes.flat_map(i64::to_le_bytes).collect::<Vec<u8>>())
+            .flat_map(|(second, kind)| [*second, *kind as i64, self.types[*kind].0.into()]);
+        crc32c::crc32c(&transitions.flat_map(i64::to_le_bytes).collect::<Vec<u8>>())
     }
 }
 
@@ -97,43 +102,43 @@ impl Zones {
     fn statements(mut self, known: &BTreeMap<String, String>) -> Vec<String> {
         self.ids.retain(|name, id| known.get(name) != Some(&id.to_string()));
         let mut zones = vec![];
-        let mut kinds = vec![];
-        let mut changes = vec![];
+        let mut types = vec![];
+        let mut transitions = vec![];
         for id in self.ids.values().collect::<BTreeSet<_>>() {
             let rules = &self.rules[id];
             zones.push(format!("({id},'N')"));
-            let kind = |(n, (offset, is_dst, short)): (usize, &(i32, bool, String))| {
-                format!("({id},{n},{offset},{is_dst},{})", literal(short))
+            let kind = |(index, (offset, is_dst, abbreviation)): (usize, &(i32, bool, String))| {
+                format!("({id},{index},{offset},{is_dst},{})", literal(abbreviation))
             };
-            kinds.extend(rules.kinds.iter().enumerate().map(kind));
-            changes.extend(
-                rules.changes.iter().map(|(second, kind)| format!("({id},{second},{kind})")),
+            types.extend(rules.types.iter().enumerate().map(kind));
+            transitions.extend(
+                rules.transitions.iter().map(|(second, kind)| format!("({id},{second},{kind})")),
             );
         }
         let names = self.ids.iter().map(|(name, id)| format!("({},{id})", literal(name))).collect();
         let tables = [
             ("time_zone", zones),
-            ("time_zone_transition_type", kinds),
-            ("time_zone_transition", changes),
+            ("time_zone_transition_type", types),
+            ("time_zone_transition", transitions),
             ("time_zone_name", names),
         ];
-        let fill = |(table, rows): &(&str, Vec<String>)| -> Vec<String> {
-            rows.chunks(ROWS_AT_ONCE)
+        let replace_statements = |(table, rows): &(&str, Vec<String>)| -> Vec<String> {
+            rows.chunks(ROWS_PER_STATEMENT)
                 .map(|rows| format!("REPLACE INTO mysql.{table} VALUES {}", rows.join(",")))
                 .collect()
         };
-        tables.iter().flat_map(fill).collect()
+        tables.iter().flat_map(replace_statements).collect()
     }
 }
 
 /// Writes the zones that are missing or have changed. The session must have binary logging off.
 pub(super) async fn load(session: &mut Session) -> Result<()> {
-    let known = session.rows(DOING, "SELECT Name, Time_zone_id FROM mysql.time_zone_name").await?;
-    let known = known.into_iter().filter_map(super::config::pair).collect();
+    let known = session.rows(ACTION, "SELECT Name, Time_zone_id FROM mysql.time_zone_name").await?;
+    let known = known.into_iter().filter_map(super::config::first_two_values).collect();
     let statements = tokio::task::spawn_blocking(move || Zones::read().statements(&known))
         .await
         .map_err(Error::internal)?;
-    session.run_all(DOING, &statements).await
+    session.run_all(ACTION, &statements).await
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use mainstay_drivers::{
     engine::Node,
     runtime::{ToolCommand, ToolOutput},
 };
-use mainstay_engine_support::{arg as text, host_files, last_words};
+use mainstay_engine_support::{arg, host_files, last_words};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeMap,
@@ -15,10 +15,10 @@ use std::{
 };
 
 /// How long a tool may make no progress. Its total time has no limit.
-const STILL: Duration = Duration::from_secs(30 * 60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The last words of `mariadb-backup` after a success. Its exit status alone is not reliable.
-const COMPLETED: &str = "completed OK!";
+const BACKUP_COMPLETED: &str = "completed OK!";
 
 /// Returns the installation's base directory. The server is in its `sbin`, and the tools are in its
 /// `bin`.
@@ -28,21 +28,23 @@ pub(super) fn base_dir(node: &Node) -> PathBuf {
 
 /// Returns the command that runs a tool of the node's installation.
 pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<ToolCommand> {
-    let places = [
+    let dirs = [
         base_dir(node).join("bin"),
         node.installed.bin_dir.clone(),
         base_dir(node).join("scripts"),
     ];
     let Some(program) =
-        places.iter().map(|dir| dir.join(name)).find(|program| host_files::is_file(program))
+        dirs.iter().map(|dir| dir.join(name)).find(|program| host_files::is_file(program))
     else {
-        let sentence = format!(
-            "{name} is missing in {}; install the package that has it",
-            places[0].display()
-        );
-        return Err(Error::failed(ErrorCode::ToolMissing, sentence));
+        let message =
+            format!("{name} is missing in {}; install the package that has it", dirs[0].display());
+        return Err(Error::failed(ErrorCode::ToolMissing, message));
     };
-    Ok(ToolCommand { env: environment(node), timeout: STILL, ..node.tool_command(program, args) })
+    Ok(ToolCommand {
+        env: environment(node),
+        timeout: STALL_TIMEOUT,
+        ..node.tool_command(program, args)
+    })
 }
 
 /// Returns the environment of the server and its tools. Their messages are parsed, so they are in
@@ -50,70 +52,73 @@ pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<ToolCom
 pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
     let mut env = node.installed.env.clone();
     // The server starts programs of its own package to copy data to other nodes.
-    let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", text(&base_dir(node).join("bin")));
+    let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", arg(&base_dir(node).join("bin")));
     env.extend(
         [("LC_ALL", "C"), ("TZ", "UTC"), ("PATH", path.as_str())]
             .map(|(k, v)| (k.to_string(), v.to_string())),
     );
     // A sandbox may not allow /tmp.
-    env.extend(node.isolation.sandbox.as_ref().map(|_| ("TMPDIR".into(), text(&node.paths.run))));
+    env.extend(node.isolation.sandbox.as_ref().map(|_| ("TMPDIR".into(), arg(&node.paths.run))));
     env
 }
 
 /// Turns a non-zero exit status into an error with the tool's last lines.
-pub(super) fn succeeded(name: &str, node: &Node, out: ToolOutput) -> Result<ToolOutput> {
-    if out.status == 0 {
-        return Ok(out);
+pub(super) fn require_success(name: &str, node: &Node, output: ToolOutput) -> Result<ToolOutput> {
+    if output.status == 0 {
+        return Ok(output);
     }
-    let said = last_words(&out);
+    let last_lines = last_words(&output);
     Err(Error::failed(
         ErrorCode::ToolFailed,
-        format!("{name} for node {} failed (exit status {}): {said}", node.plan.name, out.status),
+        format!(
+            "{name} for node {} failed (exit status {}): {last_lines}",
+            node.plan.name, output.status
+        ),
     ))
 }
 
 /// Checks the result of `mariadb-backup`, which must also print [`BACKUP_COMPLETED`].
-pub(super) fn completed(node: &Node, out: ToolOutput) -> Result<ToolOutput> {
-    if out.status != 0 && out.stderr.contains("Try increasing the innodb_log_file_size") {
-        let sentence = "more was written than the redo log holds before it could be copied; increase innodb_log_file_size, or try \
+pub(super) fn require_backup_completed(node: &Node, output: ToolOutput) -> Result<ToolOutput> {
+    if output.status != 0 && output.stderr.contains("Try increasing the innodb_log_file_size") {
+        let message = "more was written than the redo log holds before it could be copied; increase innodb_log_file_size, or try \
                         again when fewer changes are written";
         return Err(Error::failed(
             ErrorCode::RedoLogTooSmall,
-            format!("node {}: {sentence}", node.plan.name),
+            format!("node {}: {message}", node.plan.name),
         ));
     }
-    let out = succeeded("mariadb-backup", node, out)?;
-    if out.stderr.trim_end().ends_with(COMPLETED) {
-        return Ok(out);
+    let output = require_success("mariadb-backup", node, output)?;
+    if output.stderr.trim_end().ends_with(BACKUP_COMPLETED) {
+        return Ok(output);
     }
-    let said = last_words(&out);
+    let last_lines = last_words(&output);
     Err(Error::failed(
         ErrorCode::ToolFailed,
-        format!("mariadb-backup for node {} ended early: {said}", node.plan.name),
+        format!("mariadb-backup for node {} ended early: {last_lines}", node.plan.name),
     ))
 }
 
 /// Runs statements on a data directory whose server is stopped, without a network or privilege
 /// checks. Each statement must be one line.
 pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -> Result<()> {
-    let datadir = format!("--datadir={}", text(data));
-    let base = format!("--basedir={}", text(&base_dir(node)));
+    let datadir = format!("--datadir={}", arg(data));
+    let basedir = format!("--basedir={}", arg(&base_dir(node)));
     // A starting server deletes all temporary tables in its `tmpdir`, even those of another server.
-    let own = format!("--tmpdir={}", text(&node.paths.run));
-    let mut exec = tool(
+    let tmpdir = format!("--tmpdir={}", arg(&node.paths.run));
+    let mut command = tool(
         node,
         "mariadbd",
         vec![
             "--no-defaults".into(),
             datadir,
-            base,
-            own,
+            basedir,
+            tmpdir,
             "--bootstrap".into(),
             "--skip-log-bin".into(),
         ],
     )?;
-    exec.stdin = statements.iter().fold(String::new(), |all, s| all + s + ";\n").into_bytes();
-    succeeded("mariadbd", node, node.runtime.exec(exec).await?).map(drop)
+    command.stdin = statements.iter().fold(String::new(), |all, s| all + s + ";\n").into_bytes();
+    require_success("mariadbd", node, node.runtime.exec(command).await?).map(drop)
 }
 
 /// Returns a pipe with a buffer of 1 MiB. With the usual 64 KiB, a tool and its reader take turns

@@ -1,8 +1,8 @@
 //! Finds client transactions that are prepared, have been open for long, or wait long for a lock.
 
 use crate::{
-    connect::{Session, cells, reading},
-    workload::OF_CLIENTS,
+    connect::{Session, cells, sql_error},
+    workload::IS_CLIENT,
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
@@ -12,24 +12,24 @@ use mainstay_model::{
 use sqlx::Row;
 use sqlx_mysql::MySqlRow;
 
-const DOING: &str = "reading the open transactions";
-const AGE: &str = "TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())";
+const ACTION: &str = "reading the open transactions";
+const AGE_SECONDS: &str = "TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())";
 
 pub(super) async fn prepared(
     session: &mut Session,
     node: &Node,
 ) -> Result<Vec<PreparedTransaction>> {
     let rows =
-        session.try_rows("XA RECOVER").await.map_err(|e| reading(&node.plan.name, DOING, &e))?;
-    let names: Vec<String> = rows.iter().take(MAX_PREPARED).filter_map(name_in).collect();
+        session.try_rows("XA RECOVER").await.map_err(|e| sql_error(&node.plan.name, ACTION, &e))?;
+    let names: Vec<String> = rows.iter().take(MAX_PREPARED).filter_map(parse_xid).collect();
     // The server does not say which transaction has which name, so the age is known only if there
     // is one.
     let mut seconds: Option<u64> = None;
     if names.len() == 1 {
         let age = format!(
-            "SELECT MAX({AGE}) FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = 0 HAVING COUNT(*) = 1"
+            "SELECT MAX({AGE_SECONDS}) FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = 0 HAVING COUNT(*) = 1"
         );
-        seconds = session.one(DOING, &age).await?.parse().ok();
+        seconds = session.scalar(ACTION, &age).await?.parse().ok();
     }
     let transaction = |name: String| {
         let rollback = format!("XA ROLLBACK {name}");
@@ -47,16 +47,16 @@ pub(super) async fn prepared(
 
 /// Returns the XID in a row of `XA RECOVER`. The row has the format ID, the lengths of the two
 /// parts, and both parts as one value.
-fn name_in(row: &MySqlRow) -> Option<String> {
+fn parse_xid(row: &MySqlRow) -> Option<String> {
     let texts = cells(row);
     let first_length: usize = texts.get(1)?.as_ref()?.parse().ok()?;
     let (global, branch) =
         row.try_get_unchecked::<&[u8], _>(3_usize).ok()?.split_at_checked(first_length)?;
-    Some(xid(global, branch, texts.first()?.as_ref()?))
+    Some(format_xid(global, branch, texts.first()?.as_ref()?))
 }
 
 /// Formats an XID as `XA` statements take it.
-fn xid(global: &[u8], branch: &[u8], format: &str) -> String {
+fn format_xid(global: &[u8], branch: &[u8], format: &str) -> String {
     let quoted = |part: &[u8]| match part
         .iter()
         .all(|byte| byte.is_ascii_graphic() && !b"'\\`".contains(byte))
@@ -72,7 +72,7 @@ fn xid(global: &[u8], branch: &[u8], format: &str) -> String {
 }
 
 pub(super) async fn longest(session: &mut Session) -> Result<Option<SlowSession>> {
-    slowest(session, AGE).await
+    slowest(session, AGE_SECONDS).await
 }
 
 /// Returns the session that has waited longest for a lock. InnoDB reports waits for row locks, and
@@ -84,11 +84,11 @@ pub(super) async fn longest_lock_wait(session: &mut Session) -> Result<Option<Sl
 /// Returns the client session with the highest value of the SQL expression `seconds`, if that value
 /// counts as slow.
 async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSession>> {
-    let first = format!(
+    let query = format!(
         "SELECT ID, {seconds} FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID
-          WHERE {OF_CLIENTS} AND {seconds} >= {SLOW_SESSION_SECONDS} ORDER BY 2 DESC, 1 LIMIT 1"
+          WHERE {IS_CLIENT} AND {seconds} >= {SLOW_SESSION_SECONDS} ORDER BY 2 DESC, 1 LIMIT 1"
     );
-    let cells = session.rows(DOING, &first).await?.concat();
+    let cells = session.rows(ACTION, &query).await?.concat();
     let numbers: Vec<u64> =
         cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
     Ok(match numbers[..] {
@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn the_name_of_a_prepared_transaction_fits_into_a_statement() {
-        assert_eq!(xid(b"order-7", b"", "1"), "'order-7'");
-        assert_eq!(xid(b"order-7", b"", "3"), "'order-7','',3");
-        assert_eq!(xid(b"a'", b"\xff", "1"), "X'6127',X'ff',1");
+        assert_eq!(format_xid(b"order-7", b"", "1"), "'order-7'");
+        assert_eq!(format_xid(b"order-7", b"", "3"), "'order-7','',3");
+        assert_eq!(format_xid(b"a'", b"\xff", "1"), "X'6127',X'ff',1");
     }
 }

@@ -2,7 +2,7 @@
 //! the files.
 
 use crate::{
-    capture::STREAM,
+    capture::STREAM_FILE,
     stream_files::{MAGIC, StreamFiles},
     tools::{large_pipe, tool},
 };
@@ -24,7 +24,7 @@ use std::{
 use tokio::{runtime::Handle, task::JoinHandle};
 
 /// The file that the empty chunks belong to: see [`MbstreamWriter`].
-const NOTHING: &str = "nothing";
+const FILLER_FILE: &str = "nothing";
 
 /// A running `mbstream`. It ends when this is dropped.
 pub(super) struct UnpackProcess(JoinHandle<Result<ToolOutput>>);
@@ -35,44 +35,45 @@ impl UnpackProcess {
         node: &Node,
         handle: &Handle,
     ) -> Result<(UnpackProcess, MbstreamWriter<PipeWriter>)> {
-        let exec = tool(node, "mbstream", vec!["-x".into(), "-C".into(), arg(&node.paths.data)])?;
+        let command =
+            tool(node, "mbstream", vec!["-x".into(), "-C".into(), arg(&node.paths.data)])?;
         let runtime = node.runtime.clone();
-        let (input, to) = large_pipe()?;
+        let (input, output) = large_pipe()?;
         let streams = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output: None };
         Ok((
             UnpackProcess(
-                handle.spawn(async move { runtime.exec_with_streams(exec, streams).await }),
+                handle.spawn(async move { runtime.exec_with_streams(command, streams).await }),
             ),
-            MbstreamWriter { to, files: StreamFiles::new() },
+            MbstreamWriter { output, files: StreamFiles::new() },
         ))
     }
 
     /// Starts `mbstream` on a stream that was written to disk. The part that was read is
     /// deallocated, so that a restore does not take twice the size of the data.
-    pub async fn of_file(node: &Node) -> Result<UnpackProcess> {
-        let path = node.paths.data.join(STREAM);
+    pub async fn start_from_file(node: &Node) -> Result<UnpackProcess> {
+        let path = node.paths.data.join(STREAM_FILE);
         let unreadable = |e: io::Error| match e.kind() {
             io::ErrorKind::NotFound => Error::integrity(format!(
-                "{} has no {STREAM}, so the backup is not complete",
+                "{} has no {STREAM_FILE}, so the backup is not complete",
                 node.paths.data.display()
             )),
             _ => Error::from(e).context(format!("reading {}", path.display())),
         };
         let mut stream = files::open_rw(&path).map_err(unreadable)?;
-        let (unpacking, mut feed) = UnpackProcess::start(node, &Handle::current())?;
+        let (unpacking, mut writer) = UnpackProcess::start(node, &Handle::current())?;
         let feeding = tokio::task::spawn_blocking(move || {
             let mut buffer = vec![0; 1 << 20];
-            let mut at = 0;
+            let mut offset = 0;
             while let read @ 1.. = stream.read(&mut buffer)? {
                 // A file system that cannot punch holes just needs more space.
                 let _ = fallocate(
                     &stream,
                     FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                    at,
+                    offset,
                     read as u64,
                 );
-                at += read as u64;
-                feed.write(&buffer[..read])?;
+                offset += read as u64;
+                writer.write(&buffer[..read])?;
             }
             Ok(())
         });
@@ -82,24 +83,24 @@ impl UnpackProcess {
 
     /// Waits for `mbstream` to exit. The writer must have been dropped.
     pub async fn finish(mut self, node: &Node) -> Result<()> {
-        let out = (&mut self.0).await.map_err(Error::internal)??;
-        if out.status != 0 {
-            let said = last_words(&out);
-            let is_of_the_host = ["No space left", "Permission denied", "Errcode: 28"]
+        let output = (&mut self.0).await.map_err(Error::internal)??;
+        if output.status != 0 {
+            let last_lines = last_words(&output);
+            let is_host_failure = ["No space left", "Permission denied", "Errcode: 28"]
                 .iter()
-                .any(|why| said.contains(why));
-            let sentence = format!(
-                "mbstream could not unpack the backup (exit status {}): {said}",
-                out.status
+                .any(|phrase| last_lines.contains(phrase));
+            let message = format!(
+                "mbstream could not unpack the backup (exit status {}): {last_lines}",
+                output.status
             );
-            return Err(if is_of_the_host {
-                Error::failed(ErrorCode::ToolFailed, sentence)
+            return Err(if is_host_failure {
+                Error::failed(ErrorCode::ToolFailed, message)
             } else {
-                Error::integrity(sentence)
+                Error::integrity(message)
             });
         }
-        remove_file(&node.paths.data.join(NOTHING)).await?;
-        remove_file(&node.paths.data.join(STREAM)).await
+        remove_file(&node.paths.data.join(FILLER_FILE)).await?;
+        remove_file(&node.paths.data.join(STREAM_FILE)).await
     }
 }
 
@@ -113,27 +114,27 @@ impl Drop for UnpackProcess {
 /// takes a following end-of-file chunk for damage. Renames occur when a table that is not InnoDB is
 /// renamed or altered during the backup. A damaged stream passes unchanged.
 pub(super) struct MbstreamWriter<W> {
-    to: W,
+    output: W,
     files: StreamFiles,
 }
 
 impl<W: Write> MbstreamWriter<W> {
-    fn pass_on(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn forward(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while let Some(taken) = self.files.pass_until_renamed(bytes) {
-            self.to.write_all(&bytes[..taken])?;
-            self.to.write_all(&nothing())?;
+            self.output.write_all(&bytes[..taken])?;
+            self.output.write_all(&empty_chunk())?;
             bytes = &bytes[taken..];
         }
-        self.to.write_all(bytes)
+        self.output.write_all(bytes)
     }
 }
 
 impl<W: Write + Send> FileSink for MbstreamWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self.pass_on(bytes) {
+        match self.forward(bytes) {
             // The tool's exit status and output explain why it stopped reading.
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
@@ -143,8 +144,9 @@ impl<W: Write + Send> FileSink for MbstreamWriter<W> {
 }
 
 /// Returns a payload chunk with no bytes at offset 0, and its checksum.
-fn nothing() -> Vec<u8> {
-    [MAGIC, b"\0P", &(NOTHING.len() as u32).to_le_bytes(), NOTHING.as_bytes(), &[0; 20]].concat()
+fn empty_chunk() -> Vec<u8> {
+    [MAGIC, b"\0P", &(FILLER_FILE.len() as u32).to_le_bytes(), FILLER_FILE.as_bytes(), &[0; 20]]
+        .concat()
 }
 
 #[cfg(test)]
@@ -152,9 +154,9 @@ mod tests {
     use super::*;
 
     fn passed(stream: &[u8], piece: usize) -> Vec<u8> {
-        let mut feed = MbstreamWriter { to: vec![], files: StreamFiles::new() };
-        stream.chunks(piece).for_each(|bytes| feed.write(bytes).unwrap());
-        feed.to
+        let mut writer = MbstreamWriter { output: vec![], files: StreamFiles::new() };
+        stream.chunks(piece).for_each(|bytes| writer.write(bytes).unwrap());
+        writer.output
     }
 
     #[test]
@@ -165,7 +167,10 @@ mod tests {
         let end = [MAGIC, b"\0E\x01\0\0\0d"].concat();
         let stream = [&payload[..], &renamed, &end].concat();
         for piece in [1, 7, 1000] {
-            assert_eq!(passed(&stream, piece), [&payload[..], &renamed, &nothing(), &end].concat());
+            assert_eq!(
+                passed(&stream, piece),
+                [&payload[..], &renamed, &empty_chunk(), &end].concat()
+            );
             for damaged in [&stream[..20], &stream[3..], &payload[..30], b""] {
                 assert_eq!(passed(damaged, piece), damaged);
             }

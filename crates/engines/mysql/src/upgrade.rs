@@ -11,7 +11,7 @@ use crate::{
     login_file::LoginFile,
     mysql::MySql,
     role::{self, Role},
-    tools::{succeeded, tool},
+    tools::{require_success, tool},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, progress::Progress, upgrade::Upgrades};
@@ -20,7 +20,7 @@ use mainstay_model::{Error, ErrorCode, backup::Check};
 
 const TOOL: &str = "mariadb-upgrade";
 /// The most errors of the tool that a message lists.
-const NAMED: usize = 6;
+const MAX_LISTED_ERRORS: usize = 6;
 
 #[async_trait]
 impl Upgrades for MariaDb {
@@ -39,32 +39,35 @@ impl Upgrades for MariaDb {
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
         copy_data(old, &new.paths.data, progress).await?;
-        collations::keep(old, new).await?;
+        collations::preserve_defaults(old, new).await?;
         role::write(new, &new.paths.data, &Role::Primary).await.map(drop)
     }
 
     async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
         let login = LoginFile::for_admin(node).await?;
-        let exec = tool(node, TOOL, vec![login.argument(), "--silent".into()])?;
-        let out = node.runtime.exec(exec).await?;
-        let found =
-            complaints(&format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr));
-        if let Some(found) = found.as_ref().filter(|_| out.status != 0) {
+        let command = tool(node, TOOL, vec![login.argument(), "--silent".into()])?;
+        let output = node.runtime.exec(command).await?;
+        let errors = parse_errors(&format!(
+            "{}\n{}",
+            String::from_utf8_lossy(&output.stdout),
+            output.stderr
+        ));
+        if let Some(errors) = errors.as_ref().filter(|_| output.status != 0) {
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
-                format!("{TOOL} for node {} failed: {found}", node.plan.name),
+                format!("{TOOL} for node {} failed: {errors}", node.plan.name),
             ));
         }
-        succeeded(TOOL, node, out)?;
+        require_success(TOOL, node, output)?;
         let mut checks = vec![Check::new(
             "upgraded",
             true,
             "mariadb-upgrade checked all tables and upgraded the server's own",
         )];
-        checks.extend(found.map(|found| {
+        checks.extend(errors.map(|errors| {
             Check::skipped(
                 "tables",
-                format!("{TOOL} reports errors; check these tables and views: {found}"),
+                format!("{TOOL} reports errors; check these tables and views: {errors}"),
             )
         }));
         Ok(checks)
@@ -73,13 +76,13 @@ impl Upgrades for MariaDb {
 
 /// Returns the server's first errors from the tool's output. An error about a table follows a line
 /// with its name, and does not fail the tool.
-fn complaints(printed: &str) -> Option<String> {
+fn parse_errors(output: &str) -> Option<String> {
     let mut table = "";
-    let mut found = vec![];
-    for line in printed.lines().map(str::trim) {
-        let complaint = match line.split_once(':').map(|(kind, words)| (kind.trim(), words.trim()))
+    let mut errors = vec![];
+    for line in output.lines().map(str::trim) {
+        let error = match line.split_once(':').map(|(kind, message)| (kind.trim(), message.trim()))
         {
-            Some(("error" | "Error", words)) => format!("{table}: {words}"),
+            Some(("error" | "Error", message)) => format!("{table}: {message}"),
             Some(_) if line.starts_with("ERROR") || line.contains("Got error") => line.into(),
             Some(_) => continue,
             None => {
@@ -87,16 +90,16 @@ fn complaints(printed: &str) -> Option<String> {
                 continue;
             }
         };
-        if !found.contains(&said(&complaint)) {
-            found.push(said(&complaint));
+        if !errors.contains(&said(&error)) {
+            errors.push(said(&error));
         }
     }
-    let more = if found.len() > NAMED {
-        format!("; and {} more", found.split_off(NAMED).len())
+    let more = if errors.len() > MAX_LISTED_ERRORS {
+        format!("; and {} more", errors.split_off(MAX_LISTED_ERRORS).len())
     } else {
         String::new()
     };
-    (!found.is_empty()).then(|| found.join("; ") + &more)
+    (!errors.is_empty()).then(|| errors.join("; ") + &more)
 }
 
 #[async_trait]
@@ -108,7 +111,7 @@ impl Upgrades for MySql {
     }
 
     async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
-        let version = admin(node).await?.one("reading its version", "SELECT VERSION()").await?;
+        let version = admin(node).await?.scalar("reading its version", "SELECT VERSION()").await?;
         Ok(vec![Check::new(
             "upgraded",
             true,
@@ -126,9 +129,9 @@ mod tests {
         let printed = "app.fine\nnote     : all is well\napp.t\nerror    : Corrupt\nerror    : Corrupt\nstatus   : Operation failed\n\
                        ERROR 1021 (HY000) at line 7: Disk full\nFATAL ERROR: Upgrade failed";
         assert_eq!(
-            complaints(printed).as_deref(),
+            parse_errors(printed).as_deref(),
             Some("app.t: Corrupt; ERROR 1021 (HY000) at line 7: Disk full")
         );
-        assert_eq!(complaints("Phase 1/8: Checking\napp.t  OK"), None);
+        assert_eq!(parse_errors("Phase 1/8: Checking\napp.t  OK"), None);
     }
 }

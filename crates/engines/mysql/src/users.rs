@@ -42,8 +42,8 @@ impl UserManager for MariaDb {
         check_characters(name, 32)?;
         check_limits(node, user)?;
         check_scope(user, &self.list(node).await?)?;
-        let known = format!("SELECT COUNT(*) FROM mysql.user WHERE User = {}", literal(name));
-        if admin(node).await?.one("looking for the user", &known).await? == "0" {
+        let count_query = format!("SELECT COUNT(*) FROM mysql.user WHERE User = {}", literal(name));
+        if admin(node).await?.scalar("looking for the user", &count_query).await? == "0" {
             Ok(())
         } else {
             Err(made_by_hand(name))
@@ -61,9 +61,9 @@ impl UserManager for MariaDb {
         if before.has_same_rights(after) {
             return Ok(vec![]);
         }
-        let warning = |some: String| {
+        let warning = |objects: String| {
             format!(
-                "user {} is the definer of {some}, which will run with its new rights",
+                "user {} is the definer of {objects}, which will run with its new rights",
                 sanitize(&after.name)
             )
         };
@@ -73,10 +73,12 @@ impl UserManager for MariaDb {
     /// Refuses to delete a definer. Views and routines stop working without their definer, and so
     /// do writes to a table with such a trigger.
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
-        let Some(some) = defined_by(node, name).await? else { return Ok(vec![]) };
-        let sentence =
-            format!("user {} is the definer of {some}, which would stop working", sanitize(name));
-        Err(Error::conflict(ErrorCode::UserInUse, sentence)
+        let Some(objects) = defined_by(node, name).await? else { return Ok(vec![]) };
+        let message = format!(
+            "user {} is the definer of {objects}, which would stop working",
+            sanitize(name)
+        );
+        Err(Error::conflict(ErrorCode::UserInUse, message)
             .with_hint("create them again as another user, or disable the user instead"))
     }
 
@@ -131,13 +133,13 @@ async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
         ("trigger", "TRIGGERS", "TRIGGER"),
         ("event", "EVENTS", "EVENT"),
     ];
-    let defined = kinds.map(|(kind, table, column)| {
+    let queries = kinds.map(|(kind, table, column)| {
         let definer = literal(&format!("{name}@%"));
         format!("SELECT CONCAT('{kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{table} WHERE DEFINER = {definer}")
     });
     let mut session = admin(node).await?;
     let mut objects = vec![];
-    for listing in defined {
+    for listing in queries {
         objects.extend(
             session
                 .rows("looking for what the user defined", &listing)
@@ -147,29 +149,30 @@ async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
                 .flatten(),
         );
     }
-    let some = Vec::from_iter(objects.iter().take(5).map(|object| sanitize(object))).join(", ");
-    Ok((!objects.is_empty()).then_some(some))
+    let first_names =
+        Vec::from_iter(objects.iter().take(5).map(|object| sanitize(object))).join(", ");
+    Ok((!objects.is_empty()).then_some(first_names))
 }
 
 fn check_limits(node: &Node, user: &DbUser) -> Result<()> {
     if user.has_statement_timeout() && dialect(node).vendor == Vendor::MySql {
-        let sentence = "MySQL has no statement timeout for one user; a client can use SET SESSION max_execution_time";
-        return Err(Error::invalid("statement_timeout_ms", sentence));
+        let message = "MySQL has no statement timeout for one user; a client can use SET SESSION max_execution_time";
+        return Err(Error::invalid("statement_timeout_ms", message));
     }
     Ok(())
 }
 
 /// Checks a name's length and characters. The server stores names in `utf8mb3`, with at most three
 /// bytes a character.
-pub(super) fn check_characters(name: &str, most: usize) -> Result<()> {
+pub(super) fn check_characters(name: &str, max_chars: usize) -> Result<()> {
     if name.chars().any(|c| c.len_utf8() > 3) {
         return Err(Error::invalid(
             "name",
             format!("the server cannot store the name \"{}\"; leave out emoji", sanitize(name)),
         ));
     }
-    if name.chars().count() > most {
-        Err(too_long(name, &format!("{most} characters")))
+    if name.chars().count() > max_chars {
+        Err(too_long(name, &format!("{max_chars} characters")))
     } else {
         Ok(())
     }

@@ -2,9 +2,9 @@
 
 use crate::{
     MariaDb,
-    config::pair,
+    config::first_two_values,
     connect::{Session, admin},
-    databases::{OF_USERS, for_sizes},
+    databases::{NOT_SYSTEM_DATABASE, statistics_session},
     dialect::{Vendor, dialect},
 };
 use async_trait::async_trait;
@@ -24,7 +24,7 @@ use mainstay_model::{
 use std::{collections::BTreeMap, path::Path, str::FromStr};
 
 /// The condition that selects client sessions in the process list.
-pub(super) const OF_CLIENTS: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
+pub(super) const IS_CLIENT: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
 /// Selects each session that waits for a metadata lock, with the session that holds it. The locks
 /// of plain reads and writes do not conflict.
@@ -39,13 +39,13 @@ SELECT DISTINCT tw.PROCESSLIST_ID, tb.PROCESSLIST_ID
    AND NOT (w.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE')
         AND b.LOCK_TYPE IN ('SHARED', 'SHARED_READ', 'SHARED_WRITE', 'INTENTION_EXCLUSIVE'))";
 
-fn number<T: FromStr>(cell: &Option<String>) -> Option<T> {
+fn parse_cell<T: FromStr>(cell: &Option<String>) -> Option<T> {
     cell.as_ref()?.parse().ok()
 }
 
 /// Returns the ID of each session that waits for a lock, with the ID of a session that it waits
 /// for.
-pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
+pub(super) async fn lock_waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
     let (table, waiting, blocking) = match dialect(node).vendor {
         Vendor::MariaDb => {
             ("information_schema.INNODB_LOCK_WAITS", "requesting_trx_id", "blocking_trx_id")
@@ -62,23 +62,26 @@ pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64
     );
     let rows =
         session.rows("reading the locks", &format!("{row_waits} UNION {TABLE_WAITS}")).await?;
-    Ok(rows.iter().filter_map(|row| number(row.first()?).zip(number(row.get(1)?))).collect())
+    Ok(rows
+        .iter()
+        .filter_map(|row| parse_cell(row.first()?).zip(parse_cell(row.get(1)?)))
+        .collect())
 }
 
 #[async_trait]
 impl WorkloadInspector for MariaDb {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
-        let all = format!(
+        let query_sessions = format!(
             "SELECT ID, USER, DB, COMMAND, TIME, NULLIF(STATE, ''), LEFT(INFO, {MAX_QUERY_CHARS} + 1), TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP()), HOST
-               FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {OF_CLIENTS}"
+               FROM information_schema.PROCESSLIST LEFT JOIN information_schema.INNODB_TRX ON trx_mysql_thread_id = ID WHERE {IS_CLIENT}"
         );
         let mut admin = admin(node).await?;
-        let rows = admin.rows("listing the sessions", &all).await?;
-        let waits = waits(node, &mut admin).await?;
+        let rows = admin.rows("listing the sessions", &query_sessions).await?;
+        let waits = lock_waits(node, &mut admin).await?;
         let session = |row: Vec<Option<String>>| {
-            let [id, user, database, command, seconds, doing, query, transaction, host] =
+            let [id, user, database, command, seconds, thread_state, query, transaction, host] =
                 <[_; 9]>::try_from(row).ok()?;
-            let id = number(&id)?;
+            let id = parse_cell(&id)?;
             let blocked_by: Vec<u64> = waits
                 .iter()
                 .filter(|(waiting, _)| *waiting == id)
@@ -86,9 +89,9 @@ impl WorkloadInspector for MariaDb {
                 .collect();
             // Without the performance schema, only the thread state shows a wait for a metadata
             // lock.
-            let waits_for_lock = doing
-                .as_ref()
-                .is_some_and(|doing| doing.starts_with("Waiting for") && doing.ends_with("lock"));
+            let waits_for_lock = thread_state.as_ref().is_some_and(|thread_state| {
+                thread_state.starts_with("Waiting for") && thread_state.ends_with("lock")
+            });
             let state = match command.as_deref() {
                 _ if waits_for_lock || !blocked_by.is_empty() => DbSessionState::Blocked,
                 Some("Sleep") if transaction.is_some() => DbSessionState::IdleInTransaction,
@@ -106,9 +109,10 @@ impl WorkloadInspector for MariaDb {
                     .filter(|host| host.contains(':'))
                     .map(|host| host.replace("localhost", "127.0.0.1")),
                 state,
-                wait: doing.filter(|_| state == DbSessionState::Blocked),
-                seconds: number(&seconds).unwrap_or(0.0),
-                transaction_seconds: number::<f64>(&transaction).map(|seconds| seconds.max(0.0)),
+                wait: thread_state.filter(|_| state == DbSessionState::Blocked),
+                seconds: parse_cell(&seconds).unwrap_or(0.0),
+                transaction_seconds: parse_cell::<f64>(&transaction)
+                    .map(|seconds| seconds.max(0.0)),
                 query,
                 blocked_by_prepared: blocked_by.contains(&0),
                 blocked_by: blocked_by.into_iter().filter(|blocking| *blocking != 0).collect(),
@@ -119,30 +123,30 @@ impl WorkloadInspector for MariaDb {
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
         let mut session = admin(node).await?;
-        let doing = "ending the session";
-        let is_there = format!(
-            "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {OF_CLIENTS}"
+        let action = "ending the session";
+        let count_query = format!(
+            "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {IS_CLIENT}"
         );
-        if session.one(doing, &is_there).await? == "0" {
+        if session.scalar(action, &count_query).await? == "0" {
             return Ok(false);
         }
         match session
-            .run(doing, &format!("KILL {} {id}", if terminates { "CONNECTION" } else { "QUERY" }))
+            .run(action, &format!("KILL {} {id}", if terminates { "CONNECTION" } else { "QUERY" }))
             .await
         {
-            Err(_) if session.one(doing, &is_there).await? == "0" => Ok(false),
+            Err(_) if session.scalar(action, &count_query).await? == "0" => Ok(false),
             killed => killed.map(|()| true),
         }
     }
 
     async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         let mut session = admin(node).await?;
-        let doing = "reading the statistics of queries";
-        if session.one(doing, "SELECT @@performance_schema").await? != "1" {
+        let action = "reading the statistics of queries";
+        if session.scalar(action, "SELECT @@performance_schema").await? != "1" {
             return Ok(StatementStats::Off { setting: "performance_schema=on" });
         }
         // The row without a digest has all queries that did not fit into the table.
-        let all = format!(
+        let digests_query = format!(
             "SELECT CONCAT_WS('-', COALESCE(LEFT(DIGEST, 16), 'other'), CRC32(SCHEMA_NAME)), COALESCE(LEFT(DIGEST_TEXT, {MAX_QUERY_CHARS} + 1), '(other queries)'),
                     SCHEMA_NAME, COUNT_STAR, SUM_TIMER_WAIT / 1e12, SUM_ROWS_SENT + SUM_ROWS_AFFECTED
                FROM performance_schema.events_statements_summary_by_digest"
@@ -154,15 +158,16 @@ impl WorkloadInspector for MariaDb {
                 query,
                 database,
                 user: None,
-                calls: number(&calls)?,
-                total_seconds: number(&seconds)?,
-                rows: number(&rows),
+                calls: parse_cell(&calls)?,
+                total_seconds: parse_cell(&seconds)?,
+                rows: parse_cell(&rows),
             })
         };
-        let all = session.rows(doing, &all).await?.into_iter().filter_map(stats).collect();
+        let all =
+            session.rows(action, &digests_query).await?.into_iter().filter_map(stats).collect();
         Ok(StatementStats::Recorded {
             all,
-            uptime_seconds: status(&mut session)
+            uptime_seconds: global_status(&mut session)
                 .await?
                 .get("Uptime")
                 .map_or(f64::MAX, |up| *up as f64),
@@ -172,7 +177,7 @@ impl WorkloadInspector for MariaDb {
     async fn largest(&self, node: &Node) -> Result<LargestItems> {
         let tables = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, DATA_LENGTH + INDEX_LENGTH AS bytes, TABLE_ROWS FROM information_schema.TABLES
-              WHERE TABLE_SCHEMA {OF_USERS} AND TABLE_TYPE <> 'VIEW' ORDER BY bytes DESC LIMIT {MAX_LARGEST_ITEMS}"
+              WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND TABLE_TYPE <> 'VIEW' ORDER BY bytes DESC LIMIT {MAX_LARGEST_ITEMS}"
         );
         let item = |row: Vec<Option<String>>| {
             let [database, name, bytes, rows] = <[_; 4]>::try_from(row).ok()?;
@@ -180,11 +185,14 @@ impl WorkloadInspector for MariaDb {
                 database: database?,
                 name,
                 kind: LargeItem::TABLE.into(),
-                size_bytes: number(&bytes)?,
-                rows: number(&rows),
+                size_bytes: parse_cell(&bytes)?,
+                rows: parse_cell(&rows),
             })
         };
-        let rows = for_sizes(node).await?.rows("reading the sizes of the tables", &tables).await?;
+        let rows = statistics_session(node)
+            .await?
+            .rows("reading the sizes of the tables", &tables)
+            .await?;
         Ok(LargestItems { items: rows.into_iter().filter_map(item).collect(), note: None })
     }
 
@@ -193,8 +201,8 @@ impl WorkloadInspector for MariaDb {
         const DEADLOCKS: &str =
             "SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_deadlocks'";
         let mut session = admin(node).await?;
-        let status = status(&mut session).await?;
-        let deadlocks = session.one("reading its statistics", DEADLOCKS).await?;
+        let status = global_status(&mut session).await?;
+        let deadlocks = session.scalar("reading its statistics", DEADLOCKS).await?;
         let [operations, requests, cache_misses] =
             ["Questions", "Innodb_buffer_pool_read_requests", "Innodb_buffer_pool_reads"]
                 .map(|name| status.get(name).copied().unwrap_or(0));
@@ -214,7 +222,7 @@ impl WorkloadInspector for MariaDb {
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
         let data = node.paths.data.clone();
         let sum = move || {
-            let is_users = |name: &str| {
+            let is_user_database = |name: &str| {
                 !name.starts_with('#') && !["mysql", "sys", "performance_schema"].contains(&name)
             };
             let entries = |dir: &Path| {
@@ -222,7 +230,7 @@ impl WorkloadInspector for MariaDb {
             };
             let databases = entries(&data)
                 .into_iter()
-                .filter(|entry| is_users(&entry.file_name().to_string_lossy()));
+                .filter(|entry| is_user_database(&entry.file_name().to_string_lossy()));
             databases
                 .flat_map(|database| entries(&database.path()))
                 .filter_map(|file| Some(file.metadata().ok()?.len()))
@@ -232,13 +240,13 @@ impl WorkloadInspector for MariaDb {
     }
 }
 
-async fn status(session: &mut Session) -> Result<BTreeMap<String, u64>> {
+async fn global_status(session: &mut Session) -> Result<BTreeMap<String, u64>> {
     const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Questions', 'Innodb_buffer_pool_read_requests',
         'Innodb_buffer_pool_reads', 'Com_rollback', 'Innodb_row_lock_waits', 'Connection_errors_max_connections')";
     let rows = session.rows("reading its statistics", STATUS).await?;
     Ok(rows
         .into_iter()
-        .filter_map(pair)
+        .filter_map(first_two_values)
         .filter_map(|(name, value)| Some((name, value.parse().ok()?)))
         .collect())
 }

@@ -33,11 +33,11 @@ impl WriteBarrier for MariaDb {
 
     async fn hold_writes(&self, node: &Node, at_most: Duration) -> Result<Box<dyn WriteHold>> {
         if role::is_replica(&node.paths.data) != Some(false) {
-            let sentence = format!(
+            let message = format!(
                 "{} is not a primary, so its writes cannot be paused; check the current state of the cluster",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
+            return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         let mut session = admin(node).await?;
         // The server's `wait_timeout` starts later, so the lock lasts at least until then.
@@ -51,12 +51,12 @@ impl WriteBarrier for MariaDb {
         match locked {
             Ok(()) => Ok(Box::new(GlobalReadLock { node: node.plan.name.clone(), session, until })),
             Err(e) if e.code == ErrorCode::Locked => {
-                let sentence = format!(
+                let message = format!(
                     "a statement of a client has been writing for more than {LOCK_TIMEOUT_SECONDS} s"
                 );
                 Err(Error::unavailable(
                     ErrorCode::WritersBusy,
-                    format!("writes to {} could not be paused: {sentence}", node.plan.name),
+                    format!("writes to {} could not be paused: {message}", node.plan.name),
                 ))
             }
             Err(e) => Err(e),

@@ -2,14 +2,14 @@
 
 use crate::{
     connect::{Session, literal},
-    parameters::Line,
+    parameters::ConfigLine,
     text_settings::{SQL_MODE, TIME_ZONE, is_offset},
 };
 use mainstay_drivers::{Result, engine::Node, files};
 
 /// Adapts a chosen setting to the configuration file. A named time zone is left out unless the data
 /// is known to have the zones.
-pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
+pub(super) fn to_config_line(node: &Node, (name, value): ConfigLine) -> Option<ConfigLine> {
     match name {
         TIME_ZONE => {
             (is_offset(&value) || has_zones(node)).then(|| ("default_time_zone", literal(&value)))
@@ -21,12 +21,12 @@ pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
 
 /// The file that is written once the zones are loaded. It is in no backup and in no copy for a
 /// replica.
-pub(super) fn marker(node: &Node) -> std::path::PathBuf {
+pub(super) fn marker_file(node: &Node) -> std::path::PathBuf {
     node.paths.data.join("mainstay-time-zones")
 }
 
 fn has_zones(node: &Node) -> bool {
-    files::is_file(marker(node))
+    files::is_file(marker_file(node))
 }
 
 /// Sets the time zone of a server that started before the zones were loaded.

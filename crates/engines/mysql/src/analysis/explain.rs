@@ -4,12 +4,13 @@
 
 use super::{
     mariadb_plan, mysql_plan,
-    statement::{as_query, may_be_cut, placeholders, single, tokens},
+    statement::{as_query, may_be_cut, placeholders, single_statement, tokens},
     target,
 };
 use crate::{
     connect::{
-        self, LOCK_WAIT_TIMEOUT, Session, TIME_IS_UP, cells, ident, literal, reading, server_error,
+        self, LOCK_WAIT_TIMEOUT, STATEMENT_TIMEOUTS, Session, cells, ident, literal, server_error,
+        sql_error,
     },
     dialect::{Vendor, dialect},
 };
@@ -23,11 +24,11 @@ use mainstay_model::{
     query_analysis::{ExplainRequest, QueryPlan},
 };
 
-const DOING: &str = "planning the query";
+const ACTION: &str = "planning the query";
 const READ_ONLY_TRANSACTION: u16 = 1792;
 
 pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<QueryPlan> {
-    let statement = single(&request.statement)?;
+    let statement = single_statement(&request.statement)?;
     let (query, is_change) = as_query(&statement)?;
     if request.is_cut() || (request.is_recorded && may_be_cut(&statement)) {
         return Err(failures::cut());
@@ -54,13 +55,13 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     if request.statement.contains("/*+") {
         plan.notes.push("the query's optimizer hints were left out".into());
     }
-    let mut session = open(node, request.database.as_deref()).await?;
+    let mut session = open_session(node, request.database.as_deref()).await?;
     // `PREPARE` refuses multiple statements, whereas the `EXPLAIN` below would run them.
-    ask(node, &mut session, &format!("PREPARE explained FROM {}", literal(&query))).await?;
-    let json = ask(node, &mut session, &format!("EXPLAIN FORMAT=JSON {query}")).await?;
+    first_value(node, &mut session, &format!("PREPARE explained FROM {}", literal(&query))).await?;
+    let json = first_value(node, &mut session, &format!("EXPLAIN FORMAT=JSON {query}")).await?;
     let tree = match dialect(node).vendor {
-        Vendor::MariaDb => mariadb_plan::tree(&json, &query)?,
-        Vendor::MySql => mysql_plan::tree(&json)?,
+        Vendor::MariaDb => mariadb_plan::parse_plan(&json, &query)?,
+        Vendor::MySql => mysql_plan::parse_plan(&json)?,
     };
     for scan in tree.flatten_into(&mut plan) {
         let database = scan.relation.schema.as_ref().or(request.database.as_ref());
@@ -76,7 +77,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
 /// Opens a read-only transaction as the cluster's user. A digest has a space after the name of a
 /// function, which needs `IGNORE_SPACE`. Version 2 of MySQL's JSON format is a tree with costs, and
 /// is not the default in 8.4.
-async fn open(node: &Node, database: Option<&str>) -> Result<Session> {
+async fn open_session(node: &Node, database: Option<&str>) -> Result<Session> {
     let settings = format!(
         "SET SESSION sql_mode = 'IGNORE_SPACE', lock_wait_timeout = 5, innodb_lock_wait_timeout = 5 \
          /*M! , max_statement_time = {} */ \
@@ -86,25 +87,25 @@ async fn open(node: &Node, database: Option<&str>) -> Result<Session> {
     );
     let mut session = connect::user(node, &settings).await?;
     if let Some(database) = database {
-        session.run(DOING, &format!("USE {}", ident(database))).await?;
+        session.run(ACTION, &format!("USE {}", ident(database))).await?;
     }
-    session.run(DOING, "SET SESSION TRANSACTION READ ONLY").await?;
-    session.run(DOING, "START TRANSACTION READ ONLY").await?;
+    session.run(ACTION, "SET SESSION TRANSACTION READ ONLY").await?;
+    session.run(ACTION, "START TRANSACTION READ ONLY").await?;
     Ok(session)
 }
 
 /// Returns the first value of the statement's result.
-async fn ask(node: &Node, session: &mut Session, statement: &str) -> Result<String> {
-    let rows = session.try_rows(statement).await.map_err(|e| failure(node, &e))?;
+async fn first_value(node: &Node, session: &mut Session, statement: &str) -> Result<String> {
+    let rows = session.try_rows(statement).await.map_err(|e| explain_error(node, &e))?;
     Ok(rows.first().and_then(|row| cells(row).into_iter().next()).flatten().unwrap_or_default())
 }
 
-fn failure(node: &Node, e: &sqlx::Error) -> Error {
+fn explain_error(node: &Node, e: &sqlx::Error) -> Error {
     match server_error(e) {
         Some((LOCK_WAIT_TIMEOUT, _)) => failures::locked(),
         Some((READ_ONLY_TRANSACTION, _)) => failures::would_write(),
-        Some((number, _)) if TIME_IS_UP.contains(&number) => failures::too_slow(),
+        Some((number, _)) if STATEMENT_TIMEOUTS.contains(&number) => failures::too_slow(),
         Some((_, message)) => failures::refused(message),
-        None => reading(&node.plan.name, DOING, e),
+        None => sql_error(&node.plan.name, ACTION, e),
     }
 }

@@ -3,9 +3,9 @@
 
 use super::{statement::tokens, target};
 use crate::{
-    config::pair,
+    config::first_two_values,
     connect::{Rows, Session, ident},
-    databases::{OF_USERS, for_sizes},
+    databases::{NOT_SYSTEM_DATABASE, statistics_session},
     dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -18,7 +18,7 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-const DOING: &str = "reading the indexes";
+const ACTION: &str = "reading the indexes";
 /// A warning for MariaDB. A check for duplicates, or the poll of an empty queue, may never find a
 /// row.
 const UNCOUNTED_SEARCHES: &str = "MariaDB does not count a search that finds no row, so an index that is listed as unused may be needed; \
@@ -60,57 +60,57 @@ impl IndexCatalogue {
         };
         let tables = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH, GREATEST(TIMESTAMPDIFF(SECOND, CREATE_TIME, NOW()), 0)
-               FROM information_schema.TABLES WHERE TABLE_SCHEMA {OF_USERS} AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
+               FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
         );
         let columns = format!(
             "SELECT TABLE_SCHEMA, TABLE_NAME, INDEX_NAME, NON_UNIQUE = 0, INDEX_TYPE, {is_visible}, COLUMN_NAME, SUB_PART, COLLATION
-               FROM information_schema.STATISTICS WHERE TABLE_SCHEMA {OF_USERS} ORDER BY SEQ_IN_INDEX"
+               FROM information_schema.STATISTICS WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} ORDER BY SEQ_IN_INDEX"
         );
-        let of_foreign_keys = format!(
-            "FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA {OF_USERS} AND REFERENCED_TABLE_NAME IS NOT NULL AND ORDINAL_POSITION = 1"
+        let from_foreign_keys = format!(
+            "FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND REFERENCED_TABLE_NAME IS NOT NULL AND ORDINAL_POSITION = 1"
         );
         let mut needed = vec![];
         for query in [
-            format!("SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME {of_foreign_keys}"),
+            format!("SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME {from_foreign_keys}"),
             format!(
-                "SELECT REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME {of_foreign_keys}"
+                "SELECT REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME {from_foreign_keys}"
             ),
             format!(
                 "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS
-                  WHERE TABLE_SCHEMA {OF_USERS} AND EXTRA LIKE '%auto_increment%'"
+                  WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} AND EXTRA LIKE '%auto_increment%'"
             ),
         ] {
-            needed.extend(session.rows(DOING, &query).await?);
+            needed.extend(session.rows(ACTION, &query).await?);
         }
         let uses = format!(
             "SELECT OBJECT_SCHEMA, OBJECT_NAME, INDEX_NAME, IF(INDEX_NAME IS NULL, COUNT_FETCH, COUNT_STAR)
-               FROM performance_schema.table_io_waits_summary_by_index_usage WHERE OBJECT_SCHEMA {OF_USERS}"
+               FROM performance_schema.table_io_waits_summary_by_index_usage WHERE OBJECT_SCHEMA {NOT_SYSTEM_DATABASE}"
         );
         const SIZES: &str =
             "SELECT database_name, table_name, index_name, stat_value * @@innodb_page_size
                                FROM mysql.innodb_index_stats WHERE stat_name = 'size'";
         Ok(IndexCatalogue {
-            tables: by_table(session.rows(DOING, &tables).await?),
-            columns: by_table(session.rows(DOING, &columns).await?),
+            tables: by_table(session.rows(ACTION, &tables).await?),
+            columns: by_table(session.rows(ACTION, &columns).await?),
             needed: by_table(needed),
-            uses: by_table(session.rows(DOING, &uses).await?),
-            sizes: by_table(session.rows(DOING, SIZES).await?),
+            uses: by_table(session.rows(ACTION, &uses).await?),
+            sizes: by_table(session.rows(ACTION, SIZES).await?),
         })
     }
 
     fn indexes(&self, table: &(String, String), is_counted: bool) -> Vec<IndexDefinition> {
         let needed = Vec::from_iter(self.needed.get(table).into_iter().flatten().flatten());
-        let mut all = BTreeMap::<&String, IndexDefinition>::new();
+        let mut indexes = BTreeMap::<&String, IndexDefinition>::new();
         for row in self.columns.get(table).into_iter().flatten() {
             let [name, is_unique, kind, is_visible, column, options @ ..] = &row[..] else {
                 continue;
             };
             // A table that was not opened since the server's start has no counters.
             let uses = match self.uses.contains_key(table) {
-                true => number(&self.uses, table, name),
+                true => find_number(&self.uses, table, name),
                 false => Some(0),
             };
-            let index = all.entry(name).or_insert_with(|| IndexDefinition {
+            let index = indexes.entry(name).or_insert_with(|| IndexDefinition {
                 name: name.clone(),
                 // `MATCH` fails without its full-text index, and the uses of that are not counted.
                 is_required: is_unique == "1" || kind != "BTREE",
@@ -120,7 +120,7 @@ impl IndexCatalogue {
                     .any(|other| other.to_lowercase() == column.to_lowercase()),
                 is_usable: is_visible == "1",
                 uses: uses.filter(|_| is_counted),
-                size_bytes: number(&self.sizes, table, name),
+                size_bytes: find_number(&self.sizes, table, name),
                 drop: format!(
                     "ALTER TABLE {}.{} DROP INDEX {};",
                     ident(&table.0),
@@ -133,12 +133,12 @@ impl IndexCatalogue {
             let part = if column.is_empty() { format!("({name})") } else { ident(column) };
             index.key.push(format!("{part} {}", options.join(" ")));
         }
-        all.into_values().collect()
+        indexes.into_values().collect()
     }
 }
 
 /// Returns the number in the table's row that begins with this name.
-fn number(rows: &RowsByTable, table: &(String, String), name: &str) -> Option<u64> {
+fn find_number(rows: &RowsByTable, table: &(String, String), name: &str) -> Option<u64> {
     let row = rows.get(table)?.iter().find(|row| row.first().is_some_and(|first| first == name))?;
     row.get(1)?.parse().ok()
 }
@@ -150,17 +150,18 @@ async fn counted_seconds(session: &mut Session) -> Result<Option<u64>> {
                           WHERE NAME = 'wait/io/table/sql/handler' AND ENABLED = 'YES'";
     const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Performance_schema_table_instances_lost',
         'Performance_schema_table_handles_lost', 'Performance_schema_index_stat_lost')";
-    if session.one(DOING, IS_ON).await? != "1" {
+    if session.scalar(ACTION, IS_ON).await? != "1" {
         return Ok(None);
     }
-    let rows = session.rows(DOING, STATUS).await?;
-    let mut status: BTreeMap<String, String> = rows.into_iter().filter_map(pair).collect();
+    let rows = session.rows(ACTION, STATUS).await?;
+    let mut status: BTreeMap<String, String> =
+        rows.into_iter().filter_map(first_two_values).collect();
     let uptime = status.remove("Uptime").and_then(|seconds| seconds.parse::<u64>().ok());
     Ok(uptime.filter(|_| status.values().all(|lost| lost == "0")))
 }
 
 pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
-    let mut session = for_sizes(node).await?;
+    let mut session = statistics_session(node).await?;
     let uptime = counted_seconds(&mut session).await?;
     let mut advice = IndexAdvice {
         statistics: vec![StatisticsAge { node: node.plan.name.clone(), counted_seconds: uptime }],
@@ -182,7 +183,7 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
         let table = TableOfFinding { database: &key.0, name: &key.1, counted_seconds };
         advice.findings.extend(table.index_findings(&catalogue.indexes(key, uptime.is_some())));
         let rows = figure(0).unwrap_or(0);
-        let rows_read = number(&catalogue.uses, key, "").unwrap_or(0);
+        let rows_read = find_number(&catalogue.uses, key, "").unwrap_or(0);
         if rows >= LARGE_TABLE_ROWS && rows_read >= MIN_SCANS * rows {
             scanned.push((rows_read, figure(1), table));
         }

@@ -11,9 +11,9 @@ use mainstay_engine_support::analysis::{
 use serde_json::Value;
 
 /// Parses a plan. It names a table only by its alias, so the query is needed too.
-pub(super) fn tree(json: &str, query: &str) -> Result<PlanTree> {
+pub(super) fn parse_plan(json: &str, query: &str) -> Result<PlanTree> {
     let document: Value = serde_json::from_str(json)
-        .or_else(|_| serde_json::from_str(&escaped(json)))
+        .or_else(|_| serde_json::from_str(&escape_strings(json)))
         .map_err(failures::unreadable)?;
     let mut steps = steps(&document, &tokens(query), &mut 1.0);
     match steps.len() {
@@ -25,7 +25,7 @@ pub(super) fn tree(json: &str, query: &str) -> Result<PlanTree> {
 
 /// Repairs the JSON, in which the server does not escape the quotes and backslashes of a condition.
 /// Each member of an object has its own line.
-fn escaped(json: &str) -> String {
+fn escape_strings(json: &str) -> String {
     let line = |line: &str| {
         let (key, rest) = line.split_once("\": \"")?;
         let (value, end) = rest.rsplit_once('"')?;
@@ -53,7 +53,7 @@ fn steps(value: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
 
 fn steps_of_member(key: &str, member: &Value, query: &[&str], loops: &mut f64) -> Vec<PlanTree> {
     let operation = match key {
-        "table" => return vec![table(member, query, loops)],
+        "table" => return vec![table_step(member, query, loops)],
         "query_block" => return steps(member, query, &mut 1.0),
         "expression_cache" | "subquery_cache" => {
             let mut for_each_row = *loops;
@@ -91,7 +91,7 @@ fn conditions(node: &Value) -> Vec<PlanCondition> {
     Vec::from_iter(text.map(|text| PlanCondition { text: text.into(), rows: None }))
 }
 
-fn table(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
+fn table_step(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
     let Some(alias) = node["table_name"].as_str() else {
         return group(node["message"].as_str().unwrap_or("No table"), vec![]);
     };
@@ -114,7 +114,7 @@ fn table(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
         detail: detail(node),
         rows,
         cost: Some(rows_read + step.cost_of_inputs()),
-        scan: relation(query, alias).filter(|_| is_full),
+        scan: find_relation(query, alias).filter(|_| is_full),
         conditions: conditions(node),
         ..step
     }
@@ -122,11 +122,11 @@ fn table(node: &Value, query: &[&str], loops: &mut f64) -> PlanTree {
 
 /// Finds the table of an alias in the query, as `[database.]table [[AS] alias]` after `FROM`,
 /// `JOIN` or a comma.
-fn relation(query: &[&str], alias: &str) -> Option<ScannedRelation> {
+fn find_relation(query: &[&str], alias: &str) -> Option<ScannedRelation> {
     let first = query.iter().position(|token| is_any(token, &["FROM"]))?;
-    let mut places = (first..query.len())
+    let mut starts = (first..query.len())
         .filter(|at| is_any(query[*at], &["FROM", "JOIN", "STRAIGHT_JOIN", ","]));
-    places.find_map(|at| {
+    starts.find_map(|at| {
         let (schema, table, rest) = match &query[at + 1..] {
             [schema, ".", table, rest @ ..] => (Some(unquoted(schema)), table, rest),
             [table, rest @ ..] => (None, table, rest),
@@ -196,7 +196,7 @@ mod tests {
             (NO_ROWS, "select 1", &["Impossible WHERE noticed after reading const tables"], &[]),
         ];
         for (json, query, outline, indexes) in rows {
-            let tree = tree(json, query).unwrap();
+            let tree = parse_plan(json, query).unwrap();
             assert_eq!(tree.outline(), outline);
             let scans = tree.flatten_into(&mut QueryPlan::default());
             let scans = scans.iter().filter(|scan| scan.relation.table == "orders");

@@ -8,11 +8,11 @@ use mainstay_engine_support::analysis::{
 use serde_json::Value;
 
 /// Parses a plan. In 8.4 the document is the root step; later versions have that in `query_plan`.
-pub(super) fn tree(json: &str) -> Result<PlanTree> {
+pub(super) fn parse_plan(json: &str) -> Result<PlanTree> {
     let document: Value = serde_json::from_str(json).map_err(failures::unreadable)?;
     let root = document.get("query_plan").unwrap_or(&document);
     match root["operation"].is_string() {
-        true => Ok(step(root)),
+        true => Ok(parse_step(root)),
         false => Err(failures::unreadable("it has no steps")),
     }
 }
@@ -25,12 +25,12 @@ fn cost(node: &Value) -> Option<f64> {
     node["estimated_total_cost"].as_f64()
 }
 
-fn step(node: &Value) -> PlanTree {
+fn parse_step(node: &Value) -> PlanTree {
     let is_loop = node["join_algorithm"] == "nested_loop";
     let is_dependent = |input: &Value| input["dependent"] == true;
     let input = |(at, input): (usize, &Value)| PlanTree {
         is_repeated: is_dependent(input) || (is_loop && at == 1),
-        ..step(input)
+        ..parse_step(input)
     };
     let inputs =
         Vec::from_iter(items(&node["inputs"]).chain(items(&node["inputs_from_select_list"])));
@@ -50,14 +50,14 @@ fn step(node: &Value) -> PlanTree {
         rows,
         cost: cost(node).map(|cost| cost + rows.unwrap_or(1.0) * for_each_row),
         is_repeated: false,
-        scan: scanned(node),
+        scan: scanned_relation(node),
         conditions: conditions.collect(),
         inputs: inputs.into_iter().enumerate().map(input).collect(),
     }
 }
 
 /// Returns the table that a step reads in full, by a table scan or an index scan.
-fn scanned(node: &Value) -> Option<ScannedRelation> {
+fn scanned_relation(node: &Value) -> Option<ScannedRelation> {
     if node["access_type"] != "table" && node["index_access_type"] != "index_scan" {
         return None;
     }
@@ -132,17 +132,17 @@ mod tests {
             (NO_ROWS, &["Zero rows (no matching row in const table)"], &[]),
         ];
         for (json, outline, indexes) in rows {
-            let tree = tree(json).unwrap();
+            let tree = parse_plan(json).unwrap();
             assert_eq!(tree.outline(), outline);
             assert_eq!(suggested(&tree), indexes, "{outline:?}");
         }
-        assert_eq!(suggested(&tree(HASH_JOIN).unwrap()), ["INDEX (customer);"]);
-        assert!(tree(r#"{"query_block": {"select_id": 1}}"#).is_err());
+        assert_eq!(suggested(&parse_plan(HASH_JOIN).unwrap()), ["INDEX (customer);"]);
+        assert!(parse_plan(r#"{"query_block": {"select_id": 1}}"#).is_err());
     }
 
     #[test]
     fn a_dependent_subquery_counts_for_each_row() {
-        let outer = tree(SUBQUERY).unwrap();
+        let outer = parse_plan(SUBQUERY).unwrap();
         assert!(outer.total_cost() > 5_000.0 * outer.cost_of_inputs());
     }
 }

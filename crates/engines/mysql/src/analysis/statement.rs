@@ -23,7 +23,7 @@ fn is_word_byte(byte: &u8) -> bool {
 
 /// Returns the byte ranges of the words, quoted strings and punctuation. The `...` of a digest is
 /// one token.
-fn ranges(text: &str) -> Vec<Range<usize>> {
+fn token_ranges(text: &str) -> Vec<Range<usize>> {
     let bytes = text.as_bytes();
     let mut splitter = Splitter::default();
     let mut found: Vec<Range<usize>> = vec![];
@@ -39,12 +39,12 @@ fn ranges(text: &str) -> Vec<Range<usize>> {
             other => other,
         };
         // A doubled quote ends a quoted span and begins the next.
-        let goes_on = was_in_quotes
+        let continues_token = was_in_quotes
             || (span == Span::Quoted
                 && found.last().is_some_and(|last| last.end == at)
                 && bytes[at - 1] == rest[0]);
         match found.last_mut() {
-            Some(last) if goes_on => last.end = at + length,
+            Some(last) if continues_token => last.end = at + length,
             _ if matches!(span, Span::Comment | Span::LineComment) => {}
             _ if rest[0].is_ascii_whitespace() => {}
             _ => found.push(at..at + length),
@@ -55,14 +55,14 @@ fn ranges(text: &str) -> Vec<Range<usize>> {
 }
 
 pub(super) fn tokens(text: &str) -> Vec<&str> {
-    ranges(text).into_iter().map(|range| &text[range]).collect()
+    token_ranges(text).into_iter().map(|range| &text[range]).collect()
 }
 
 /// Returns the only statement of the text, without comments and so without optimizer hints.
-pub(super) fn single(text: &str) -> Result<String> {
-    let mut all = without_comments(text).into_iter().filter(|part| !part.trim().is_empty());
-    let statement = all.next().unwrap_or_default();
-    if all.next().is_some() {
+pub(super) fn single_statement(text: &str) -> Result<String> {
+    let mut statements = without_comments(text).into_iter().filter(|part| !part.trim().is_empty());
+    let statement = statements.next().unwrap_or_default();
+    if statements.next().is_some() {
         return Err(failures::several_statements());
     }
     if tokens(&statement).windows(2).any(|pair| pair == ["/", "*"]) {
@@ -80,7 +80,7 @@ pub(super) fn may_be_cut(digest: &str) -> bool {
 
 /// Finds the placeholders. A digest has `?` for one value, and `?, ...` or `(...)` for several.
 pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
-    let ranges = ranges(text);
+    let ranges = token_ranges(text);
     let tokens = tokens(text);
     let mut found: Vec<Placeholder> = vec![];
     for (at, token) in tokens.iter().enumerate() {
@@ -99,7 +99,7 @@ pub(super) fn placeholders(text: &str) -> Vec<Placeholder> {
 /// Returns the query that finds the same rows as the statement, and whether the statement changes
 /// them.
 pub(super) fn as_query(text: &str) -> Result<(String, bool)> {
-    let ranges = ranges(text);
+    let ranges = token_ranges(text);
     let tokens = tokens(text);
     if !begins_with(&tokens, &VERBS) && !begins_with(&tokens, &["WITH"]) {
         return Err(failures::not_a_query());
@@ -153,7 +153,10 @@ mod tests {
     use mainstay_engine_support::analysis::values::fill;
 
     fn query(text: &str) -> Option<String> {
-        single(text).and_then(|statement| as_query(&statement)).ok().map(|(query, _)| query)
+        single_statement(text)
+            .and_then(|statement| as_query(&statement))
+            .ok()
+            .map(|(query, _)| query)
     }
 
     #[test]

@@ -1,19 +1,19 @@
 //! Reads the last transactions from the binary logs of a data directory.
 
 use super::{
-    events::statement,
-    walk::{START, walk},
+    events::query_text,
+    walk::{FIRST_EVENT_OFFSET, walk},
 };
 use mainstay_drivers::{Result, files};
 use std::path::{Path, PathBuf};
 
 const QUERY: u8 = 2;
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
-const LAST_EVENTS: [u8; 3] = [16, 38, 40];
+const END_EVENTS: [u8; 3] = [16, 38, 40];
 const INSIDE_A_TRANSACTION: [&[u8]; 4] = [b"BEGIN", b"XA START", b"XA END", b"SAVEPOINT"];
 
 /// The event types that differ between MariaDB and MySQL.
-pub(crate) struct Kinds {
+pub(crate) struct EventTypes {
     /// The type of the event that lists the GTIDs of earlier files.
     pub list: u8,
     /// The type of the event that begins a transaction.
@@ -24,8 +24,8 @@ pub(crate) struct Kinds {
 /// the server ID and the GTID event of each complete transaction in the log.
 pub(crate) fn read(
     data: &Path,
-    kinds: &Kinds,
-    mut note: impl FnMut(u32, &[u8]),
+    types: &EventTypes,
+    mut visit: impl FnMut(u32, &[u8]),
 ) -> Result<Option<Vec<u8>>> {
     let numbered = |path: PathBuf| {
         Some((
@@ -38,20 +38,20 @@ pub(crate) fn read(
     logs.sort();
     for (_, log) in logs.iter().rev() {
         let mut list = None;
-        let mut begun = None;
+        let mut open_transaction = None;
         walk(
             log,
-            (START, files::metadata(log)?.len()),
-            &[kinds.list, kinds.gtid, QUERY],
+            (FIRST_EVENT_OFFSET, files::metadata(log)?.len()),
+            &[types.list, types.gtid, QUERY],
             |event| {
-                if event.kind == kinds.list {
+                if event.kind == types.list {
                     list.get_or_insert_with(|| event.body.to_vec());
-                } else if event.kind == kinds.gtid {
-                    begun = Some((event.server, event.body.to_vec()));
+                } else if event.kind == types.gtid {
+                    open_transaction = Some((event.server, event.body.to_vec()));
                 } else if let Some((server, gtid)) =
-                    begun.take_if(|_| ends_transaction(event.kind, event.body))
+                    open_transaction.take_if(|_| ends_transaction(event.kind, event.body))
                 {
-                    note(server, &gtid);
+                    visit(server, &gtid);
                 }
                 Ok(true)
             },
@@ -66,36 +66,38 @@ pub(crate) fn read(
 fn ends_transaction(kind: u8, body: &[u8]) -> bool {
     let is_whole =
         |statement: &[u8]| !INSIDE_A_TRANSACTION.iter().any(|start| statement.starts_with(start));
-    LAST_EVENTS.contains(&kind) || kind == QUERY && statement(body).is_some_and(is_whole)
+    END_EVENTS.contains(&kind) || kind == QUERY && query_text(body).is_some_and(is_whole)
 }
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
-    use super::{super::walk::written, *};
+    use super::{super::walk::encode_event, *};
 
     #[test]
     fn a_transaction_counts_only_with_its_last_event() {
         let dir = tempfile::tempdir().unwrap();
-        let query = |text: &str| written(QUERY, 0, 7, &[&[0; 14][..], text.as_bytes()].concat());
-        let gtid = |number: u8| written(33, 0, 7, &[number]);
+        let query =
+            |text: &str| encode_event(QUERY, 0, 7, &[&[0; 14][..], text.as_bytes()].concat());
+        let gtid = |number: u8| encode_event(33, 0, 7, &[number]);
         let events = [
             gtid(1),
             query("CREATE TABLE t"),
             gtid(2),
             query("BEGIN"),
-            written(30, 0, 7, &[1; 50]),
-            written(16, 0, 7, &[0; 8]),
+            encode_event(30, 0, 7, &[1; 50]),
+            encode_event(16, 0, 7, &[0; 8]),
         ];
-        let log = [b"\xfebin".to_vec(), written(35, 0, 7, b"list"), events.concat()].concat();
+        let log = [b"\xfebin".to_vec(), encode_event(35, 0, 7, b"list"), events.concat()].concat();
         std::fs::write(dir.path().join("binlog.000010"), b"\xfebin").unwrap();
         std::fs::write(dir.path().join("binlog.index"), "").unwrap();
         let last = |bytes: &[u8]| {
             std::fs::write(dir.path().join("binlog.000009"), bytes).unwrap();
             let mut numbers = vec![];
-            let list =
-                read(dir.path(), &Kinds { list: 35, gtid: 33 }, |_, gtid| numbers.push(gtid[0]))
-                    .unwrap();
+            let list = read(dir.path(), &EventTypes { list: 35, gtid: 33 }, |_, gtid| {
+                numbers.push(gtid[0])
+            })
+            .unwrap();
             list.map(|_| numbers)
         };
         assert_eq!(last(&log), Some(vec![1, 2]));

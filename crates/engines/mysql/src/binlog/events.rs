@@ -1,7 +1,7 @@
 //! Parses a MariaDB binary log: the offset, GTID and timestamp (in whole seconds) of each
 //! transaction.
 
-use super::walk::{Event, long, number, walk};
+use super::walk::{Event, read_u32, read_u64, walk};
 use crate::gtid::Gtid;
 use mainstay_drivers::Result;
 use mainstay_model::Error;
@@ -18,7 +18,7 @@ pub(crate) const GTID_LIST: u8 = 163;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Transaction {
     /// The offset in the file.
-    pub at: u64,
+    pub offset: u64,
     pub second: i64,
     pub gtid: Gtid,
     /// The error with which its statement failed after it had changed something.
@@ -68,40 +68,40 @@ impl Events {
 /// Reads the events between two offsets.
 pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
     let mut events = Events::default();
-    let noted = walk(path, (from, to), &[QUERY, GTID, GTID_LIST], |event| {
-        note(&mut events, &event);
+    let walked = walk(path, (from, to), &[QUERY, GTID, GTID_LIST], |event| {
+        add_event(&mut events, &event);
         Ok(true)
     });
-    noted
+    walked
         .map(|()| events)
         .map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
 }
 
 /// Parses the body of a [`GTID_LIST`] event.
-pub(crate) fn listed(body: &[u8]) -> Vec<Gtid> {
+pub(crate) fn parse_gtid_list(body: &[u8]) -> Vec<Gtid> {
     // The four highest bits of the count are flags.
-    let count = number(body) & 0x0fff_ffff;
-    let listed = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
-    listed
-        .filter(|one| number(one) == 0)
-        .map(|one| Gtid { server: number(&one[4..]).into(), number: long(&one[8..]) })
+    let count = read_u32(body) & 0x0fff_ffff;
+    let entries = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
+    entries
+        .filter(|entry| read_u32(entry) == 0)
+        .map(|entry| Gtid { server: read_u32(&entry[4..]).into(), number: read_u64(&entry[8..]) })
         .collect()
 }
 
-fn note(events: &mut Events, event: &Event<'_>) {
+fn add_event(events: &mut Events, event: &Event<'_>) {
     let body = event.body;
     if event.kind == GTID_LIST {
-        events.before = listed(body).into_iter().max_by_key(|gtid| gtid.number);
-    } else if event.kind == GTID && body.len() >= 12 && number(&body[8..]) == 0 {
-        let gtid = Gtid { server: event.server.into(), number: long(body) };
+        events.before = parse_gtid_list(body).into_iter().max_by_key(|gtid| gtid.number);
+    } else if event.kind == GTID && body.len() >= 12 && read_u32(&body[8..]) == 0 {
+        let gtid = Gtid { server: event.server.into(), number: read_u64(body) };
         events.transactions.push(Transaction {
-            at: event.at,
+            offset: event.offset,
             second: event.second.into(),
             gtid,
             error: None,
             drops_several: false,
             has_rows: false,
-            xa: xa(body),
+            xa: parse_xa(body),
         });
     } else if let Some(last) = events.transactions.last_mut() {
         last.has_rows |= event.kind == TABLE_MAP;
@@ -109,14 +109,14 @@ fn note(events: &mut Events, event: &Event<'_>) {
         if let (QUERY, Some(&[low, high])) = (event.kind, body.get(9..11)) {
             last.error =
                 last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
-            last.drops_several |= statement(body).is_some_and(drops_several);
+            last.drops_several |= query_text(body).is_some_and(drops_several);
         }
     }
 }
 
 /// Returns the statement of a query event. It follows the fixed part, the session's variables, and
 /// the database's name with a NUL.
-pub(super) fn statement(body: &[u8]) -> Option<&[u8]> {
+pub(super) fn query_text(body: &[u8]) -> Option<&[u8]> {
     let variables = u16::from_le_bytes(*body.get(11..)?.first_chunk()?);
     body.get(13 + usize::from(variables) + usize::from(body[8]) + 1..)
 }
@@ -133,7 +133,7 @@ fn drops_several(statement: &[u8]) -> bool {
 
 /// Parses the XA part of a GTID event. After the number and the domain come flags, perhaps the ID
 /// of a group commit, and the XID: its format, two lengths and its two parts.
-fn xa(body: &[u8]) -> Option<Xa> {
+fn parse_xa(body: &[u8]) -> Option<Xa> {
     const IN_GROUP: u8 = 2;
     const PREPARED: u8 = 64;
     const ENDED: u8 = 128;
@@ -146,7 +146,7 @@ fn xa(body: &[u8]) -> Option<Xa> {
 /// Builds binary logs for tests.
 #[cfg(test)]
 pub(super) mod written {
-    use super::{super::walk::written as event, *};
+    use super::{super::walk::encode_event as event, *};
 
     /// A file that begins after `before` and has these transactions, each written in the second of
     /// its number.
@@ -178,7 +178,7 @@ pub(super) mod written {
 #[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{
-        super::walk::START,
+        super::walk::FIRST_EVENT_OFFSET,
         written::{gtids, log},
         *,
     };
@@ -187,27 +187,27 @@ mod tests {
     fn transactions_are_found_and_what_came_before_them() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("binlog.000001");
-        let seen = |bytes: &[u8]| {
+        let read_log = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            read(&path, START, bytes.len() as u64)
+            read(&path, FIRST_EVENT_OFFSET, bytes.len() as u64)
         };
-        let found = seen(&log(&gtids(7, 4..=5), &gtids(9, 6..=8))).unwrap();
+        let found = read_log(&log(&gtids(7, 4..=5), &gtids(9, 6..=8))).unwrap();
         assert_eq!(
             (found.previous_number(), found.last()),
             (Some(5), Some(Gtid { server: 9, number: 8 }))
         );
         assert_eq!(found.transactions.iter().map(|t| t.second).collect::<Vec<_>>(), [6, 7, 8]);
         let bytes = std::fs::read(&path).unwrap();
-        let second = found.transactions[1].at;
+        let second = found.transactions[1].offset;
         let rest = read(&path, second, bytes.len() as u64).unwrap();
         assert_eq!(rest.transactions, found.transactions[1..]);
 
-        let first_of_a_copy = seen(&log(&[], &gtids(9, 6..=6))).unwrap();
+        let first_of_a_copy = read_log(&log(&[], &gtids(9, 6..=6))).unwrap();
         assert_eq!(first_of_a_copy.previous_number(), Some(5));
-        assert_eq!(seen(&log(&[], &[])).unwrap(), Events::default());
+        assert_eq!(read_log(&log(&[], &[])).unwrap(), Events::default());
         for cut in [1, 30] {
             assert_eq!(
-                seen(&bytes[..bytes.len() - cut]).unwrap(),
+                read_log(&bytes[..bytes.len() - cut]).unwrap(),
                 found,
                 "a crash has cut the last event off"
             );

@@ -31,14 +31,14 @@ use mainstay_model::{
     backup::Check,
     node::{TRANSACTION_BYTES, WalPosition},
 };
-use spool::{Format, Source, Span, SpoolProgress};
+use spool::{Format, SourceLog, Span, SpoolProgress};
 use std::path::Path;
 
 /// The size of a binary log while it is archived. A growing log is stored again in each part of the
 /// archive, so it should be small.
-const FILE_BYTES: u64 = 16 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
-const GONE: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
+const LOG_DELETED: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
 const OTHER_HISTORY: &str =
     "the primary lacks transactions that were archived already, so its history is another one";
 
@@ -52,29 +52,31 @@ impl WalArchiver for MariaDb {
         _spool: &Path,
         fresh: bool,
     ) -> Result<Option<WalReceiver>> {
-        const DOING: &str = "preparing its binary log";
+        const ACTION: &str = "preparing its binary log";
         let mut session = admin(node).await?;
-        session.run(DOING, &format!("SET GLOBAL max_binlog_size = {FILE_BYTES}")).await?;
+        session.run(ACTION, &format!("SET GLOBAL max_binlog_size = {MAX_FILE_BYTES}")).await?;
         if fresh {
-            session.run(DOING, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
+            session.run(ACTION, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
         }
         Ok(None)
     }
 
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let mut session = admin(node).await?;
-        if let Some(position) = reached(spool)?
-            && gtid::missing(&session.one("reading its position", gtid::HELD).await?, &position)
-                != Some(0)
+        if let Some(position) = spooled_position(spool)?
+            && gtid::missing_bytes(
+                &session.scalar("reading its position", gtid::SELECT_EXECUTED).await?,
+                &position,
+            ) != Some(0)
         {
             return Ok(other_history(position));
         }
-        let logs = Logs::of(&mut session).await?;
-        take_over(node, spool, logs, MariaDb).await
+        let logs = ServerLogs::list(&mut session).await?;
+        spool_new_logs(node, spool, logs, MariaDb).await
     }
 
     fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
-        let piece = |log: spool::Log| WalSegment {
+        let segment = |log: spool::SpooledLog| WalSegment {
             name: log.name(),
             path: spool.join(log.name()),
             completed: None,
@@ -82,10 +84,11 @@ impl WalArchiver for MariaDb {
             valid_bytes: log.bytes,
             size: log.bytes,
         };
-        let mut pieces: Vec<WalSegment> = spool::list(spool)?.into_iter().map(piece).collect();
+        let mut segments: Vec<WalSegment> = spool::list(spool)?.into_iter().map(segment).collect();
         // The first log of an archive may have no transaction yet: it begins and ends at `to`.
-        pieces.retain(|p| p.range.is_some_and(|(begin, end)| end > from && begin <= to));
-        Ok(pieces)
+        segments
+            .retain(|segment| segment.range.is_some_and(|(begin, end)| end > from && begin <= to));
+        Ok(segments)
     }
 
     async fn resume_archiving(
@@ -103,7 +106,7 @@ impl WalArchiver for MariaDb {
     }
 
     async fn prepare_replay(&self, node: &Node, fetched: &Path, _until: Time) -> Result<()> {
-        replay::lay(node, fetched).await
+        replay::stage_logs(node, fetched).await
     }
 
     async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
@@ -120,8 +123,8 @@ impl Format for MariaDb {
 }
 
 /// Returns the position up to which the spool has the binary logs of the cluster's primaries.
-pub(super) fn reached(spool: &Path) -> Result<Option<WalPosition>> {
-    Ok(spool::list(spool)?.pop().or(spool::archived(spool)?).map(|log| log.last))
+pub(super) fn spooled_position(spool: &Path) -> Result<Option<WalPosition>> {
+    Ok(spool::list(spool)?.pop().or(spool::last_archived(spool)?).map(|log| log.last))
 }
 
 /// Reports that the archive cannot continue, because the primary's history has diverged.
@@ -130,47 +133,50 @@ pub(super) fn other_history(position: WalPosition) -> SpoolEnd {
 }
 
 /// The binary logs of a running server.
-pub(super) struct Logs {
+pub(super) struct ServerLogs {
     /// The logs have every transaction that was acknowledged by this time.
     at: Time,
     /// The files, oldest first. The size of the last one is at the end of a transaction.
-    pub sources: Vec<Source>,
+    pub sources: Vec<SourceLog>,
 }
 
-impl Logs {
-    pub async fn of(session: &mut Session) -> Result<Logs> {
+impl ServerLogs {
+    pub async fn list(session: &mut Session) -> Result<ServerLogs> {
         let at = Time::from(jiff::Timestamp::now());
         let rows = session.rows("looking for its binary logs", "SHOW BINARY LOGS").await?;
         let source = |row: &Vec<Option<String>>| {
-            Some(Source { file: row.first()?.clone()?, bytes: row.get(1)?.as_ref()?.parse().ok()? })
+            Some(SourceLog {
+                file: row.first()?.clone()?,
+                bytes: row.get(1)?.as_ref()?.parse().ok()?,
+            })
         };
-        Ok(Logs { at, sources: rows.iter().filter_map(source).collect() })
+        Ok(ServerLogs { at, sources: rows.iter().filter_map(source).collect() })
     }
 }
 
 /// Copies the new part of the logs into the spool.
-pub(super) async fn take_over(
+pub(super) async fn spool_new_logs(
     node: &Node,
     spool: &Path,
-    logs: Logs,
+    logs: ServerLogs,
     format: impl Format + Send + 'static,
 ) -> Result<SpoolEnd> {
-    let last = reached(spool)?;
-    let to = spool.to_owned();
+    let last = spooled_position(spool)?;
+    let spool_dir = spool.to_owned();
     let id = node.plan.id.clone();
     let data = node.paths.data.clone();
-    let taken = tokio::task::spawn_blocking(move || {
-        spool::take_over(&to, &id, &data, &logs.sources, &format)
+    let copied = tokio::task::spawn_blocking(move || {
+        spool::copy_new(&spool_dir, &id, &data, &logs.sources, &format)
     })
     .await;
-    match (taken.map_err(Error::internal)??, last) {
-        (SpoolProgress::Up { to, is_all }, _) => {
-            Ok(SpoolEnd { position: to, at: is_all.then_some(logs.at), broken: None })
+    match (copied.map_err(Error::internal)??, last) {
+        (SpoolProgress::Copied { to, is_complete }, _) => {
+            Ok(SpoolEnd { position: to, at: is_complete.then_some(logs.at), broken: None })
         }
-        (SpoolProgress::Gone, Some(position)) => {
-            Ok(SpoolEnd { position, at: None, broken: Some(GONE.into()) })
+        (SpoolProgress::Gap, Some(position)) => {
+            Ok(SpoolEnd { position, at: None, broken: Some(LOG_DELETED.into()) })
         }
-        (SpoolProgress::Cut, Some(position)) => Ok(other_history(position)),
+        (SpoolProgress::Truncated, Some(position)) => Ok(other_history(position)),
         (_, None) => {
             Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet"))
         }
@@ -179,10 +185,10 @@ pub(super) async fn take_over(
 
 /// Returns the node as it must be started. A replay keeps the GTIDs of its transactions, so an
 /// isolated server needs a binary log for it.
-pub(super) fn startable(node: &Node) -> Node {
+pub(super) fn node_for_start(node: &Node) -> Node {
     let archives_wal = match node.exposure {
         Exposure::Served => node.plan.archives_wal,
-        Exposure::Isolated => replay::is_laid(node),
+        Exposure::Isolated => replay::has_staged_logs(node),
     };
     Node { plan: NodePlan { archives_wal, ..node.plan.clone() }, ..node.clone() }
 }
@@ -203,16 +209,16 @@ mod tests {
         let write = |n: u32, bytes: Vec<u8>| {
             let file = format!("binlog.{n:06}");
             std::fs::write(data.path().join(&file), &bytes).unwrap();
-            Source { file, bytes: bytes.len() as u64 }
+            SourceLog { file, bytes: bytes.len() as u64 }
         };
         let mut sources = vec![write(1, log(&gtids(7, 2..=2), &[]))];
         let id = NodeId::new();
-        let names = |sources: &[Source], from: u64, to: u64| {
-            spool::take_over(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
-            let pieces = MariaDb
+        let names = |sources: &[SourceLog], from: u64, to: u64| {
+            spool::copy_new(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
+            let segments = MariaDb
                 .list_segments(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES)
                 .unwrap();
-            pieces.into_iter().map(|p| p.name).collect::<Vec<_>>()
+            segments.into_iter().map(|p| p.name).collect::<Vec<_>>()
         };
         assert_eq!(
             names(&sources, 0, 2),

@@ -15,7 +15,7 @@ use mainstay_model::{Error, ErrorCode, node::TRANSACTION_BYTES};
 use std::{path::Path, time::Duration};
 use tokio::time::{sleep, timeout};
 
-const DOING: &str = "deleting old binary logs";
+const ACTION: &str = "deleting old binary logs";
 /// A server that waits for disk space does not show its logs.
 const SHOW_TIMEOUT: Duration = Duration::from_secs(1);
 /// MariaDB keeps a log until its transactions are flushed, which it does every second.
@@ -31,44 +31,46 @@ struct BinaryLog {
 /// need a purged log.
 pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
     if request.goal == CleanupLevel::DeleteSpare {
-        admin(node).await?.run(DOING, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
+        admin(node).await?.run(ACTION, "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS").await?;
         sleep(FLUSH_DELAY).await;
     }
-    let logs = list(&node.paths.data)?;
+    let logs = list_logs(&node.paths.data)?;
     let used: u64 = logs.iter().map(|log| log.bytes).sum();
     let limit = match request.goal {
         CleanupLevel::Routine => request.space.spare_wal_limit(used),
         CleanupLevel::DeleteSpare => 0,
         CleanupLevel::Emergency => request.space.max_size(used),
     };
-    let mut count = beyond(&logs, limit);
+    let mut count = count_over_limit(&logs, limit);
     if count == 0 {
         return Ok(None);
     }
     let readers = readers(request)?;
     let slowest = readers.iter().map(|reader| reader.reached).min();
     if let Some(reached) = slowest.filter(|_| request.goal != CleanupLevel::Emergency) {
-        count = read_by_all(node, &logs[..=count], reached).await?;
+        count = count_fully_read(node, &logs[..=count], reached).await?;
     }
     if count == 0 {
         return Ok(None);
     }
     admin(node)
         .await?
-        .run(DOING, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name)))
+        .run(ACTION, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name)))
         .await?;
     // The server keeps a log that it is sending or has not flushed.
-    let oldest =
-        list(&node.paths.data)?.into_iter().next().filter(|oldest| oldest.name != logs[0].name);
+    let oldest = list_logs(&node.paths.data)?
+        .into_iter()
+        .next()
+        .filter(|oldest| oldest.name != logs[0].name);
     match oldest.filter(|_| request.goal == CleanupLevel::Emergency && !readers.is_empty()) {
-        Some(oldest) => Ok(loss(node, &oldest, &readers).await),
+        Some(oldest) => Ok(describe_loss(node, &oldest, &readers).await),
         None => Ok(None),
     }
 }
 
 /// Lists the logs, oldest first. They are read from the disk, because a server that waits for space
 /// does not list them.
-fn list(data: &Path) -> Result<Vec<BinaryLog>> {
+fn list_logs(data: &Path) -> Result<Vec<BinaryLog>> {
     let index = files::read_to_string(data.join("binlog.index"))?;
     let log = |line: &str| {
         let name = Path::new(line).file_name()?.to_str()?;
@@ -79,11 +81,11 @@ fn list(data: &Path) -> Result<Vec<BinaryLog>> {
 
 /// Returns how many of the oldest logs must be purged so that the others fit into `limit`. The
 /// newest stays, because the server is writing it.
-fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
-    let mut rest: u64 = logs.iter().map(|log| log.bytes).sum();
+fn count_over_limit(logs: &[BinaryLog], limit: u64) -> usize {
+    let mut remaining_bytes: u64 = logs.iter().map(|log| log.bytes).sum();
     let mut count = 0;
-    while rest > limit && count + 1 < logs.len() {
-        rest -= logs[count].bytes;
+    while remaining_bytes > limit && count + 1 < logs.len() {
+        remaining_bytes -= logs[count].bytes;
         count += 1;
     }
     count
@@ -91,8 +93,12 @@ fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
 
 /// Returns the consumers of the logs. The archive counts as having everything that is in its spool.
 fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
-    let spooled =
-        request.spool.map(super::reached).transpose()?.flatten().map(|position| position.bytes);
+    let spooled = request
+        .spool
+        .map(super::spooled_position)
+        .transpose()?
+        .flatten()
+        .map(|position| position.bytes);
     let with_spool = |reader: &WalConsumer| WalConsumer {
         reached: spooled.filter(|_| reader.is_archive).unwrap_or(reader.reached),
         ..reader.clone()
@@ -101,10 +107,11 @@ fn readers(request: &LimitRequest<'_>) -> Result<Vec<WalConsumer>> {
 }
 
 /// Returns how many of the oldest logs end at or before `reached`. The last one is not counted.
-async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<usize> {
+async fn count_fully_read(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<usize> {
     let mut session = admin(node).await?;
     let mut count = 0;
-    while count + 1 < logs.len() && start_of(node, &mut session, &logs[count + 1]).await? <= reached
+    while count + 1 < logs.len()
+        && start_position(node, &mut session, &logs[count + 1]).await? <= reached
     {
         count += 1;
     }
@@ -112,7 +119,7 @@ async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<us
 }
 
 /// Returns the position before the first transaction of a log.
-async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result<u64> {
+async fn start_position(node: &Node, session: &mut Session, log: &BinaryLog) -> Result<u64> {
     let unknown = || {
         Error::unavailable(
             ErrorCode::PositionUnknown,
@@ -121,7 +128,7 @@ async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result
     };
     let show = format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(&log.name));
     let events =
-        timeout(SHOW_TIMEOUT, session.rows(DOING, &show)).await.map_err(|_| unknown())??;
+        timeout(SHOW_TIMEOUT, session.rows(ACTION, &show)).await.map_err(|_| unknown())??;
     let is_list = |event: &&Vec<Option<String>>| matches!(event.get(2), Some(Some(kind)) if kind == "Gtid_list" || kind == "Previous_gtids");
     let earlier =
         events.iter().find(is_list).and_then(|event| event.get(5)?.clone()).ok_or_else(unknown)?;
@@ -134,14 +141,14 @@ async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result
         "SELECT CONCAT(@@GLOBAL.gtid_purged, ',', GTID_SUBTRACT({}, @@GLOBAL.gtid_purged))",
         literal(&earlier)
     );
-    Ok(mysql::gtid::transactions(&session.one(DOING, &union).await?) * TRANSACTION_BYTES)
+    Ok(mysql::gtid::count_transactions(&session.scalar(ACTION, &union).await?) * TRANSACTION_BYTES)
 }
 
 /// Returns a message that names the consumers that have not reached the oldest log. It names all if
 /// the server does not report where that log begins.
-async fn loss(node: &Node, oldest: &BinaryLog, readers: &[WalConsumer]) -> Option<String> {
+async fn describe_loss(node: &Node, oldest: &BinaryLog, readers: &[WalConsumer]) -> Option<String> {
     let start = match admin(node).await {
-        Ok(mut session) => start_of(node, &mut session, oldest).await.unwrap_or(u64::MAX),
+        Ok(mut session) => start_position(node, &mut session, oldest).await.unwrap_or(u64::MAX),
         Err(_) => u64::MAX,
     };
     let names: Vec<&str> = readers
@@ -168,8 +175,8 @@ mod tests {
     fn the_oldest_logs_go_and_the_newest_stays() {
         let logs = [10, 20, 30].map(|bytes| BinaryLog { name: String::new(), bytes });
         for (limit, count) in [(60, 0), (59, 1), (50, 1), (49, 2), (0, 2)] {
-            assert_eq!(beyond(&logs, limit), count, "{limit}");
+            assert_eq!(count_over_limit(&logs, limit), count, "{limit}");
         }
-        assert_eq!(beyond(&[], 0), 0);
+        assert_eq!(count_over_limit(&[], 0), 0);
     }
 }

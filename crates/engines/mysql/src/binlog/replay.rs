@@ -3,16 +3,16 @@
 
 use super::{
     events::{self, Events, Transaction, Xa},
-    walk::START,
+    walk::FIRST_EVENT_OFFSET,
 };
 use crate::{
-    accounts::administrator,
-    connect::{LONG, Session, admin},
+    accounts::admin_statements,
+    connect::{LONG_TIMEOUT, Session, admin},
     defaults,
     gtid::{self, Gtid},
     login_file::LoginFile,
-    replicate::last_of_copy,
-    tools::{succeeded, tool},
+    replicate::last_gtid_of_copy,
+    tools::{require_success, tool},
 };
 use mainstay_drivers::{
     Result,
@@ -32,44 +32,44 @@ use std::{
 };
 
 /// The directory inside the restored data where the logs are staged until they were replayed.
-const LAID: &str = "mainstay_replay";
+const STAGING_DIR: &str = "mainstay_replay";
 
 /// Uses up a pending sequence number. A transaction that changes nothing in a replay is not logged,
 /// and would leave its number to the next logged statement.
 const USE_LAST_NUMBER: &str =
     "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
 
-pub(crate) const DOING: &str = "replaying its binary log";
+pub(crate) const ACTION: &str = "replaying its binary log";
 
 /// Returns the directory of the logs that are to be replayed.
-pub(crate) fn laid(node: &Node) -> PathBuf {
-    node.paths.data.join(LAID)
+pub(crate) fn staging_dir(node: &Node) -> PathBuf {
+    node.paths.data.join(STAGING_DIR)
 }
 
-pub(super) fn is_laid(node: &Node) -> bool {
-    files::is_dir(laid(node))
+pub(super) fn has_staged_logs(node: &Node) -> bool {
+    files::is_dir(staging_dir(node))
 }
 
 /// Moves the fetched logs into one directory. A later part of the archive has a longer copy of a
 /// log that grew, which replaces the earlier one.
-pub(super) async fn lay(node: &Node, fetched: &Path) -> Result<()> {
-    let laid = laid(node);
-    node.put_dir(&laid).await?;
+pub(super) async fn stage_logs(node: &Node, fetched: &Path) -> Result<()> {
+    let staging = staging_dir(node);
+    node.put_dir(&staging).await?;
     let from = fetched.to_owned();
-    tokio::task::spawn_blocking(move || move_all(&from, &laid))
+    tokio::task::spawn_blocking(move || move_logs(&from, &staging))
         .await
         .map_err(Error::internal)??;
     remove_dir(fetched).await
 }
 
-fn move_all(fetched: &Path, laid: &Path) -> Result<()> {
+fn move_logs(fetched: &Path, staging: &Path) -> Result<()> {
     for part in (0..)
         .map(|n: u32| fetched.join(n.to_string()).join(SEGMENTS_DIR))
         .take_while(|part| files::is_dir(part))
     {
         for entry in files::read_dir(part)? {
             let entry = entry?;
-            files::rename(entry.path(), laid.join(entry.file_name()))?;
+            files::rename(entry.path(), staging.join(entry.file_name()))?;
         }
     }
     Ok(())
@@ -82,7 +82,7 @@ struct Step {
     from: u64,
     to: Option<u64>,
     /// The error codes that are ignored. A step with any is a single transaction.
-    harmless: Vec<u16>,
+    harmless_errors: Vec<u16>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -91,45 +91,50 @@ struct BinlogReplayPlan {
     /// The last transaction in the data after the replay.
     last: Gtid,
     /// The time of that transaction, or `None` if it is already in the backup.
-    written: Option<Time>,
+    last_time: Option<Time>,
 }
 
 pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
-    let mut session = admin(node).await?.patient();
-    let base = base(node, &mut session).await?;
-    let laid = laid(node);
-    let from = laid.clone();
-    let plan = tokio::task::spawn_blocking(move || plan(&from, base, goal.until))
+    let mut session = admin(node).await?.with_long_timeout();
+    let base = backup_gtid(node, &mut session).await?;
+    let staging = staging_dir(node);
+    let from = staging.clone();
+    let plan = tokio::task::spawn_blocking(move || plan_replay(&from, base, goal.until))
         .await
         .map_err(Error::internal)??;
     // Sequence numbers continue from the backup's. The largest rows need the largest statements.
     let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
     session
         .run_all(
-            DOING,
+            ACTION,
             &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state],
         )
         .await?;
     // The log does not say that a session turned this off to create a table.
-    session.run(DOING, "SET GLOBAL innodb_strict_mode = OFF").await?;
+    session.run(ACTION, "SET GLOBAL innodb_strict_mode = OFF").await?;
     if has_memory_tables(&mut session).await? {
-        session.run(DOING, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
+        session.run(ACTION, "SET GLOBAL slave_exec_mode = IDEMPOTENT").await?;
     }
     defaults::try_to_ensure(node).await;
-    for steps in plan.steps.chunk_by(|a, b| a.harmless.is_empty() && b.harmless.is_empty()) {
-        feed(node, steps).await?;
+    for steps in
+        plan.steps.chunk_by(|a, b| a.harmless_errors.is_empty() && b.harmless_errors.is_empty())
+    {
+        replay_steps(node, steps).await?;
     }
-    let reached = gtid::position(&session.one(DOING, "SELECT @@gtid_binlog_pos").await?);
+    let reached = gtid::position(&session.scalar(ACTION, "SELECT @@gtid_binlog_pos").await?);
     // The log may have brought an old password back.
-    session.run_all(DOING, &administrator(node)).await?;
-    remove_dir(&laid).await?;
+    session.run_all(ACTION, &admin_statements(node)).await?;
+    remove_dir(&staging).await?;
     let last = plan.last.position();
     // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a
     // definition and rows, and the client commits each of them.
     if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
         let mut check =
-            replayed(&mut session, goal, plan.written.map(|written| (last.text, written))).await?;
-        check.detail.extend(plan.written.and_then(|second| past_the_target(second, goal.until)));
+            success_check(&mut session, goal, plan.last_time.map(|written| (last.text, written)))
+                .await?;
+        check
+            .detail
+            .extend(plan.last_time.and_then(|second| overshoot_warning(second, goal.until)));
         return Ok(check);
     }
     let reached = reached.map_or("none".into(), |p| p.text);
@@ -142,13 +147,13 @@ pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
 }
 
 /// Returns a warning if the target is within the `second` of the last transaction.
-fn past_the_target(second: Time, until: Time) -> Option<String> {
-    let sentence = || {
+fn overshoot_warning(second: Time, until: Time) -> Option<String> {
+    let message = || {
         format!(
             "; the log has only whole seconds, so all of that second was replayed; restore to {second} to leave it out"
         )
     };
-    (until < second.plus_seconds(1)).then(sentence)
+    (until < second.plus_seconds(1)).then(message)
 }
 
 /// Whether the replay must ignore missing rows. A backup has no rows of `MEMORY` tables, so the log
@@ -160,9 +165,9 @@ pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
 
 /// Returns the XIDs of the prepared XA transactions, as statements take them. Only their
 /// coordinator knows whether to commit them.
-async fn prepared(session: &mut Session) -> Result<Vec<String>> {
+async fn prepared_xids(session: &mut Session) -> Result<Vec<String>> {
     let rows =
-        session.rows(DOING, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
+        session.rows(ACTION, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
     let id = |row: &Vec<Option<String>>| {
         let [Some(format), Some(length), _, Some(data)] = row.as_slice() else { return None };
         let Some(digits) = data.strip_prefix("0x") else { return Some(data.clone()) };
@@ -173,7 +178,7 @@ async fn prepared(session: &mut Session) -> Result<Vec<String>> {
 }
 
 /// Returns the check for a successful replay. `last` is the last replayed transaction and its time.
-pub(crate) async fn replayed(
+pub(crate) async fn success_check(
     session: &mut Session,
     goal: ReplayTarget,
     last: Option<(String, Time)>,
@@ -184,7 +189,7 @@ pub(crate) async fn replayed(
         }
         None => format!("replayed to {goal}: no transaction was written since the backup"),
     };
-    for id in prepared(session).await? {
+    for id in prepared_xids(session).await? {
         detail += &format!(
             "; an XA transaction was prepared then, and locks its rows until you run XA COMMIT or XA ROLLBACK {id}"
         );
@@ -194,9 +199,9 @@ pub(crate) async fn replayed(
 
 /// Returns the backup's last GTID. A replica that was seeded just before the backup has it only in
 /// `gtid_slave_pos`.
-async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
-    let applied = gtid::parse(&session.one(DOING, "SELECT @@gtid_slave_pos").await?);
-    let known = last_of_copy(&node.paths.data).await.into_iter().chain(applied);
+async fn backup_gtid(node: &Node, session: &mut Session) -> Result<Gtid> {
+    let applied = gtid::parse(&session.scalar(ACTION, "SELECT @@gtid_slave_pos").await?);
+    let known = last_gtid_of_copy(&node.paths.data).await.into_iter().chain(applied);
     known.max_by_key(|gtid| gtid.number).ok_or_else(|| {
         Error::integrity("the backup does not say which transaction is its last one")
     })
@@ -207,48 +212,54 @@ async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
 ///
 /// A log is replayed up to where the next one begins. A crash may leave a partial transaction at
 /// its end, and after a promotion the new primary's log overlaps the end of the old one's.
-fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
+fn plan_replay(staging: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
     let end = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
-    let logs = logs(laid)?;
+    let logs = list_logs(staging)?;
     if logs.is_empty() {
-        return Err(missing(&base.position().text));
+        return Err(missing_log_error(&base.position().text));
     }
-    let is_later = |t: &Transaction| t.second >= end;
-    let mut plan = BinlogReplayPlan { steps: vec![], last: base, written: None };
+    let is_later = |transaction: &Transaction| transaction.second >= end;
+    let mut plan = BinlogReplayPlan { steps: vec![], last: base, last_time: None };
     let mut without_rows = BTreeSet::new();
     let mut logs = logs.into_iter().map(with_events).peekable();
     while let Some((log, events)) = logs.next().transpose()? {
         if events.previous_number().is_some_and(|from| from > plan.last.number) {
-            return Err(missing(&plan.last.position().text));
+            return Err(missing_log_error(&plan.last.position().text));
         }
         if events.contradicts(base) {
-            return Err(lost(&base.position().text));
+            return Err(diverged_backup_error(&base.position().text));
         }
-        let next = logs
+        let next_start = logs
             .peek()
             .and_then(|next| next.as_ref().ok()?.1.previous_number())
             .unwrap_or(u64::MAX);
-        let all = events.transactions.into_iter().map(|t| (t, harmless(&t, &mut without_rows)));
-        let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) =
-            all.filter(|(t, _)| t.gtid.number > plan.last.number).unzip();
-        let stop = new.iter().position(|t| is_later(t) || t.gtid.number > next);
+        let with_errors = events
+            .transactions
+            .into_iter()
+            .map(|transaction| (transaction, harmless_errors(&transaction, &mut without_rows)));
+        let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = with_errors
+            .filter(|(transaction, _)| transaction.gtid.number > plan.last.number)
+            .unzip();
+        let stop = new
+            .iter()
+            .position(|transaction| is_later(transaction) || transaction.gtid.number > next_start);
         let replayed = &new[..stop.unwrap_or(new.len())];
         let mut first = 0;
-        for some in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
-            let to = new.get(first + some.len()).map(|next| next.at);
+        for group in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
+            let to = new.get(first + group.len()).map(|next| next.offset);
             plan.steps.push(Step {
                 log: log.clone(),
-                from: new[first].at,
+                from: new[first].offset,
                 to,
-                harmless: some[0].clone(),
+                harmless_errors: group[0].clone(),
             });
-            first += some.len();
+            first += group.len();
         }
         if let Some(last) = replayed.last() {
             plan.last = last.gtid;
-            plan.written = Some(Time(0).plus_seconds(last.second));
+            plan.last_time = Some(Time(0).plus_seconds(last.second));
         }
-        if stop.is_some_and(|at| is_later(&new[at])) {
+        if stop.is_some_and(|index| is_later(&new[index])) {
             break;
         }
     }
@@ -258,7 +269,7 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<BinlogReplayPlan> {
 /// Returns the errors that a replay of this transaction may have: its original error, or that there
 /// is nothing to commit. The latter happens to an XA transaction in `without_rows`. It has changed
 /// only non-transactional tables, whose rows are logged separately.
-fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
+fn harmless_errors(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
     /// The errors for a table, view or sequence that does not exist or is of another kind.
     const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
     const XA_UNKNOWN: u16 = 1397;
@@ -276,66 +287,68 @@ fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<
 }
 
 fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
-    let events = events::read(&log, START, files::metadata(&log)?.len())?;
+    let events = events::read(&log, FIRST_EVENT_OFFSET, files::metadata(&log)?.len())?;
     Ok((log, events))
 }
 
 /// Lists the binary logs in a directory, oldest first.
-pub(crate) fn logs(laid: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn list_logs(staging: &Path) -> Result<Vec<PathBuf>> {
     let mut logs =
-        files::read_dir(laid)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        files::read_dir(staging)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     logs.retain(|log| log.file_stem().is_some_and(|stem| stem == "binlog"));
     logs.sort();
     Ok(logs)
 }
 
-pub(crate) fn missing(after: &str) -> Error {
-    let sentence = format!("the binary log after transaction {after} is missing in the archive");
-    Error::integrity(sentence).with_code(ErrorCode::LogMissing)
+pub(crate) fn missing_log_error(after: &str) -> Error {
+    let message = format!("the binary log after transaction {after} is missing in the archive");
+    Error::integrity(message).with_code(ErrorCode::LogMissing)
 }
 
 /// Returns the error for a backup of a primary that failed right afterwards, and whose last
 /// transactions the cluster lost.
-pub(crate) fn lost(last: &str) -> Error {
-    let sentence = format!(
+pub(crate) fn diverged_backup_error(last: &str) -> Error {
+    let message = format!(
         "the backup has transaction {last}, which its cluster lost when another node became the primary"
     );
-    Error::integrity(sentence)
+    Error::integrity(message)
         .with_hint("choose an earlier backup")
         .with_code(ErrorCode::LogDoesNotFollow)
 }
 
 /// Replays steps that have the same harmless errors through one client. The client's error is
 /// reported first, because it explains a failure of `mariadb-binlog`.
-async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
+async fn replay_steps(node: &Node, steps: &[Step]) -> Result<()> {
     let login = LoginFile::for_admin(node).await?;
-    let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
+    let harmless = steps.first().map_or(&[][..], |step| &step.harmless_errors);
     let mut args = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     args.extend((!harmless.is_empty()).then(|| "--force".into()));
-    let client = ToolCommand { timeout: LONG, ..tool(node, "mariadb", args)? };
+    let client = ToolCommand { timeout: LONG_TIMEOUT, ..tool(node, "mariadb", args)? };
     let (input, output) = io::pipe()?;
     let input = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output: None };
-    let (applied, read) =
-        tokio::join!(node.runtime.exec_with_streams(client, input), print(node, steps, output));
+    let (applied, read) = tokio::join!(
+        node.runtime.exec_with_streams(client, input),
+        print_steps(node, steps, output)
+    );
     let applied = applied?;
     let is_harmless =
         |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
-    let (passed, others): (Vec<&str>, Vec<&str>) =
+    let (ignored, errors): (Vec<&str>, Vec<&str>) =
         applied.stderr.lines().filter(|line| line.starts_with("ERROR")).partition(is_harmless);
-    if let Some(error) = others.first() {
+    if let Some(error) = errors.first() {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("node {}, {DOING}: {}", node.plan.name, said(error)),
+            format!("node {}, {ACTION}: {}", node.plan.name, said(error)),
         ));
     }
-    if passed.is_empty() || applied.status < 0 {
-        succeeded("mariadb", node, applied)?;
+    if ignored.is_empty() || applied.status < 0 {
+        require_success("mariadb", node, applied)?;
     }
     read
 }
 
 /// Writes the steps as SQL with `mariadb-binlog`.
-async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
+async fn print_steps(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
     for step in steps {
         let mut args = vec![
             "--no-defaults".into(),
@@ -344,12 +357,12 @@ async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()
         ];
         args.extend(step.to.map(|to| format!("--stop-position={to}")));
         args.push(arg(&step.log));
-        let exec = ToolCommand { timeout: LONG, ..tool(node, "mariadb-binlog", args)? };
+        let command = ToolCommand { timeout: LONG_TIMEOUT, ..tool(node, "mariadb-binlog", args)? };
         let output = Some(File::from(OwnedFd::from(output.try_clone()?)));
-        succeeded(
+        require_success(
             "mariadb-binlog",
             node,
-            node.runtime.exec_with_streams(exec, ToolStreams { input: None, output }).await?,
+            node.runtime.exec_with_streams(command, ToolStreams { input: None, output }).await?,
         )?;
     }
     Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes()))
@@ -391,7 +404,7 @@ mod tests {
     fn each_transaction_is_replayed_once_and_none_of_a_later_second() {
         let dir = logs();
         let planned = |until: Time| {
-            let plan = plan(dir.path(), gtid(7, 3), until).unwrap();
+            let plan = plan_replay(dir.path(), gtid(7, 3), until).unwrap();
             (plan.steps.iter().map(|s| s.to.is_some()).collect::<Vec<_>>(), plan.last)
         };
         assert_eq!(
@@ -410,14 +423,14 @@ mod tests {
 
     #[test]
     fn a_target_within_the_last_second_is_told() {
-        assert!(past_the_target(at(7_000_000), at(7_100_000)).is_some());
-        assert_eq!(past_the_target(at(7_000_000), at(8_000_000)), None);
+        assert!(overshoot_warning(at(7_000_000), at(7_100_000)).is_some());
+        assert_eq!(overshoot_warning(at(7_000_000), at(8_000_000)), None);
     }
 
     #[test]
     fn a_log_that_does_not_follow_is_an_error() {
         let dir = logs();
-        let code = |base| plan(dir.path(), base, at(60_000_000)).unwrap_err().code;
+        let code = |base| plan_replay(dir.path(), base, at(60_000_000)).unwrap_err().code;
         assert_eq!(code(gtid(8, 4)), "log_does_not_follow");
         assert_eq!(code(gtid(7, 1)), "log_missing");
         std::fs::remove_file(dir.path().join("binlog.00000002")).unwrap();

@@ -2,7 +2,7 @@
 //! consecutively, whichever node they come from, and `list.json` records the transaction range of
 //! each.
 
-use super::walk::START;
+use super::walk::FIRST_EVENT_OFFSET;
 use mainstay_drivers::{Result, files, wal_archive::WalArchiveEnd};
 use mainstay_model::{
     Error, ErrorCode, NodeId,
@@ -14,16 +14,16 @@ use std::{
     path::Path,
 };
 
-const LIST: &str = "list.json";
+const LIST_FILE: &str = "list.json";
 /// In a spool that continues an archive, this file describes the archive's last log, which is not
 /// in the spool.
-const ARCHIVED: &str = "archived.json";
+const ARCHIVED_FILE: &str = "archived.json";
 /// One call copies about this many bytes at most, so that it ends soon.
-const AT_ONCE: u64 = 1 << 30;
+const MAX_BYTES_PER_CALL: u64 = 1 << 30;
 
 /// A copy of a binary log in the spool, as `list.json` stores it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Log {
+pub(super) struct SpooledLog {
     number: u32,
     /// The node that the log comes from.
     node: NodeId,
@@ -36,9 +36,9 @@ pub(super) struct Log {
     pub bytes: u64,
 }
 
-impl Log {
+impl SpooledLog {
     pub fn name(&self) -> String {
-        name(self.number)
+        log_name(self.number)
     }
 
     /// Returns the number of transactions up to the log's end.
@@ -47,18 +47,18 @@ impl Log {
     }
 
     /// Whether this is a copy of `source`, or of its beginning.
-    fn is_of(&self, node: &NodeId, source: &Source) -> bool {
+    fn is_copy_of(&self, node: &NodeId, source: &SourceLog) -> bool {
         self.node == *node && self.file == source.file && self.bytes <= source.bytes
     }
 }
 
-fn name(number: u32) -> String {
+fn log_name(number: u32) -> String {
     format!("binlog.{number:08}")
 }
 
 /// A binary log of a running node, as far as it is written.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Source {
+pub(crate) struct SourceLog {
     pub file: String,
     pub bytes: u64,
 }
@@ -82,23 +82,23 @@ pub(crate) trait Format {
 pub(super) enum SpoolProgress {
     /// The spool has the logs up to `to`. `is_all` says whether that is the node's last
     /// transaction.
-    Up { to: WalPosition, is_all: bool },
+    Copied { to: WalPosition, is_complete: bool },
     /// The node's logs lack the transactions that follow the spool's last one.
-    Gone,
+    Gap,
     /// A log on the node is shorter than its copy, because a crash of the host lost its end.
-    Cut,
+    Truncated,
 }
 
 /// Returns the logs that are still in the spool, oldest first.
-pub(super) fn list(spool: &Path) -> Result<Vec<Log>> {
-    Ok(read(spool, LIST)?
+pub(super) fn list(spool: &Path) -> Result<Vec<SpooledLog>> {
+    Ok(read_list(spool, LIST_FILE)?
         .into_iter()
         .filter(|log| files::is_file(spool.join(log.name())))
         .collect())
 }
 
-pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
-    Ok(read(spool, ARCHIVED)?.pop())
+pub(super) fn last_archived(spool: &Path) -> Result<Option<SpooledLog>> {
+    Ok(read_list(spool, ARCHIVED_FILE)?.pop())
 }
 
 /// Makes the spool continue an archive. Its logs are numbered on from the archive's last one,
@@ -112,10 +112,10 @@ pub(super) fn resume(
     let number = number.ok_or_else(|| {
         Error::integrity(format!("the archive ends with {last}, which is no binary log"))
     })?;
-    write(
+    write_list(
         spool,
-        ARCHIVED,
-        &[Log {
+        ARCHIVED_FILE,
+        &[SpooledLog {
             number,
             node: node.clone(),
             file: String::new(),
@@ -126,7 +126,7 @@ pub(super) fn resume(
     )
 }
 
-fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
+fn read_list(spool: &Path, file: &str) -> Result<Vec<SpooledLog>> {
     match files::read(spool.join(file)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(vec![]),
         read => serde_json::from_slice(&read?).map_err(Error::internal),
@@ -134,49 +134,51 @@ fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
 }
 
 /// Copies the new part of the node's logs into the spool. `sources` are in `data`, oldest first.
-pub(super) fn take_over(
+pub(super) fn copy_new(
     spool: &Path,
     node: &NodeId,
     data: &Path,
-    sources: &[Source],
+    sources: &[SourceLog],
     format: &impl Format,
 ) -> Result<SpoolProgress> {
     let mut logs = list(spool)?;
-    let archived = archived(spool)?;
-    let is_cut = |log: &Log| {
+    let archived = last_archived(spool)?;
+    let is_truncated = |log: &SpooledLog| {
         sources
             .iter()
             .any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes)
     };
-    if logs.last().is_some_and(is_cut) {
-        return Ok(SpoolProgress::Cut);
+    if logs.last().is_some_and(is_truncated) {
+        return Ok(SpoolProgress::Truncated);
     }
-    let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else {
-        return Ok(SpoolProgress::Gone);
+    let Some(first) =
+        first_new_source(logs.last().or(archived.as_ref()), node, data, sources, format)?
+    else {
+        return Ok(SpoolProgress::Gap);
     };
-    let mut taken = 0;
-    let mut is_all = true;
+    let mut copied_bytes = 0;
+    let mut is_complete = true;
     for source in &sources[first..] {
-        if taken >= AT_ONCE {
-            is_all = false;
+        if copied_bytes >= MAX_BYTES_PER_CALL {
+            is_complete = false;
             break;
         }
-        let known = logs.pop_if(|log| log.is_of(node, source));
-        taken += source.bytes - known.as_ref().map_or(0, |log| log.bytes);
+        let known = logs.pop_if(|log| log.is_copy_of(node, source));
+        copied_bytes += source.bytes - known.as_ref().map_or(0, |log| log.bytes);
         let number = known.as_ref().map_or_else(
             || logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1),
             |log| log.number,
         );
-        let begun = known.as_ref().map_or(0, |log| log.bytes);
-        append(&data.join(&source.file), &spool.join(name(number)), begun, source.bytes)?;
-        let (from, last) = span(&spool.join(name(number)), source, known, format)?;
+        let known_bytes = known.as_ref().map_or(0, |log| log.bytes);
+        append(&data.join(&source.file), &spool.join(log_name(number)), known_bytes, source.bytes)?;
+        let (from, last) = read_span(&spool.join(log_name(number)), source, known, format)?;
         if logs.last().is_some_and(|before| from > before.to()) {
             return Err(Error::integrity(format!(
                 "the binary log before {} is damaged: transactions are missing in it",
                 source.file
             )));
         }
-        logs.push(Log {
+        logs.push(SpooledLog {
             number,
             node: node.clone(),
             file: source.file.clone(),
@@ -185,28 +187,29 @@ pub(super) fn take_over(
             bytes: source.bytes,
         });
     }
-    write(spool, LIST, &logs)?;
+    write_list(spool, LIST_FILE, &logs)?;
     let last = logs.last().ok_or_else(|| Error::internal("a server without a binary log"))?;
-    Ok(SpoolProgress::Up { to: last.last.clone(), is_all })
+    Ok(SpoolProgress::Copied { to: last.last.clone(), is_complete })
 }
 
 /// Returns the index of the node's first log that has anything new. A new spool begins with the
 /// newest log. After a promotion, the new primary's logs overlap those of the old one.
-fn go_on(
-    last: Option<&Log>,
+fn first_new_source(
+    last: Option<&SpooledLog>,
     node: &NodeId,
     data: &Path,
-    sources: &[Source],
+    sources: &[SourceLog],
     format: &impl Format,
 ) -> Result<Option<usize>> {
     let Some(last) = last else { return Ok(sources.len().checked_sub(1)) };
-    if let Some(at) = sources.iter().position(|source| last.is_of(node, source)) {
-        return Ok(Some(at));
+    if let Some(index) = sources.iter().position(|source| last.is_copy_of(node, source)) {
+        return Ok(Some(index));
     }
-    for (at, source) in sources.iter().enumerate().rev() {
-        let from = format.read(&data.join(&source.file), START, source.bytes, None)?.from;
+    for (index, source) in sources.iter().enumerate().rev() {
+        let from =
+            format.read(&data.join(&source.file), FIRST_EVENT_OFFSET, source.bytes, None)?.from;
         if from.is_some_and(|from| from <= last.to()) {
-            return Ok(Some(at));
+            return Ok(Some(index));
         }
     }
     Ok(None)
@@ -214,14 +217,14 @@ fn go_on(
 
 /// Returns the number of transactions before a copied log, and the last one in it. The part that is
 /// already `known` is not read again.
-fn span(
+fn read_span(
     copy: &Path,
-    source: &Source,
-    known: Option<Log>,
+    source: &SourceLog,
+    known: Option<SpooledLog>,
     format: &impl Format,
 ) -> Result<(u64, WalPosition)> {
     let Some(known) = known else {
-        let found = format.read(copy, START, source.bytes, None)?;
+        let found = format.read(copy, FIRST_EVENT_OFFSET, source.bytes, None)?;
         let unknown = || {
             Error::unavailable(
                 ErrorCode::PositionUnknown,
@@ -230,7 +233,8 @@ fn span(
         };
         return found.from.zip(found.last).ok_or_else(unknown);
     };
-    let found = format.read(copy, known.bytes.max(START), source.bytes, Some(known.to()))?;
+    let found =
+        format.read(copy, known.bytes.max(FIRST_EVENT_OFFSET), source.bytes, Some(known.to()))?;
     Ok((known.from, found.last.unwrap_or(known.last)))
 }
 
@@ -252,12 +256,12 @@ fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
     Ok(copy.sync_data()?)
 }
 
-fn write(spool: &Path, name: &str, logs: &[Log]) -> Result<()> {
-    let fresh = spool.join("list.new");
-    let mut file = files::create(&fresh)?;
+fn write_list(spool: &Path, name: &str, logs: &[SpooledLog]) -> Result<()> {
+    let temporary = spool.join("list.new");
+    let mut file = files::create(&temporary)?;
     file.write_all(&serde_json::to_vec(logs).map_err(Error::internal)?)?;
     file.sync_data()?;
-    Ok(files::rename(&fresh, spool.join(name))?)
+    Ok(files::rename(&temporary, spool.join(name))?)
 }
 
 #[cfg(test)]
@@ -276,18 +280,18 @@ mod tests {
             Server(NodeId::new(), tempfile::tempdir().unwrap())
         }
 
-        fn write(&self, file: &str, bytes: &[u8]) -> Source {
+        fn write(&self, file: &str, bytes: &[u8]) -> SourceLog {
             std::fs::write(self.1.path().join(file), bytes).unwrap();
-            Source { file: file.into(), bytes: bytes.len() as u64 }
+            SourceLog { file: file.into(), bytes: bytes.len() as u64 }
         }
 
-        fn spooled(&self, spool: &Path, sources: &[Source]) -> SpoolProgress {
-            take_over(spool, &self.0, self.1.path(), sources, &MariaDb).unwrap()
+        fn spooled(&self, spool: &Path, sources: &[SourceLog]) -> SpoolProgress {
+            copy_new(spool, &self.0, self.1.path(), sources, &MariaDb).unwrap()
         }
     }
 
     fn up(server: u64, number: u64) -> SpoolProgress {
-        SpoolProgress::Up { to: Gtid { server, number }.position(), is_all: true }
+        SpoolProgress::Copied { to: Gtid { server, number }.position(), is_complete: true }
     }
 
     fn spans(spool: &Path) -> Vec<(String, u64, u64)> {
@@ -324,8 +328,8 @@ mod tests {
         assert_eq!(std::fs::read(spool.join("binlog.00000001")).unwrap(), whole);
         std::fs::remove_file(spool.join("binlog.00000001")).unwrap();
         assert_eq!(spans(spool).len(), 1);
-        let shorter = Source { bytes: 100, ..sources[2].clone() };
-        assert_eq!(server.spooled(spool, &[shorter]), SpoolProgress::Cut);
+        let shorter = SourceLog { bytes: 100, ..sources[2].clone() };
+        assert_eq!(server.spooled(spool, &[shorter]), SpoolProgress::Truncated);
     }
 
     #[test]
@@ -343,10 +347,10 @@ mod tests {
             &log(&[gtids(7, 6..=6), gtids(9, 8..=8)].concat(), &gtids(9, 9..=9)),
         );
         assert_eq!(new.spooled(spool, &[copied_at_3, promoted, later.clone()]), up(9, 9));
-        let span = |n: u32, from, to| (name(n), from, to);
+        let span = |n: u32, from, to| (log_name(n), from, to);
         assert_eq!(spans(spool), [span(1, 0, 5), span(2, 4, 8), span(3, 8, 9)]);
         // It was away for so long that the server has deleted what comes next.
         let much_later = new.write("binlog.000009", &log(&gtids(9, 30..=30), &gtids(9, 31..=31)));
-        assert_eq!(new.spooled(spool, &[much_later]), SpoolProgress::Gone);
+        assert_eq!(new.spooled(spool, &[much_later]), SpoolProgress::Gap);
     }
 }

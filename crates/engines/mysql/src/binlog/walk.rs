@@ -9,13 +9,13 @@ use std::{
 };
 
 /// The offset of the first event, after the magic number.
-pub(crate) const START: u64 = 4;
+pub(crate) const FIRST_EVENT_OFFSET: u64 = 4;
 
-const HEAD: usize = 19;
+const HEADER_BYTES: usize = 19;
 
 pub(crate) struct Event<'a> {
     /// The offset in the file.
-    pub at: u64,
+    pub offset: u64,
     pub second: u32,
     pub kind: u8,
     pub server: u32,
@@ -29,53 +29,53 @@ pub(crate) fn walk(
     path: &Path,
     (from, to): (u64, u64),
     wanted: &[u8],
-    mut note: impl FnMut(Event<'_>) -> io::Result<bool>,
+    mut visit: impl FnMut(Event<'_>) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut log = BufReader::with_capacity(256 << 10, files::open(path)?);
     log.seek(SeekFrom::Start(from))?;
-    let mut at = from;
+    let mut offset = from;
     let mut body = vec![];
-    while at + HEAD as u64 <= to {
-        let mut head = [0; HEAD];
-        log.read_exact(&mut head)?;
-        let size = u64::from(number(&head[9..]));
+    while offset + HEADER_BYTES as u64 <= to {
+        let mut header = [0; HEADER_BYTES];
+        log.read_exact(&mut header)?;
+        let size = u64::from(read_u32(&header[9..]));
         // A crash of the server may leave a partial event at the end of the file.
-        if size < HEAD as u64 || at + size > to {
+        if size < HEADER_BYTES as u64 || offset + size > to {
             break;
         }
-        let rest = size - HEAD as u64;
+        let body_bytes = size - HEADER_BYTES as u64;
         body.clear();
-        if wanted.contains(&head[4]) {
-            log.by_ref().take(rest).read_to_end(&mut body)?;
+        if wanted.contains(&header[4]) {
+            log.by_ref().take(body_bytes).read_to_end(&mut body)?;
         } else {
-            log.seek_relative(rest as i64)?;
+            log.seek_relative(body_bytes as i64)?;
         }
-        if !note(Event {
-            at,
-            second: number(&head),
-            kind: head[4],
-            server: number(&head[5..]),
+        if !visit(Event {
+            offset,
+            second: read_u32(&header),
+            kind: header[4],
+            server: read_u32(&header[5..]),
             body: &body,
         })? {
             break;
         }
-        at += size;
+        offset += size;
     }
     Ok(())
 }
 
-pub(crate) fn number(bytes: &[u8]) -> u32 {
+pub(crate) fn read_u32(bytes: &[u8]) -> u32 {
     bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes))
 }
 
-pub(crate) fn long(bytes: &[u8]) -> u64 {
+pub(crate) fn read_u64(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
 /// Encodes an event, for tests.
 #[cfg(test)]
-pub(crate) fn written(kind: u8, second: u32, server: u32, body: &[u8]) -> Vec<u8> {
-    let size = (HEAD + body.len()) as u32;
+pub(crate) fn encode_event(kind: u8, second: u32, server: u32, body: &[u8]) -> Vec<u8> {
+    let size = (HEADER_BYTES + body.len()) as u32;
     [&second.to_le_bytes()[..], &[kind], &server.to_le_bytes(), &size.to_le_bytes(), &[0; 6], body]
         .concat()
 }

@@ -21,7 +21,7 @@ End each statement with a semicolon; it can span several lines. DELIMITER // cha
   \\c NAME, USE NAME;             changes to another database";
 
 /// Returns the reason if the statement is refused.
-pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
+pub(super) fn refusal_reason(cluster: &str, statement: &str) -> Option<String> {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let instead = |verb: &str| Some(format!("this is not allowed here; use `mainstay {verb}`"));
@@ -50,7 +50,8 @@ pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
 
 /// Whether the line is a console command and not SQL.
 pub(super) fn is_command(line: &str) -> bool {
-    line.trim_start().starts_with('\\') || ["exit", "quit", "help"].contains(&word(line).as_str())
+    line.trim_start().starts_with('\\')
+        || ["exit", "quit", "help"].contains(&normalize_command(line).as_str())
 }
 
 /// Returns the statement for `\dt` or one of its relatives.
@@ -71,28 +72,28 @@ pub(super) fn expand_shortcut(line: &str) -> Option<String> {
     })
 }
 
-fn word(line: &str) -> String {
+fn normalize_command(line: &str) -> String {
     line.trim().trim_end_matches(';').trim_end().to_ascii_lowercase()
 }
 
 /// Runs a console command.
-pub(super) async fn command(line: &str, to: &mut dyn ConsoleSink) -> Result<()> {
-    match word(line).as_str() {
+pub(super) async fn run_command(line: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
+    match normalize_command(line).as_str() {
         "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
         "help" | "\\?" | "\\h" => {
-            to.send(ConsoleOutput::Text { text: HELP.into() }).await?;
-            to.send(ConsoleOutput::Done(ConsoleDone::default())).await
+            sink.send(ConsoleOutput::Text { text: HELP.into() }).await?;
+            sink.send(ConsoleOutput::Done(ConsoleDone::default())).await
         }
         other if matches!(other.split_whitespace().next(), Some("\\dt" | "\\dv" | "\\l")) => {
-            to.send(ConsoleOutput::refused("this command takes no pattern here; use SHOW TABLES or SHOW DATABASES with LIKE 'ord%'")).await
+            sink.send(ConsoleOutput::refused("this command takes no pattern here; use SHOW TABLES or SHOW DATABASES with LIKE 'ord%'")).await
         }
-        _ => to.send(ConsoleOutput::refused(format!("this terminal has no command {}; `help` lists its commands", sanitize(line)))).await,
+        _ => sink.send(ConsoleOutput::refused(format!("this terminal has no command {}; `help` lists its commands", sanitize(line)))).await,
     }
 }
 
 /// Whether the statement irreversibly deletes a whole table or database. DDL commits implicitly and
 /// cannot be rolled back.
-pub(super) fn deletes(statement: &str, in_transaction: bool) -> bool {
+pub(super) fn is_destructive(statement: &str, in_transaction: bool) -> bool {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
@@ -131,7 +132,7 @@ mod tests {
             ("load data infile 'x' into table t", "own client"),
         ] {
             assert!(
-                refuses("shop", line).unwrap_or_else(|| panic!("{line}")).contains(part),
+                refusal_reason("shop", line).unwrap_or_else(|| panic!("{line}")).contains(part),
                 "{line}"
             );
         }
@@ -142,7 +143,7 @@ mod tests {
             "reset query cache",
             "alter table users add a int",
         ] {
-            assert_eq!(refuses("shop", fine), None, "{fine}");
+            assert_eq!(refusal_reason("shop", fine), None, "{fine}");
         }
     }
 
@@ -164,7 +165,7 @@ mod tests {
             ("delete from a where n = 1", false, false),
             ("select 'drop table a'", false, false),
         ] {
-            assert_eq!(deletes(statement, in_transaction), is_asked, "{statement}");
+            assert_eq!(is_destructive(statement, in_transaction), is_asked, "{statement}");
         }
     }
 }

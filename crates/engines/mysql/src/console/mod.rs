@@ -5,7 +5,7 @@ mod guard;
 
 use crate::{
     MariaDb,
-    connect::{self, Connection, admin, cells, server_error, words},
+    connect::{self, Connection, admin, cells, error_message, server_error},
     dialect::dialect,
     split::Splitter,
 };
@@ -37,8 +37,8 @@ use tokio::time::sleep;
 const BATCH_ROWS: usize = 100;
 const BATCH_BYTES: usize = 64 << 10;
 /// A larger row is skipped.
-const ROW_BYTES: usize = 2 << 20;
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const MAX_ROW_BYTES: usize = 2 << 20;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[async_trait]
 impl Console for MariaDb {
@@ -49,21 +49,21 @@ impl Console for MariaDb {
     async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         let user = &node.plan.accounts.user;
         let database = user.database.as_deref().unwrap_or_default();
-        let login = connect::login_at(node, &user.user, &user.password)
+        let login = connect::node_login_options(node, &user.user, &user.password)
             .database(database)
             .host(&node.plan.address.to_string());
         let unreachable = |e| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
-                format!("node {}: {}", node.plan.name, words(&e)),
+                format!("node {}: {}", node.plan.name, error_message(&e)),
             )
         };
         let mut conn = connect::open(login.port(node.plan.port)).await.map_err(unreachable)?;
-        let about = raw_sql("SELECT VERSION(), @@read_only, CONNECTION_ID()")
-            .fetch_one(conn.get().map_err(lost)?)
+        let server_info = raw_sql("SELECT VERSION(), @@read_only, CONNECTION_ID()")
+            .fetch_one(conn.get().map_err(connection_lost)?)
             .await
-            .map_err(lost)?;
-        let [version, read_only, id] = <[Option<String>; 3]>::try_from(cells(&about))
+            .map_err(connection_lost)?;
+        let [version, read_only, id] = <[Option<String>; 3]>::try_from(cells(&server_info))
             .unwrap_or_default()
             .map(Option::unwrap_or_default);
         let opened = ConsoleOpened {
@@ -75,7 +75,7 @@ impl Console for MariaDb {
             language: ConsoleLanguage::Sql,
             writable: read_only == "0",
         };
-        let handle = Arc::new(Handle { node: node.clone(), id });
+        let handle = Arc::new(SessionHandle { node: node.clone(), id });
         let cluster = node.plan.cluster_name.to_string();
         Ok(Box::new(MySqlConsole {
             conn,
@@ -88,10 +88,10 @@ impl Console for MariaDb {
     }
 }
 
-fn lost(e: sqlx::Error) -> Error {
+fn connection_lost(e: sqlx::Error) -> Error {
     Error::unavailable(
         ErrorCode::EngineLost,
-        format!("the server closed the connection: {}", words(&e)),
+        format!("the server closed the connection: {}", error_message(&e)),
     )
 }
 
@@ -99,7 +99,7 @@ struct MySqlConsole {
     conn: Connection,
     opened: ConsoleOpened,
     cluster: String,
-    handle: Arc<Handle>,
+    handle: Arc<SessionHandle>,
     splitter: Splitter,
     in_transaction: bool,
 }
@@ -113,11 +113,11 @@ impl ConsoleSession for MySqlConsole {
     fn prompt(&self) -> ConsolePrompt {
         let more = self.splitter.is_unfinished();
         let in_transaction = self.in_transaction;
-        let turn = if more { "-" } else { "=" };
-        let mark = if in_transaction { "*" } else { "" };
+        let continuation = if more { "-" } else { "=" };
+        let transaction_mark = if in_transaction { "*" } else { "" };
         let database = self.opened.database.as_deref().unwrap_or_default();
         ConsolePrompt {
-            text: format!("{database}{turn}{mark}> "),
+            text: format!("{database}{continuation}{transaction_mark}> "),
             more,
             in_transaction,
             confirm: None,
@@ -129,11 +129,11 @@ impl ConsoleSession for MySqlConsole {
             return Ok(vec![line.trim().to_string()]);
         }
         if self.splitter.len() + line.len() > MAX_STATEMENT_BYTES {
-            let why = format!(
+            let message = format!(
                 "a statement can have at most {} KiB; load data from your own client",
                 MAX_STATEMENT_BYTES >> 10
             );
-            return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, why));
+            return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, message));
         }
         Ok(self.splitter.line(line))
     }
@@ -144,56 +144,58 @@ impl ConsoleSession for MySqlConsole {
 
     /// A `DELETE` that can still be rolled back needs no confirmation.
     fn is_destructive(&self, statement: &str) -> bool {
-        guard::deletes(statement, self.in_transaction)
+        guard::is_destructive(statement, self.in_transaction)
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
+    async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
         let expanded = guard::expand_shortcut(statement);
         let statement = expanded.as_deref().unwrap_or(statement);
         if guard::is_command(statement) {
-            return guard::command(statement, to).await;
+            return guard::run_command(statement, sink).await;
         }
-        if let Some(why) = guard::refuses(&self.cluster, statement) {
-            return to.send(ConsoleOutput::refused(why)).await;
+        if let Some(reason) = guard::refusal_reason(&self.cluster, statement) {
+            return sink.send(ConsoleOutput::refused(reason)).await;
         }
-        let begun = Instant::now();
-        let conn = self.conn.get().map_err(lost)?;
-        let end = match answer(conn, statement, to).await {
-            Ok(done) => {
-                ConsoleOutput::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done })
-            }
-            Err(StatementFailure::Listener(e)) => return Err(e),
+        let started = Instant::now();
+        let conn = self.conn.get().map_err(connection_lost)?;
+        let end = match stream_results(conn, statement, sink).await {
+            Ok(done) => ConsoleOutput::Done(ConsoleDone {
+                seconds: started.elapsed().as_secs_f64(),
+                ..done
+            }),
+            Err(StatementFailure::Sink(e)) => return Err(e),
             Err(StatementFailure::Server(e)) => match server_error(&e) {
                 Some((code, message)) => {
                     let message = message.to_string();
                     let code = Some(code.to_string());
                     ConsoleOutput::Error(ConsoleError { message, code, ..ConsoleError::default() })
                 }
-                None => return Err(lost(e)),
+                None => return Err(connection_lost(e)),
             },
         };
         self.in_transaction = self.handle.is_in_transaction(conn).await?;
         if guard::changes_database(statement) {
-            self.opened.database =
-                cells(&raw_sql("SELECT DATABASE()").fetch_one(conn).await.map_err(lost)?)
-                    .pop()
-                    .flatten();
+            self.opened.database = cells(
+                &raw_sql("SELECT DATABASE()").fetch_one(conn).await.map_err(connection_lost)?,
+            )
+            .pop()
+            .flatten();
         }
-        to.send(end).await
+        sink.send(end).await
     }
 
     /// Polls whether the session still exists, because the server sends nothing between statements,
     /// not even when it disconnects.
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
-            sleep(LOOK_EVERY).await;
-            let there = format!(
+            sleep(POLL_INTERVAL).await;
+            let count_query = format!(
                 "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {}",
                 self.handle.id
             );
             if admin(&self.handle.node)
                 .await?
-                .one("looking for a terminal's session", &there)
+                .scalar("looking for a terminal's session", &count_query)
                 .await?
                 == "0"
             {
@@ -211,21 +213,21 @@ impl ConsoleSession for MySqlConsole {
 }
 
 /// Reads `@@in_transaction`, which only MariaDB has.
-async fn says_transaction(conn: &mut MySqlConnection) -> Result<bool> {
+async fn read_in_transaction(conn: &mut MySqlConnection) -> Result<bool> {
     const INTERRUPTED: u16 = 1317;
     loop {
         match raw_sql("SELECT @@in_transaction").fetch_one(&mut *conn).await {
             Ok(state) => return Ok(cells(&state).first().and_then(Option::as_deref) == Some("1")),
             // A cancel request came too late for the previous statement, and hit this query.
             Err(e) if server_error(&e).is_some_and(|(code, _)| code == INTERRUPTED) => {}
-            Err(e) => return Err(lost(e)),
+            Err(e) => return Err(connection_lost(e)),
         }
     }
 }
 
 enum StatementFailure {
     Server(sqlx::Error),
-    Listener(Error),
+    Sink(Error),
 }
 
 impl From<sqlx::Error> for StatementFailure {
@@ -236,39 +238,39 @@ impl From<sqlx::Error> for StatementFailure {
 
 impl From<Error> for StatementFailure {
     fn from(e: Error) -> Self {
-        StatementFailure::Listener(e)
+        StatementFailure::Sink(e)
     }
 }
 
 /// Runs a statement and sends its results as they arrive. A procedure may return several result
 /// sets.
-async fn answer(
+async fn stream_results(
     conn: &mut MySqlConnection,
     statement: &str,
-    to: &mut dyn ConsoleSink,
+    sink: &mut dyn ConsoleSink,
 ) -> std::result::Result<ConsoleDone, StatementFailure> {
     let statement = AssertSqlSafe(statement.to_string()).into_sql_str();
-    let mut counted = None;
+    let mut row_count = None;
     let mut affected = 0;
-    let mut is_new = true;
+    let mut is_new_result = true;
     let mut rows = vec![];
     let mut bytes = 0;
-    let mut passed_over = 0;
+    let mut largest_skipped = 0;
     let mut parts = raw_sql(statement.clone()).fetch_many(&mut *conn);
     while let Some(part) = parts.try_next().await? {
         match part {
             Either::Right(row) => {
-                if std::mem::take(&mut is_new) {
-                    to.send(ConsoleOutput::Columns {
-                        columns: row.columns().iter().map(column).collect(),
+                if std::mem::take(&mut is_new_result) {
+                    sink.send(ConsoleOutput::Columns {
+                        columns: row.columns().iter().map(console_column).collect(),
                     })
                     .await?;
                 }
-                *counted.get_or_insert(0) += 1;
-                let row = values(&row, to.wants_full_output());
+                *row_count.get_or_insert(0) += 1;
+                let row = display_values(&row, sink.wants_full_output());
                 let size = row.iter().flatten().map(String::len).sum::<usize>();
-                if size > ROW_BYTES {
-                    passed_over = size.max(passed_over);
+                if size > MAX_ROW_BYTES {
+                    largest_skipped = size.max(largest_skipped);
                 } else {
                     bytes += size;
                     rows.push(row);
@@ -276,81 +278,82 @@ async fn answer(
             }
             Either::Left(done) => {
                 affected += done.rows_affected();
-                is_new = true;
+                is_new_result = true;
             }
         }
-        if !rows.is_empty() && (is_new || rows.len() >= BATCH_ROWS || bytes >= BATCH_BYTES) {
+        if !rows.is_empty() && (is_new_result || rows.len() >= BATCH_ROWS || bytes >= BATCH_BYTES) {
             bytes = 0;
-            to.send(ConsoleOutput::Rows { rows: std::mem::take(&mut rows) }).await?;
+            sink.send(ConsoleOutput::Rows { rows: std::mem::take(&mut rows) }).await?;
         }
     }
     drop(parts);
-    if counted.is_none() && affected == 0 {
+    if row_count.is_none() && affected == 0 {
         // An empty result set shows no columns, so they are taken from the prepared statement if
         // possible.
         let prepared = conn.prepare(statement).await.ok().filter(|s| !s.columns().is_empty());
         if let Some(prepared) = prepared {
-            to.send(ConsoleOutput::Columns {
-                columns: prepared.columns().iter().map(column).collect(),
+            sink.send(ConsoleOutput::Columns {
+                columns: prepared.columns().iter().map(console_column).collect(),
             })
             .await?;
-            counted = Some(0);
+            row_count = Some(0);
         }
     }
-    let tag = counted.is_none().then(|| {
+    let tag = row_count.is_none().then(|| {
         format!("Query OK, {affected} row{} affected", if affected == 1 { "" } else { "s" })
     });
     let too_large = || {
         format!(
             "truncated: a row of {} MiB is too large to show; select fewer columns or part of a value",
-            passed_over >> 20
+            largest_skipped >> 20
         )
     };
-    let cut = (passed_over > 0).then(too_large);
-    Ok(ConsoleDone { tag, rows: counted, cut, ..ConsoleDone::default() })
+    let cut = (largest_skipped > 0).then(too_large);
+    Ok(ConsoleDone { tag, rows: row_count, cut, ..ConsoleDone::default() })
 }
 
-fn column(of: &MySqlColumn) -> ConsoleColumn {
-    let name = of.type_info().name().to_ascii_lowercase();
-    let numeric = ["int", "decimal", "float", "double"].iter().any(|kind| name.contains(kind));
-    ConsoleColumn { name: of.name().into(), r#type: Some(name), numeric }
+fn console_column(column: &MySqlColumn) -> ConsoleColumn {
+    let type_name = column.type_info().name().to_ascii_lowercase();
+    let numeric = ["int", "decimal", "float", "double"].iter().any(|kind| type_name.contains(kind));
+    ConsoleColumn { name: column.name().into(), r#type: Some(type_name), numeric }
 }
 
 /// Returns a row's values. Unless `is_full`, a long value is shortened and shows its full size.
-fn values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
-    let short = |value: String| match value.char_indices().nth(MAX_VALUE_CHARS) {
+fn display_values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
+    let shorten = |value: String| match value.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) if !is_full => {
             format!("{}… ({} bytes in total)", &value[..end], value.len())
         }
         _ => value,
     };
-    cells(row).into_iter().map(|value| value.map(short)).collect()
+    cells(row).into_iter().map(|value| value.map(shorten)).collect()
 }
 
 /// Identifies the console's connection, so that an administrator session can inspect it or cancel
 /// its statement.
-struct Handle {
+struct SessionHandle {
     node: Node,
     id: String,
 }
 
-impl Handle {
+impl SessionHandle {
     /// Whether the session has an open transaction. MySQL shows that only to its administrator.
     async fn is_in_transaction(&self, conn: &mut MySqlConnection) -> Result<bool> {
         if dialect(&self.node).has_in_transaction {
-            return says_transaction(conn).await;
+            return read_in_transaction(conn).await;
         }
-        let open = format!(
+        let count_query = format!(
             "SELECT COUNT(*) FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (THREAD_ID) \
              WHERE PROCESSLIST_ID = {} AND STATE = 'ACTIVE' AND AUTOCOMMIT = 'NO'",
             self.id
         );
-        Ok(admin(&self.node).await?.one("looking for an open transaction", &open).await? != "0")
+        Ok(admin(&self.node).await?.scalar("looking for an open transaction", &count_query).await?
+            != "0")
     }
 }
 
 #[async_trait]
-impl Interrupter for Handle {
+impl Interrupter for SessionHandle {
     async fn interrupt(&self) -> Result<()> {
         admin(&self.node)
             .await?

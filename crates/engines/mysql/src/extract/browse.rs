@@ -1,15 +1,17 @@
 //! Lists the databases and tables of an isolated instance, and exports one table as CSV or SQL.
 
 use super::{
-    OF_TABLES,
-    catalog::tables,
-    definition::{create_table, triggers},
-    find, full, listed,
-    rows::{BATCH, Column, columns, insert, select, unread, value, written},
-    there,
+    FROM_USER_TABLES, backup_session,
+    catalog::read_tables,
+    definition::{read_triggers, show_create_table},
+    find_table, list_tables, qualified_name,
+    rows::{
+        BATCH_BYTES, Column, backup_read_error, column_value, insert_prefix, read_columns,
+        row_literal, select_query,
+    },
 };
 use crate::{
-    config::pair,
+    config::first_two_values,
     connect::{Session, ident, literal},
     names::USER,
 };
@@ -20,14 +22,14 @@ use mainstay_model::backup_contents::{BackupContents, BackupItem, ExportFormat};
 use std::{borrow::Cow, fs::File};
 use tokio::io::{AsyncWriteExt, BufWriter};
 
-fn database(source: &Node) -> &str {
+fn default_database(source: &Node) -> &str {
     source.plan.accounts.user.database.as_deref().unwrap_or(USER)
 }
 
-pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
+pub(super) async fn list_contents(source: &Node) -> Result<BackupContents> {
     const DATABASES: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA
      WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY SCHEMA_NAME";
-    let mut session = there(source).await?;
+    let mut session = backup_session(source).await?;
     let databases = session
         .rows("listing the databases", DATABASES)
         .await?
@@ -35,9 +37,9 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         .flatten()
         .flatten()
         .collect();
-    let own = literal(database(source));
+    let database = literal(default_database(source));
     let tables = format!(
-        "SELECT TABLE_NAME, TABLE_ROWS {OF_TABLES} AND TABLE_SCHEMA = {own} ORDER BY TABLE_NAME"
+        "SELECT TABLE_NAME, TABLE_ROWS {FROM_USER_TABLES} AND TABLE_SCHEMA = {database} ORDER BY TABLE_NAME"
     );
     let item = |(name, rows): (String, String)| {
         let query = format!("SELECT * FROM {} LIMIT 50", ident(&name));
@@ -47,7 +49,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         .rows("listing the tables", &tables)
         .await?
         .into_iter()
-        .filter_map(pair)
+        .filter_map(first_two_values)
         .map(item)
         .collect();
     Ok(BackupContents { partial: false, databases, items })
@@ -60,12 +62,12 @@ pub(super) async fn export(
     format: ExportFormat,
     output: File,
 ) -> Result<()> {
-    let mut session = there(source).await?;
-    let all = listed(&mut session, None).await?;
-    let table = find(name, &all, database(source))?;
+    let mut session = backup_session(source).await?;
+    let candidates = list_tables(&mut session, None).await?;
+    let table = find_table(name, &candidates, default_database(source))?;
     match format {
-        ExportFormat::Csv => rows(&mut session, table, output).await,
-        ExportFormat::Sql => statements(&mut session, source, table, output).await,
+        ExportFormat::Csv => export_csv(&mut session, table, output).await,
+        ExportFormat::Sql => export_sql(&mut session, source, table, output).await,
     }
 }
 
@@ -80,7 +82,7 @@ SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @
 
 /// Writes a table as SQL for the engine's client. Its triggers will belong to the user who loads
 /// the file.
-async fn statements(
+async fn export_sql(
     session: &mut Session,
     source: &Node,
     table: &Table<()>,
@@ -90,44 +92,47 @@ async fn statements(
     let name = &table.name;
     let quoted = ident(&table.name);
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
-    let create = create_table(session, source, database, name).await?;
+    let create = show_create_table(session, source, database, name).await?;
     output
         .write_all(
             format!("{}DROP TABLE IF EXISTS {quoted};\n{create};\n", FILE_SETTINGS[0]).as_bytes(),
         )
         .await?;
-    let original = tables(session, database, Some(name)).await?.remove(name);
+    let original = read_tables(session, database, Some(name)).await?.remove(name);
     if original.as_ref().is_some_and(|table| table.is_versioned) {
         output
             .write_all(b"-- Left out: the history of the table. These are its current rows.\n")
             .await?;
     }
     if original.is_none_or(|table| table.has_rows()) {
-        let mut columns = columns(session, database, name).await?;
+        let mut columns = read_columns(session, database, name).await?;
         columns.retain(|column| !column.is_generated);
-        let head = insert(&quoted, &columns);
-        let mut length = 0;
+        let insert_start = insert_prefix(&quoted, &columns);
+        let mut batch_bytes = 0;
         let mut rows = session
-            .stream(select(columns.iter().map(Column::exact), &full(database, name)))
-            .map_err(unread)?;
-        while let Some(row) = rows.try_next().await.map_err(unread)? {
+            .stream(select_query(
+                columns.iter().map(Column::exact_expression),
+                &qualified_name(database, name),
+            ))
+            .map_err(backup_read_error)?;
+        while let Some(row) = rows.try_next().await.map_err(backup_read_error)? {
             // Only strings contain these characters. The client refuses a NUL, and drops a CR
             // before a line end.
-            let row = written(&row, &columns)
+            let row = row_literal(&row, &columns)
                 .replace('\0', "\\0")
                 .replace('\r', "\\r")
                 .replace('\n', "\\n");
-            let before = match length {
-                0 => head.clone(),
-                _ if length + row.len() > BATCH / 2 => format!(";\n{head}"),
+            let separator = match batch_bytes {
+                0 => insert_start.clone(),
+                _ if batch_bytes + row.len() > BATCH_BYTES / 2 => format!(";\n{insert_start}"),
                 _ => ",".into(),
             };
-            length = row.len() + if before == "," { length } else { 0 };
-            output.write_all(format!("{before}\n{row}").as_bytes()).await?;
+            batch_bytes = row.len() + if separator == "," { batch_bytes } else { 0 };
+            output.write_all(format!("{separator}\n{row}").as_bytes()).await?;
         }
-        output.write_all(if length > 0 { b";\n".as_slice() } else { b"" }).await?;
+        output.write_all(if batch_bytes > 0 { b";\n".as_slice() } else { b"" }).await?;
     }
-    for trigger in triggers(session, database, name).await? {
+    for trigger in read_triggers(session, database, name).await? {
         let create = trigger.create(&ident(&trigger.name), &quoted);
         output
             .write_all(
@@ -140,18 +145,24 @@ async fn statements(
     Ok(output.flush().await?)
 }
 
-async fn rows(session: &mut Session, table: &Table<()>, output: File) -> Result<()> {
-    let columns = columns(session, &table.schema, &table.name).await?;
+async fn export_csv(session: &mut Session, table: &Table<()>, output: File) -> Result<()> {
+    let columns = read_columns(session, &table.schema, &table.name).await?;
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
     output
-        .write_all(&line(columns.iter().map(|column| Some(column.name.as_bytes().into()))))
+        .write_all(&csv_line(columns.iter().map(|column| Some(column.name.as_bytes().into()))))
         .await?;
-    let query = select(columns.iter().map(Column::readable), &full(&table.schema, &table.name));
-    let mut rows = session.stream(query).map_err(unread)?;
-    while let Some(row) = rows.try_next().await.map_err(unread)? {
+    let query = select_query(
+        columns.iter().map(Column::readable_expression),
+        &qualified_name(&table.schema, &table.name),
+    );
+    let mut rows = session.stream(query).map_err(backup_read_error)?;
+    while let Some(row) = rows.try_next().await.map_err(backup_read_error)? {
         output
-            .write_all(&line(
-                columns.iter().enumerate().map(|(at, column)| column.shown(value(&row, at))),
+            .write_all(&csv_line(
+                columns
+                    .iter()
+                    .enumerate()
+                    .map(|(index, column)| column.display_value(column_value(&row, index))),
             ))
             .await?;
     }
@@ -159,7 +170,7 @@ async fn rows(session: &mut Session, table: &Table<()>, output: File) -> Result<
 }
 
 /// Formats a line of CSV. NULL is an empty field, and an empty string is in quotes.
-fn line<'a>(values: impl Iterator<Item = Option<Cow<'a, [u8]>>>) -> Vec<u8> {
+fn csv_line<'a>(values: impl Iterator<Item = Option<Cow<'a, [u8]>>>) -> Vec<u8> {
     let mut line = vec![];
     for value in values {
         match value {
@@ -191,7 +202,8 @@ mod tests {
     #[test]
     fn lines_read_back_what_they_were_made_of() {
         let values = [Some("a"), None, Some(""), Some("say \"no\", then\nleave"), Some("ö")];
-        let line = line(values.into_iter().map(|value| value.map(|text| text.as_bytes().into())));
+        let line =
+            csv_line(values.into_iter().map(|value| value.map(|text| text.as_bytes().into())));
         assert_eq!(String::from_utf8(line).unwrap(), "a,,\"\",\"say \"\"no\"\", then\nleave\",ö\n");
     }
 }

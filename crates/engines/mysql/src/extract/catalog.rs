@@ -10,7 +10,7 @@ use mainstay_engine_support::migrating::said;
 use mainstay_model::error::sanitize;
 use std::collections::{BTreeMap, BTreeSet};
 
-const DOING: &str = "reading the definitions";
+const ACTION: &str = "reading the definitions";
 
 /// A table or a sequence of MariaDB.
 pub(crate) struct Table {
@@ -36,15 +36,15 @@ impl Table {
 }
 
 /// Returns the tables of a database by name, or `only` one of them.
-pub(crate) async fn tables(
+pub(crate) async fn read_tables(
     session: &mut Session,
     database: &str,
     only: Option<&str>,
 ) -> Result<BTreeMap<String, Table>> {
-    let all = format!(
+    let query = format!(
         "SELECT TABLE_NAME, TABLE_TYPE, ENGINE, DATA_LENGTH, AUTO_INCREMENT, UNIX_TIMESTAMP(CREATE_TIME), UNIX_TIMESTAMP(UPDATE_TIME)
            FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND {}",
-        within("TABLE_SCHEMA", database, "TABLE_NAME", only)
+        scope_condition("TABLE_SCHEMA", database, "TABLE_NAME", only)
     );
     let table = |row: Vec<Option<String>>| {
         let [name, kind, engine, numbers @ ..] = <[Option<String>; 7]>::try_from(row).ok()?;
@@ -59,15 +59,20 @@ pub(crate) async fn tables(
         };
         Some((name?, table))
     };
-    Ok(session.rows("listing the tables", &all).await?.into_iter().filter_map(table).collect())
+    Ok(session.rows("listing the tables", &query).await?.into_iter().filter_map(table).collect())
 }
 
 /// Returns the condition that selects a database, or `only` one table of it.
-pub(super) fn within(schema: &str, database: &str, table: &str, only: Option<&str>) -> String {
+pub(super) fn scope_condition(
+    schema_column: &str,
+    database: &str,
+    table_column: &str,
+    only: Option<&str>,
+) -> String {
     format!(
-        "{schema} = {}{}",
+        "{schema_column} = {}{}",
         literal(database),
-        only.map(|name| format!(" AND {table} = {}", literal(name))).unwrap_or_default()
+        only.map(|name| format!(" AND {table_column} = {}", literal(name))).unwrap_or_default()
     )
 }
 
@@ -81,9 +86,9 @@ struct CatalogQuery {
     definition: &'static str,
 }
 
-const NONE: &str = "''";
+const NO_COLUMN: &str = "''";
 
-const fn of_table(
+const fn table_object(
     name: &'static str,
     from: &'static str,
     key: &'static str,
@@ -92,39 +97,39 @@ const fn of_table(
     CatalogQuery { name, from, keys: ["TABLE_SCHEMA", "TABLE_NAME", key], definition }
 }
 
-const fn of_database(
+const fn database_object(
     name: &'static str,
     from: &'static str,
     [schema, key]: [&'static str; 2],
     definition: &'static str,
 ) -> CatalogQuery {
-    CatalogQuery { name, from, keys: [schema, NONE, key], definition }
+    CatalogQuery { name, from, keys: [schema, NO_COLUMN, key], definition }
 }
 
 /// The objects that are compared. Definers are left out, because everything belongs to the
 /// cluster's user. So are the names of checks, which are derived from their table's name.
 const KINDS: [CatalogQuery; 12] = [
-    of_table("table", "TABLES WHERE TABLE_TYPE <> 'VIEW' AND", NONE, "TABLE_TYPE, ENGINE, TABLE_COLLATION, TABLE_COMMENT"),
-    of_table(
+    table_object("table", "TABLES WHERE TABLE_TYPE <> 'VIEW' AND", NO_COLUMN, "TABLE_TYPE, ENGINE, TABLE_COLLATION, TABLE_COMMENT"),
+    table_object(
         "column",
         "COLUMNS WHERE",
         "COLUMN_NAME",
         "COLUMN_TYPE, COLLATION_NAME, IF(IS_NULLABLE = 'NO', 'NOT NULL', ''), COLUMN_DEFAULT, EXTRA, GENERATION_EXPRESSION, COLUMN_COMMENT",
     ),
-    of_table(
+    table_object(
         "index",
         "STATISTICS WHERE",
         "INDEX_NAME",
         "IF(NON_UNIQUE, '', 'UNIQUE'), INDEX_TYPE, SEQ_IN_INDEX, COLUMN_NAME, SUB_PART, IF(COLLATION = 'D', 'DESC', ''), INDEX_COMMENT
          /*!80013 , EXPRESSION, IF(IS_VISIBLE = 'NO', 'INVISIBLE', '') */",
     ),
-    of_table(
+    table_object(
         "partition",
         "PARTITIONS WHERE PARTITION_NAME IS NOT NULL AND",
         "PARTITION_NAME",
         "PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION, SUBPARTITION_NAME, SUBPARTITION_EXPRESSION",
     ),
-    of_table(
+    table_object(
         "foreign key",
         "KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL AND",
         "CONSTRAINT_NAME",
@@ -142,35 +147,35 @@ const KINDS: [CatalogQuery; 12] = [
         keys: ["EVENT_OBJECT_SCHEMA", "EVENT_OBJECT_TABLE", "TRIGGER_NAME"],
         definition: "ACTION_TIMING, EVENT_MANIPULATION, ACTION_ORDER, ACTION_STATEMENT, SQL_MODE",
     },
-    of_database("view", "VIEWS WHERE", ["TABLE_SCHEMA", "TABLE_NAME"], "VIEW_DEFINITION, CHECK_OPTION, SECURITY_TYPE"),
-    of_database(
+    database_object("view", "VIEWS WHERE", ["TABLE_SCHEMA", "TABLE_NAME"], "VIEW_DEFINITION, CHECK_OPTION, SECURITY_TYPE"),
+    database_object(
         "routine",
         "ROUTINES WHERE",
         ["ROUTINE_SCHEMA", "ROUTINE_NAME"],
         "ROUTINE_TYPE, ROUTINE_DEFINITION, IS_DETERMINISTIC, SECURITY_TYPE, SQL_MODE, ROUTINE_COMMENT",
     ),
-    of_database(
+    database_object(
         "routine",
         "PARAMETERS WHERE",
         ["SPECIFIC_SCHEMA", "SPECIFIC_NAME"],
         "ORDINAL_POSITION, PARAMETER_MODE, PARAMETER_NAME, DTD_IDENTIFIER, COLLATION_NAME",
     ),
-    of_database(
+    database_object(
         "event",
         "EVENTS WHERE",
         ["EVENT_SCHEMA", "EVENT_NAME"],
         "EVENT_DEFINITION, EXECUTE_AT, INTERVAL_VALUE, INTERVAL_FIELD, STARTS, ENDS, TIME_ZONE, IF(STATUS = 'DISABLED', 'DISABLED', ''), SQL_MODE",
     ),
-    of_database("default collation of the database", "SCHEMATA WHERE", ["SCHEMA_NAME", NONE], "DEFAULT_COLLATION_NAME"),
+    database_object("default collation of the database", "SCHEMATA WHERE", ["SCHEMA_NAME", NO_COLUMN], "DEFAULT_COLLATION_NAME"),
 ];
 
-const CHECKS_OF_MARIADB: CatalogQuery = CatalogQuery {
+const MARIADB_CHECKS: CatalogQuery = CatalogQuery {
     name: "check",
     from: "CHECK_CONSTRAINTS WHERE",
     keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CHECK_CLAUSE"],
-    definition: NONE,
+    definition: NO_COLUMN,
 };
-const CHECKS_OF_MYSQL: CatalogQuery = of_table(
+const MYSQL_CHECKS: CatalogQuery = table_object(
     "check",
     "CHECK_CONSTRAINTS JOIN information_schema.TABLE_CONSTRAINTS USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME) WHERE CONSTRAINT_TYPE = 'CHECK' AND",
     "CHECK_CLAUSE",
@@ -211,18 +216,15 @@ impl Catalog {
         only: Option<[&str; 2]>,
     ) -> Result<Catalog> {
         let mut catalog = Catalog::default();
-        let checks = if dialect(node).vendor == Vendor::MySql {
-            &CHECKS_OF_MYSQL
-        } else {
-            &CHECKS_OF_MARIADB
-        };
+        let checks =
+            if dialect(node).vendor == Vendor::MySql { &MYSQL_CHECKS } else { &MARIADB_CHECKS };
         for kind in
-            KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NONE)
+            KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NO_COLUMN)
         {
             let [schema, table, name] = kind.keys;
             let CatalogQuery { from, definition, .. } = kind;
-            let within = within(schema, database, table, only.map(|[name, _]| name));
-            for row in session.rows(DOING, &format!("SELECT {table}, {name}, {definition} FROM information_schema.{from} {within}")).await?
+            let scope = scope_condition(schema, database, table, only.map(|[name, _]| name));
+            for row in session.rows(ACTION, &format!("SELECT {table}, {name}, {definition} FROM information_schema.{from} {scope}")).await?
             {
                 let mut row = row.into_iter().map(Option::unwrap_or_default);
                 let table = row.next().unwrap_or_default();
@@ -245,34 +247,35 @@ impl Catalog {
     }
 
     /// Returns a message for each object that `copy` lacks or defines differently.
-    pub fn lacking_in(&self, copy: &Catalog) -> Vec<String> {
-        let sentence = |(object, theirs): (&Object, &BTreeSet<String>)| {
-            let Some(ours) = copy.0.get(object) else {
+    pub fn differences_in(&self, copy: &Catalog) -> Vec<String> {
+        let describe = |(object, original): (&Object, &BTreeSet<String>)| {
+            let Some(copied) = copy.0.get(object) else {
                 return Some(format!("{object} was not copied"));
             };
-            let [theirs, ours] =
-                [theirs, ours].map(|parts| parts.iter().cloned().collect::<Vec<_>>().join(", "));
+            let [original, copied] = [original, copied]
+                .map(|parts| parts.iter().cloned().collect::<Vec<_>>().join(", "));
             // A long definition is shown from just before its first difference.
-            let same = theirs
+            let skipped = original
                 .chars()
-                .zip(ours.chars())
+                .zip(copied.chars())
                 .take_while(|(a, b)| a == b)
                 .count()
                 .saturating_sub(40);
-            let part = |text: &str| said(&text.chars().skip(same).take(120).collect::<String>());
-            (theirs != ours).then(|| {
+            let excerpt =
+                |text: &str| said(&text.chars().skip(skipped).take(120).collect::<String>());
+            (original != copied).then(|| {
                 format!(
                     "{object} differs: the original has \"{}\", the copy \"{}\"",
-                    part(&theirs),
-                    part(&ours)
+                    excerpt(&original),
+                    excerpt(&copied)
                 )
             })
         };
-        self.0.iter().filter_map(sentence).collect()
+        self.0.iter().filter_map(describe).collect()
     }
 
     /// Returns the objects that `other` lacks.
-    pub fn beyond<'a>(&'a self, other: &'a Catalog) -> impl Iterator<Item = &'a Object> {
+    pub fn objects_not_in<'a>(&'a self, other: &'a Catalog) -> impl Iterator<Item = &'a Object> {
         self.0.keys().filter(|object| !other.0.contains_key(object))
     }
 }

@@ -6,14 +6,14 @@
 //! format.
 
 use super::{
-    full,
-    rows::{Column, columns},
+    qualified_name,
+    rows::{Column, read_columns},
 };
 use crate::connect::{Session, ident};
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
 
-const DOING: &str = "comparing the rows";
+const ACTION: &str = "comparing the rows";
 
 pub(crate) struct Checksum {
     pub rows: u64,
@@ -25,29 +25,31 @@ pub(crate) struct Checksum {
 
 impl Checksum {
     pub async fn read(session: &mut Session, database: &str, table: &str) -> Result<Checksum> {
-        let mut columns = columns(session, database, table).await?;
+        let mut columns = read_columns(session, database, table).await?;
         columns.retain(|column| column.is_stored);
-        let table = full(database, table);
-        let answer = session
-            .rows(DOING, &format!("SELECT COUNT(*), {} FROM {table}", sum(&columns)))
+        let table = qualified_name(database, table);
+        let values = session
+            .rows(ACTION, &format!("SELECT COUNT(*), {} FROM {table}", sum_expression(&columns)))
             .await?;
-        let mut answer = answer.into_iter().flatten().map(Option::unwrap_or_default);
-        let rows = answer.next().and_then(|rows| rows.parse().ok());
+        let mut values = values.into_iter().flatten().map(Option::unwrap_or_default);
+        let rows = values.next().and_then(|rows| rows.parse().ok());
         let rows = rows.ok_or_else(|| {
             Error::failed(
                 ErrorCode::TableUnreadable,
                 format!("the rows of {} could not be counted", sanitize(&table)),
             )
         })?;
-        Ok(Checksum { rows, sum: answer.next().unwrap_or_default(), table, columns })
+        Ok(Checksum { rows, sum: values.next().unwrap_or_default(), table, columns })
     }
 
     /// Describes how `copy` differs from this original, as the rest of a sentence about the table.
     pub fn brief_difference(&self, copy: &Checksum) -> Option<String> {
-        let theirs = self.names();
-        let ours = copy.names();
-        if let Some(name) =
-            theirs.iter().chain(&ours).find(|name| !theirs.contains(name) || !ours.contains(name))
+        let original_columns = self.column_names();
+        let copy_columns = copy.column_names();
+        if let Some(name) = original_columns
+            .iter()
+            .chain(&copy_columns)
+            .find(|name| !original_columns.contains(name) || !copy_columns.contains(name))
         {
             return Some(format!("has the column {} on one side only", sanitize(name)));
         }
@@ -66,47 +68,52 @@ impl Checksum {
     pub async fn difference(
         &self,
         copy: &Checksum,
-        there: &mut Session,
-        here: &mut Session,
+        original_session: &mut Session,
+        copy_session: &mut Session,
     ) -> Result<Option<String>> {
-        let Some(how) = self.brief_difference(copy) else { return Ok(None) };
-        if self.rows != copy.rows || self.names() != copy.names() {
-            return Ok(Some(how));
+        let Some(summary) = self.brief_difference(copy) else { return Ok(None) };
+        if self.rows != copy.rows || self.column_names() != copy.column_names() {
+            return Ok(Some(summary));
         }
-        let (theirs, ours) =
-            tokio::try_join!(self.sums_by_column(there), copy.sums_by_column(here))?;
-        let differing = (0..self.columns.len()).filter(|at| theirs.get(*at) != ours.get(*at));
+        let (original_sums, copy_sums) = tokio::try_join!(
+            self.sums_by_column(original_session),
+            copy.sums_by_column(copy_session)
+        )?;
+        let differing = (0..self.columns.len())
+            .filter(|index| original_sums.get(*index) != copy_sums.get(*index));
         let names: Vec<String> =
-            differing.map(|at| sanitize(&self.columns[at].name)).take(5).collect();
+            differing.map(|index| sanitize(&self.columns[index].name)).take(5).collect();
         Ok(Some(if names.is_empty() {
-            how
+            summary
         } else {
-            format!("{how} in the column {}", names.join(", "))
+            format!("{summary} in the column {}", names.join(", "))
         }))
     }
 
-    fn names(&self) -> Vec<&str> {
+    fn column_names(&self) -> Vec<&str> {
         self.columns.iter().map(|column| column.name.as_str()).collect()
     }
 
     async fn sums_by_column(&self, session: &mut Session) -> Result<Vec<Option<String>>> {
-        let sums: Vec<String> = self.columns.chunks(1).map(sum).collect();
+        let sums: Vec<String> = self.columns.chunks(1).map(sum_expression).collect();
         Ok(session
-            .rows(DOING, &format!("SELECT {} FROM {}", sums.join(", "), self.table))
+            .rows(ACTION, &format!("SELECT {} FROM {}", sums.join(", "), self.table))
             .await?
             .concat())
     }
 }
 
-fn sum(columns: &[Column]) -> String {
-    let values: String =
-        columns.iter().map(|column| format!(", IFNULL({}, 'null')", text(column))).collect();
+fn sum_expression(columns: &[Column]) -> String {
+    let values: String = columns
+        .iter()
+        .map(|column| format!(", IFNULL({}, 'null')", value_expression(column)))
+        .collect();
     format!("SUM(CAST(CONV(LEFT(SHA2(CONCAT_WS(',', ''{values}), 256), 16), 16, 10) AS UNSIGNED))")
 }
 
 /// Returns an expression for a column's value as a string without commas. The string is short,
 /// because functions return NULL for a result that is longer than `max_allowed_packet`.
-fn text(column: &Column) -> String {
+fn value_expression(column: &Column) -> String {
     let name = ident(&column.name);
     match column.kind.as_str() {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" | "date"

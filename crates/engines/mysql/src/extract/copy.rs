@@ -2,16 +2,19 @@
 //! foreign keys and triggers.
 
 use super::{
-    DOING, SETTINGS,
-    catalog::{Catalog, tables},
+    ACTION, COPY_SETTINGS, backup_session,
+    catalog::{Catalog, read_tables},
     checksum::Checksum,
-    counters, database,
-    definition::{create_table, exact, names_database, other_name, refuse_inexact, triggers},
-    final_names, find, full, here, listed, refused,
-    rows::{Writer, unread},
-    there, unquoted,
+    cluster_session, counters,
+    definition::{
+        mentions_database, read_exact_columns, read_triggers, refuse_inexact, show_create_table,
+        staging_trigger_name,
+    },
+    final_names, find_table, list_tables, qualified_name, requested_database,
+    rows::{RowWriter, backup_read_error},
+    unquoted, write_error,
 };
-use crate::connect::{LOCK_WAIT_TIMEOUT, Session, ident, literal, server_error, words};
+use crate::connect::{LOCK_WAIT_TIMEOUT, Session, error_message, ident, literal, server_error};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -26,13 +29,13 @@ use tokio::time::sleep;
 /// How often a statement is tried while a client holds a lock on its table.
 const LOCK_TRIES: usize = 10;
 /// The pause between those tries, in which clients can use the table.
-const BETWEEN: Duration = Duration::from_secs(3);
+const LOCK_RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The kinds of objects that are added once all tables have their rows, perhaps under another name.
-const LATER: [&str; 2] = ["foreign key", "trigger"];
+const DEFERRED_KINDS: [&str; 2] = ["foreign key", "trigger"];
 
 /// The kinds of objects that are not copied, each with the query that lists them.
-const OTHERS: [(&str, &str); 4] = [
+const UNCOPIED_KINDS: [(&str, &str); 4] = [
     ("views", "SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA ="),
     (
         "sequences",
@@ -44,164 +47,189 @@ const OTHERS: [(&str, &str); 4] = [
 
 /// A table's name in the backup, the name of its copy while that is staged, and its final name.
 struct TableNames {
-    table: String,
-    copy: String,
-    place: String,
+    original: String,
+    staging: String,
+    final_name: String,
 }
 
 /// Copies tables from one database of the backup into one database of the cluster.
 struct TableCopier<'a> {
-    there: Session,
-    here: Session,
+    backup: Session,
+    cluster: Session,
     target: &'a Node,
-    from: String,
-    into: String,
-    part: &'a ExtractSpec,
+    source_database: String,
+    target_database: String,
+    spec: &'a ExtractSpec,
     progress: &'a Progress,
 }
 
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     progress: &Progress,
 ) -> Result<CopiedItem> {
     // An interrupted call may have left a partial copy.
-    final_names::withdraw(target, part).await?;
-    let mut there = there(source).await?;
-    let (name, from, tables) = wanted(&mut there, database(target, part), part).await?;
-    let into = part.rename.clone().filter(|_| part.name.is_none()).unwrap_or_else(|| from.clone());
-    let mut copying =
-        TableCopier { there, here: here(target).await?, target, from, into, part, progress };
-    copying.begin().await?;
+    final_names::withdraw(target, spec).await?;
+    let mut backup = backup_session(source).await?;
+    let (name, source_database, tables) =
+        select_tables(&mut backup, requested_database(target, spec), spec).await?;
+    let target_database = spec
+        .rename
+        .clone()
+        .filter(|_| spec.name.is_none())
+        .unwrap_or_else(|| source_database.clone());
+    let mut copier = TableCopier {
+        backup,
+        cluster: cluster_session(target).await?,
+        target,
+        source_database,
+        target_database,
+        spec,
+        progress,
+    };
+    copier.begin().await?;
     let mut rows = 0;
     let mut left_out = vec![];
     for table in &tables {
-        progress.start_phase(&format!("copying the rows of {}", sanitize(&table.table)));
-        rows += copying
+        progress.start_phase(&format!("copying the rows of {}", sanitize(&table.original)));
+        rows += copier
             .copy_table(table, &mut left_out)
             .await
-            .map_err(|e| e.context(format!("table {}", sanitize(&table.table))))?;
-        left_out.extend(copying.definitions(table).await?);
+            .map_err(|e| e.context(format!("table {}", sanitize(&table.original))))?;
+        left_out.extend(copier.definition_differences(table).await?);
     }
     progress.start_phase("creating foreign keys and triggers");
     for table in &tables {
-        left_out.extend(copying.foreign_keys(table, &tables).await?);
-        left_out.extend(copying.triggers(table).await?);
+        left_out.extend(copier.add_foreign_keys(table, &tables).await?);
+        left_out.extend(copier.add_triggers(table).await?);
     }
-    if part.name.is_none() {
-        left_out.extend(copying.others().await?);
+    if spec.name.is_none() {
+        left_out.extend(copier.uncopied_objects().await?);
     }
     let names: Vec<[&str; 2]> =
-        tables.iter().map(|table| [table.copy.as_str(), table.place.as_str()]).collect();
-    final_names::complete(&mut copying.here, &copying.into, part, &names).await?;
+        tables.iter().map(|table| [table.staging.as_str(), table.final_name.as_str()]).collect();
+    final_names::fill_list(&mut copier.cluster, &copier.target_database, spec, &names).await?;
     Ok(CopiedItem { name, rows, left_out })
 }
 
 /// Returns the full name of the requested table or database, its database, and the tables to copy.
-async fn wanted(
-    there: &mut Session,
-    own: &str,
-    part: &ExtractSpec,
+async fn select_tables(
+    backup: &mut Session,
+    database: &str,
+    spec: &ExtractSpec,
 ) -> Result<(String, String, Vec<TableNames>)> {
-    let all = listed(there, part.database.as_deref()).await?;
-    let named = |number: usize, table: &str, place: &str| TableNames {
-        table: table.into(),
-        copy: format!("{}_{number}", part.stage),
-        place: place.into(),
+    let candidates = list_tables(backup, spec.database.as_deref()).await?;
+    let names = |number: usize, table: &str, final_name: &str| TableNames {
+        original: table.into(),
+        staging: format!("{}_{number}", spec.stage),
+        final_name: final_name.into(),
     };
-    let Some(typed) = &part.name else {
-        let tables: Vec<TableNames> = all
+    let Some(typed) = &spec.name else {
+        let tables: Vec<TableNames> = candidates
             .iter()
-            .filter(|t| t.schema == own)
+            .filter(|table| table.schema == database)
             .enumerate()
-            .map(|(number, t)| named(number, &t.name, &t.name))
+            .map(|(number, table)| names(number, &table.name, &table.name))
             .collect();
         if tables.is_empty() {
-            return Err(Error::not_found("database", own)
+            return Err(Error::not_found("database", database)
                 .with_field("database")
                 .with_hint("the backup has no tables in it"));
         }
-        return Ok((own.into(), own.into(), tables));
+        return Ok((database.into(), database.into(), tables));
     };
-    match find(typed, &all, own) {
+    match find_table(typed, &candidates, database) {
         Ok(table) => {
-            let place = part.rename.as_deref().unwrap_or(&table.name);
-            Ok((table.full(), table.schema.clone(), vec![named(0, &table.name, place)]))
+            let final_name = spec.rename.as_deref().unwrap_or(&table.name);
+            Ok((table.full(), table.schema.clone(), vec![names(0, &table.name, final_name)]))
         }
-        Err(missing) => Err(view(there, typed).await?.unwrap_or(missing)),
+        Err(missing) => Err(view_error(backup, typed).await?.unwrap_or(missing)),
     }
 }
 
 /// Returns the error to report if the typed name is that of a view.
-async fn view(there: &mut Session, typed: &str) -> Result<Option<Error>> {
+async fn view_error(backup: &mut Session, typed: &str) -> Result<Option<Error>> {
     let name = literal(&unquoted(typed));
     let views = format!(
         "SELECT COUNT(*) FROM information_schema.VIEWS WHERE {name} IN (TABLE_NAME, CONCAT(TABLE_SCHEMA, '.', TABLE_NAME))"
     );
-    let why = || {
+    let message = || {
         format!("{} is a view, which has no rows; copy the tables that it reads", sanitize(typed))
     };
-    Ok((there.one(DOING, &views).await? != "0")
-        .then(|| Error::conflict(ErrorCode::NoRows, why()).with_field("table")))
+    Ok((backup.scalar(ACTION, &views).await? != "0")
+        .then(|| Error::conflict(ErrorCode::NoRows, message()).with_field("table")))
 }
 
 impl TableCopier<'_> {
     /// Creates the target database if it is missing, and the copy's list table.
     async fn begin(&mut self) -> Result<()> {
-        let database = ident(&self.into);
-        let is_there = format!(
+        let database = ident(&self.target_database);
+        let count_query = format!(
             "SELECT COUNT(*) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
-            literal(&self.into)
+            literal(&self.target_database)
         );
-        let is_there = self.here.one(DOING, &is_there).await? != "0";
-        if is_there
-            && self.part.name.is_none()
-            && !final_names::names(&mut self.here, &self.into).await?.is_empty()
+        let exists = self.cluster.scalar(ACTION, &count_query).await? != "0";
+        if exists
+            && self.spec.name.is_none()
+            && !final_names::table_names(&mut self.cluster, &self.target_database).await?.is_empty()
         {
-            return Err(database_exists(&self.into));
+            return Err(database_exists(&self.target_database));
         }
-        if !is_there {
-            let texts = format!(
+        if !exists {
+            let charset_query = format!(
                 "SELECT CONCAT('CHARACTER SET ', DEFAULT_CHARACTER_SET_NAME, ' COLLATE ', DEFAULT_COLLATION_NAME)
                    FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
-                literal(&self.from)
+                literal(&self.source_database)
             );
-            let texts = self.there.one(DOING, &texts).await?;
-            self.here.run(DOING, &format!("CREATE DATABASE {database} {texts}")).await?;
+            let charset = self.backup.scalar(ACTION, &charset_query).await?;
+            self.cluster.run(ACTION, &format!("CREATE DATABASE {database} {charset}")).await?;
         }
-        final_names::begin(&mut self.here, &self.into, self.part, !is_there).await?;
-        self.here.run(DOING, &format!("USE {database}")).await
+        final_names::create_list(&mut self.cluster, &self.target_database, self.spec, !exists)
+            .await?;
+        self.cluster.run(ACTION, &format!("USE {database}")).await
     }
 
     /// Creates and fills the copy of a table, and compares both by checksum. Returns the number of
     /// rows.
     async fn copy_table(&mut self, table: &TableNames, left_out: &mut Vec<String>) -> Result<u64> {
-        let name = table.table.as_str();
-        let to = full(&self.into, &table.copy);
-        let gone = || {
+        let name = table.original.as_str();
+        let staging_table = qualified_name(&self.target_database, &table.staging);
+        let unreadable = || {
             Error::failed(ErrorCode::BackupUnreadable, "the table could not be read in the backup")
         };
-        let original =
-            tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
-        let create = self.create_statement(table, &full(&self.from, name)).await?;
-        self.here.try_rows(&create).await.map_err(|e| refused(self.target, &e))?;
-        if self.into != self.from && names_database(&create, &self.from) {
+        let original = read_tables(&mut self.backup, &self.source_database, Some(name))
+            .await?
+            .remove(name)
+            .ok_or_else(unreadable)?;
+        let create =
+            self.create_statement(table, &qualified_name(&self.source_database, name)).await?;
+        self.cluster.try_rows(&create).await.map_err(|e| write_error(self.target, &e))?;
+        if self.target_database != self.source_database
+            && mentions_database(&create, &self.source_database)
+        {
             left_out.push(format!(
                 "a sequence of its own for {}: new rows take their numbers from the one in {}",
                 sanitize(name),
-                sanitize(&self.from)
+                sanitize(&self.source_database)
             ));
         }
         if let Some(columns) =
-            exact(&mut self.there, self.target, &self.from, Some(name)).await?.get(name)
+            read_exact_columns(&mut self.backup, self.target, &self.source_database, Some(name))
+                .await?
+                .get(name)
         {
             refuse_inexact(
                 name,
                 columns,
-                exact(&mut self.here, self.target, &self.into, Some(&table.copy))
-                    .await?
-                    .get(&table.copy),
+                read_exact_columns(
+                    &mut self.cluster,
+                    self.target,
+                    &self.target_database,
+                    Some(&table.staging),
+                )
+                .await?
+                .get(&table.staging),
             )?;
         }
         if !original.has_rows() {
@@ -215,49 +243,64 @@ impl TableCopier<'_> {
         left_out.extend(original.is_versioned.then(|| {
             format!("the history of {}: only its current rows are copied", sanitize(name))
         }));
-        let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to };
-        writer.copy_rows(&mut self.there, &self.from, name, self.progress).await?;
+        let mut writer = RowWriter {
+            read_error: backup_read_error,
+            session: &mut self.cluster,
+            target: self.target,
+            table: staging_table,
+        };
+        writer.copy_rows(&mut self.backup, &self.source_database, name, self.progress).await?;
         // MySQL reports a counter that is too low until the table has been opened.
-        let counter = counters::read(&mut self.there, &self.from, name).await?;
-        counters::raise(&mut self.here, &self.into, &table.copy, counter).await?;
-        let (theirs, ours) = tokio::try_join!(
-            Checksum::read(&mut self.there, &self.from, name),
-            Checksum::read(&mut self.here, &self.into, &table.copy)
+        let counter = counters::read(&mut self.backup, &self.source_database, name).await?;
+        counters::raise(&mut self.cluster, &self.target_database, &table.staging, counter).await?;
+        let (original_sum, copy_sum) = tokio::try_join!(
+            Checksum::read(&mut self.backup, &self.source_database, name),
+            Checksum::read(&mut self.cluster, &self.target_database, &table.staging)
         )?;
-        match theirs.difference(&ours, &mut self.there, &mut self.here).await? {
-            Some(how) => Err(Error::integrity(format!(
-                "the table in the backup {how}, so nothing was copied"
+        match original_sum.difference(&copy_sum, &mut self.backup, &mut self.cluster).await? {
+            Some(difference) => Err(Error::integrity(format!(
+                "the table in the backup {difference}, so nothing was copied"
             ))),
-            None => Ok(ours.rows),
+            None => Ok(copy_sum.rows),
         }
     }
 
     /// Returns a message for each definition that the copy lacks, compared with the backup's table
     /// and with the table that it replaces. Foreign keys and triggers come later.
-    async fn definitions(&mut self, table: &TableNames) -> Result<Vec<String>> {
-        let name = table.table.as_str();
+    async fn definition_differences(&mut self, table: &TableNames) -> Result<Vec<String>> {
+        let name = table.original.as_str();
         let mut original =
-            Catalog::read(&mut self.there, self.target, &self.from, Some([name, name])).await?;
+            Catalog::read(&mut self.backup, self.target, &self.source_database, Some([name, name]))
+                .await?;
         let mut left_out = vec![];
-        if self.part.replace {
-            let current =
-                Catalog::read(&mut self.here, self.target, &self.into, Some([&table.place, name]))
-                    .await?;
+        if self.spec.replace {
+            let current = Catalog::read(
+                &mut self.cluster,
+                self.target,
+                &self.target_database,
+                Some([&table.final_name, name]),
+            )
+            .await?;
             // An earlier copy may have renamed the foreign keys and triggers, so only their number
             // counts.
             let is_renamed = |kind: &str| {
-                let [now, then] = [&current, &original]
-                    .map(|all| all.0.keys().filter(|object| object.kind == kind).count());
-                LATER.contains(&kind) && now <= then
+                let [current_count, original_count] = [&current, &original]
+                    .map(|catalog| catalog.0.keys().filter(|object| object.kind == kind).count());
+                DEFERRED_KINDS.contains(&kind) && current_count <= original_count
             };
-            let lost = current.beyond(&original).filter(|object| !is_renamed(object.kind));
+            let lost = current.objects_not_in(&original).filter(|object| !is_renamed(object.kind));
             left_out.extend(lost.map(|object| format!("{object}: only the replaced table had it")));
         }
-        original.0.retain(|object, _| !LATER.contains(&object.kind));
+        original.0.retain(|object, _| !DEFERRED_KINDS.contains(&object.kind));
         left_out.extend(
-            original.lacking_in(
-                &Catalog::read(&mut self.here, self.target, &self.into, Some([&table.copy, name]))
-                    .await?,
+            original.differences_in(
+                &Catalog::read(
+                    &mut self.cluster,
+                    self.target,
+                    &self.target_database,
+                    Some([&table.staging, name]),
+                )
+                .await?,
             ),
         );
         Ok(left_out)
@@ -266,42 +309,51 @@ impl TableCopier<'_> {
     /// Returns the statement that creates the copy. It is read from a table made with `CREATE TABLE
     /// … LIKE`, which has no foreign keys and has its own constraint names. Those must be unique in
     /// a database.
-    async fn create_statement(&mut self, table: &TableNames, from: &str) -> Result<String> {
-        let like = full(&self.from, &table.copy);
-        let drop = format!("DROP TABLE IF EXISTS {like}");
-        self.there
-            .run_all(DOING, &[drop.clone(), format!("CREATE TABLE {like} LIKE {from}")])
+    async fn create_statement(&mut self, table: &TableNames, original: &str) -> Result<String> {
+        let template = qualified_name(&self.source_database, &table.staging);
+        let drop = format!("DROP TABLE IF EXISTS {template}");
+        self.backup
+            .run_all(ACTION, &[drop.clone(), format!("CREATE TABLE {template} LIKE {original}")])
             .await?;
-        let created = create_table(&mut self.there, self.target, &self.from, &table.copy).await?;
-        self.there.run(DOING, &drop).await?;
+        let created =
+            show_create_table(&mut self.backup, self.target, &self.source_database, &table.staging)
+                .await?;
+        self.backup.run(ACTION, &drop).await?;
         Ok(created)
     }
 
     /// Adds the table's foreign keys. A key that refers to a copied table refers to its copy.
     /// Returns a message for each key that the cluster refuses.
-    async fn foreign_keys(
+    async fn add_foreign_keys(
         &mut self,
         table: &TableNames,
         tables: &[TableNames],
     ) -> Result<Vec<String>> {
         let taken = format!(
             "SELECT CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {}",
-            literal(&self.into)
+            literal(&self.target_database)
         );
         let taken: Vec<String> =
-            self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
+            self.cluster.rows(ACTION, &taken).await?.into_iter().flatten().flatten().collect();
         let mut keys = vec![];
-        for row in self.there.rows(DOING, &all_keys(&self.from, &table.table)).await? {
+        for row in self
+            .backup
+            .rows(ACTION, &foreign_keys_query(&self.source_database, &table.original))
+            .await?
+        {
             let row: Vec<String> = row.into_iter().map(Option::unwrap_or_default).collect();
-            let [name, columns, schema, referred, others, update, delete] = row.as_slice() else {
+            let [name, columns, schema, referenced, referenced_columns, update, delete] =
+                row.as_slice()
+            else {
                 continue;
             };
-            let is_own = *schema == self.from;
+            let is_same_database = *schema == self.source_database;
             let copy = tables
                 .iter()
-                .find(|t| is_own && t.table == *referred)
-                .map_or(referred, |t| &t.copy);
-            let to = full(if is_own { &self.into } else { schema }, copy);
+                .find(|other| is_same_database && other.original == *referenced)
+                .map_or(referenced, |other| &other.staging);
+            let parent =
+                qualified_name(if is_same_database { &self.target_database } else { schema }, copy);
             // A generated name is derived from the table's name, so the server generates a new one.
             let keeps_name = !name.contains("_ibfk_") && !taken.contains(name);
             let constraint =
@@ -310,22 +362,24 @@ impl TableCopier<'_> {
             keys.push((
                 name.clone(),
                 format!(
-                    "ADD {constraint}FOREIGN KEY ({columns}) REFERENCES {to} ({others}) {rules}"
+                    "ADD {constraint}FOREIGN KEY ({columns}) REFERENCES {parent} ({referenced_columns}) {rules}"
                 ),
             ));
         }
-        let alter = format!("ALTER TABLE {}", full(&self.into, &table.copy));
+        let alter =
+            format!("ALTER TABLE {}", qualified_name(&self.target_database, &table.staging));
         // Each `ALTER TABLE` reads all rows, so one statement for all keys is tried first.
         if keys.len() > 1 {
-            let all: Vec<&str> = keys.iter().map(|(_, key)| key.as_str()).collect();
-            if self.here.try_rows(&format!("{alter} {}", all.join(", "))).await.is_ok() {
+            let clauses: Vec<&str> = keys.iter().map(|(_, key)| key.as_str()).collect();
+            if self.cluster.try_rows(&format!("{alter} {}", clauses.join(", "))).await.is_ok() {
                 return Ok(vec![]);
             }
         }
         let mut left_out = vec![];
         for (name, key) in keys {
             left_out.extend(
-                self.refused(&format!("foreign key {name}"), &format!("{alter} {key}")).await?,
+                self.run_optional(&format!("foreign key {name}"), &format!("{alter} {key}"))
+                    .await?,
             );
         }
         Ok(left_out)
@@ -333,66 +387,78 @@ impl TableCopier<'_> {
 
     /// Creates the table's triggers for the cluster's user, whoever their definer was. Returns a
     /// message for each that is left out.
-    async fn triggers(&mut self, table: &TableNames) -> Result<Vec<String>> {
+    async fn add_triggers(&mut self, table: &TableNames) -> Result<Vec<String>> {
         let taken = format!(
             "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
-            literal(&self.into)
+            literal(&self.target_database)
         );
         let taken: Vec<String> =
-            self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
+            self.cluster.rows(ACTION, &taken).await?.into_iter().flatten().flatten().collect();
         let mut left_out = vec![];
-        for trigger in triggers(&mut self.there, &self.from, &table.table).await? {
+        for trigger in
+            read_triggers(&mut self.backup, &self.source_database, &table.original).await?
+        {
             let name = &trigger.name;
-            if self.into != self.from && names_database(&trigger.body, &self.from) {
+            if self.target_database != self.source_database
+                && mentions_database(&trigger.body, &self.source_database)
+            {
                 left_out.push(format!(
                     "trigger {name}: it names the database {}, so writes to the copy would reach that one",
-                    sanitize(&self.from)
+                    sanitize(&self.source_database)
                 ));
                 continue;
             }
-            let free = if taken.contains(name) {
-                other_name(name, &self.part.stage)
+            let free_name = if taken.contains(name) {
+                staging_trigger_name(name, &self.spec.stage)
             } else {
                 name.clone()
             };
-            self.here.run(DOING, &trigger.settings).await?;
-            let create = trigger.create(&full(&self.into, &free), &full(&self.into, &table.copy));
-            left_out.extend(self.refused(&format!("trigger {name}"), &create).await?);
+            self.cluster.run(ACTION, &trigger.settings).await?;
+            let create = trigger.create(
+                &qualified_name(&self.target_database, &free_name),
+                &qualified_name(&self.target_database, &table.staging),
+            );
+            left_out.extend(self.run_optional(&format!("trigger {name}"), &create).await?);
         }
-        self.here.run_all(DOING, &[SETTINGS, "SET NAMES utf8mb4"].map(String::from)).await?;
+        self.cluster
+            .run_all(ACTION, &[COPY_SETTINGS, "SET NAMES utf8mb4"].map(String::from))
+            .await?;
         Ok(left_out)
     }
 
     /// Runs a statement that is allowed to fail, and returns a message if the cluster refuses it.
-    async fn refused(&mut self, what: &str, statement: &str) -> Result<Option<String>> {
+    async fn run_optional(&mut self, object: &str, statement: &str) -> Result<Option<String>> {
         let mut tries = 0;
         let e = loop {
-            let Err(e) = self.here.try_rows(statement).await else { return Ok(None) };
+            let Err(e) = self.cluster.try_rows(statement).await else { return Ok(None) };
             tries += 1;
             if tries == LOCK_TRIES
                 || server_error(&e).is_none_or(|(code, _)| code != LOCK_WAIT_TIMEOUT)
             {
                 break e;
             }
-            sleep(BETWEEN).await;
+            sleep(LOCK_RETRY_DELAY).await;
         };
-        let refused = refused(self.target, &e);
-        if refused.code == ErrorCode::DoesNotFit {
-            Ok(Some(format!("{what}: {}", words(&e))))
+        let error = write_error(self.target, &e);
+        if error.code == ErrorCode::DoesNotFit {
+            Ok(Some(format!("{object}: {}", error_message(&e))))
         } else {
-            Err(refused)
+            Err(error)
         }
     }
 
     /// Returns messages that name the database's views, sequences, routines and events, which are
     /// not copied.
-    async fn others(&mut self) -> Result<Vec<String>> {
+    async fn uncopied_objects(&mut self) -> Result<Vec<String>> {
         let mut left_out = vec![];
-        for (what, query) in OTHERS {
-            let names = self.there.rows(DOING, &format!("{query} {}", literal(&self.from))).await?;
+        for (kind, query) in UNCOPIED_KINDS {
+            let names = self
+                .backup
+                .rows(ACTION, &format!("{query} {}", literal(&self.source_database)))
+                .await?;
             let names: Vec<String> = names.into_iter().flatten().flatten().collect();
             if !names.is_empty() {
-                left_out.push(format!("{what}: {}", names.join(", ")));
+                left_out.push(format!("{kind}: {}", names.join(", ")));
             }
         }
         Ok(left_out)
@@ -401,7 +467,7 @@ impl TableCopier<'_> {
 
 /// Returns the query for a table's foreign keys: name, columns, the referenced database, table and
 /// columns, and the rules for updates and deletes.
-fn all_keys(database: &str, table: &str) -> String {
+fn foreign_keys_query(database: &str, table: &str) -> String {
     let columns = |name: &str| {
         format!(
             "GROUP_CONCAT(CONCAT('`', REPLACE(k.{name}, '`', '``'), '`') ORDER BY k.ORDINAL_POSITION)"

@@ -3,21 +3,24 @@
 //! records that.
 
 use super::{
-    catalog::{Table, tables},
-    full,
+    catalog::{Table, read_tables},
+    qualified_name,
 };
 use crate::connect::Session;
 use mainstay_drivers::Result;
 use std::collections::BTreeMap;
 
-const DOING: &str = "setting the counters";
+const ACTION: &str = "setting the counters";
 
 pub(super) async fn read(
     session: &mut Session,
     database: &str,
     table: &str,
 ) -> Result<Option<u64>> {
-    Ok(tables(session, database, Some(table)).await?.get(table).and_then(|table| table.counter))
+    Ok(read_tables(session, database, Some(table))
+        .await?
+        .get(table)
+        .and_then(|table| table.counter))
 }
 
 /// Moves the counter of a table forward to `wanted`, if it is behind.
@@ -28,11 +31,14 @@ pub(super) async fn raise(
     wanted: Option<u64>,
 ) -> Result<()> {
     match read(session, database, table).await?.zip(wanted) {
-        Some((now, wanted)) if now < wanted => {
+        Some((current, wanted)) if current < wanted => {
             session
                 .run(
-                    DOING,
-                    &format!("ALTER TABLE {} AUTO_INCREMENT = {wanted}", full(database, table)),
+                    ACTION,
+                    &format!(
+                        "ALTER TABLE {} AUTO_INCREMENT = {wanted}",
+                        qualified_name(database, table)
+                    ),
                 )
                 .await
         }
@@ -42,21 +48,23 @@ pub(super) async fn raise(
 
 /// Advances the counters of all tables and sequences that both the source and the cluster have.
 pub(crate) async fn raise_all(
-    there: &mut Session,
-    here: &mut Session,
+    source: &mut Session,
+    cluster: &mut Session,
     database: &str,
-    [theirs, ours]: [&BTreeMap<String, Table>; 2],
+    [originals, copies]: [&BTreeMap<String, Table>; 2],
 ) -> Result<()> {
-    for (name, original) in theirs {
-        let (Some(copy), table) = (ours.get(name), full(database, name)) else { continue };
+    for (name, original) in originals {
+        let (Some(copy), table) = (copies.get(name), qualified_name(database, name)) else {
+            continue;
+        };
         if copy.counter < original.counter {
-            raise(here, database, name, original.counter).await?;
+            raise(cluster, database, name, original.counter).await?;
         }
         if !original.is_sequence {
             continue;
         }
-        let state = there
-            .rows(DOING, &format!("SELECT next_not_cached_value, cycle_count FROM {table}"))
+        let state = source
+            .rows(ACTION, &format!("SELECT next_not_cached_value, cycle_count FROM {table}"))
             .await?
             .concat();
         if let [next, round] = state
@@ -66,7 +74,7 @@ pub(crate) async fn raise_all(
             .collect::<Vec<_>>()[..]
         {
             // `SETVAL` never moves a sequence back.
-            here.run(DOING, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
+            cluster.run(ACTION, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //! three-byte UTF-8, such as an emoji or a binary value: in `ENUM` and `SET` members, and MariaDB
 //! also in defaults. These are read as bytes and patched into the printed definition.
 
-use super::{catalog::within, full};
+use super::{catalog::scope_condition, qualified_name};
 use crate::{
     connect::{Session, ident, literal},
     dialect::dialect,
@@ -11,7 +11,7 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::collections::BTreeMap;
 
-const DOING: &str = "reading the definitions";
+const ACTION: &str = "reading the definitions";
 
 /// The parts of a column's definition that the server may print wrongly, as hexadecimal literals.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -21,46 +21,50 @@ pub(crate) struct ExactColumn {
 }
 
 /// The columns of a table that have such parts, by name.
-pub(crate) type Columns = BTreeMap<String, ExactColumn>;
+pub(crate) type ExactColumns = BTreeMap<String, ExactColumn>;
 
 /// Reads the exact members and defaults by table name, for a database or `only` one table of it.
 /// `node` selects the dialect.
-pub(crate) async fn exact(
+pub(crate) async fn read_exact_columns(
     session: &mut Session,
     node: &Node,
     database: &str,
     only: Option<&str>,
-) -> Result<BTreeMap<String, Columns>> {
+) -> Result<BTreeMap<String, ExactColumns>> {
     // MySQL prints such defaults in hexadecimal. So do newer versions of MariaDB, but their copy
     // may be compared with an older one.
-    let in_default = if dialect(node).prints_hexadecimal {
+    let has_doubtful_default = if dialect(node).prints_hexadecimal {
         "FALSE"
     } else {
         "(COLUMN_DEFAULT LIKE '''%?%''' OR COLUMN_DEFAULT LIKE 'x''%')"
     };
-    let doubtful = format!(
-        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, {in_default} FROM information_schema.COLUMNS
-          WHERE {} AND DATA_TYPE IN ('enum', 'set', 'char', 'varchar', 'binary', 'varbinary') AND (COLUMN_TYPE LIKE '%?%' OR {in_default})
+    let candidates = format!(
+        "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, {has_doubtful_default} FROM information_schema.COLUMNS
+          WHERE {} AND DATA_TYPE IN ('enum', 'set', 'char', 'varchar', 'binary', 'varbinary') AND (COLUMN_TYPE LIKE '%?%' OR {has_doubtful_default})
             AND CAST(TABLE_NAME AS BINARY) NOT IN (SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA = {})",
-        within("TABLE_SCHEMA", database, "TABLE_NAME", only),
+        scope_condition("TABLE_SCHEMA", database, "TABLE_NAME", only),
         literal(database)
     );
-    let mut tables: BTreeMap<String, Columns> = BTreeMap::new();
-    for row in session.rows(DOING, &doubtful).await? {
-        let [Some(table), Some(column), Some(kind), in_default] = row.as_slice() else { continue };
+    let mut tables: BTreeMap<String, ExactColumns> = BTreeMap::new();
+    for row in session.rows(ACTION, &candidates).await? {
+        let [Some(table), Some(column), Some(kind), has_doubtful_default] = row.as_slice() else {
+            continue;
+        };
         let mut exact = ExactColumn::default();
-        let from = full(database, table);
+        let qualified_table = qualified_name(database, table);
         let name = ident(column);
         if kind.contains('?') {
             exact.members = Some(
-                members(session, &from, &name, kind)
+                read_members(session, &qualified_table, &name, kind)
                     .await?
-                    .ok_or_else(|| not_exact(table, column))?,
+                    .ok_or_else(|| inexact_error(table, column))?,
             );
         }
-        if in_default.as_deref() == Some("1") {
+        if has_doubtful_default.as_deref() == Some("1") {
             exact.default = Some(
-                default(session, &from, &name).await?.ok_or_else(|| not_exact(table, column))?,
+                read_default(session, &qualified_table, &name)
+                    .await?
+                    .ok_or_else(|| inexact_error(table, column))?,
             );
         }
         tables.entry(table.clone()).or_default().insert(column.clone(), exact);
@@ -68,57 +72,58 @@ pub(crate) async fn exact(
     Ok(tables)
 }
 
-fn not_exact(table: &str, column: &str) -> Error {
+fn inexact_error(table: &str, column: &str) -> Error {
     let table = sanitize(table);
     let column = sanitize(column);
-    let sentence = format!(
+    let message = format!(
         "the members or the default of the column {column} of {table} cannot be copied exactly"
     );
-    Error::failed(ErrorCode::DefinitionInexact, sentence)
+    Error::failed(ErrorCode::DefinitionInexact, message)
         .with_hint("give the column a type and a default without emoji, binary values or '?'")
 }
 
 /// Fails if the members or the default of a column differ in the copy.
 pub(crate) fn refuse_inexact(
     table: &str,
-    original: &Columns,
-    copy: Option<&Columns>,
+    original: &ExactColumns,
+    copy: Option<&ExactColumns>,
 ) -> Result<()> {
     let differing =
         original.iter().find(|(name, exact)| copy.and_then(|copy| copy.get(*name)) != Some(*exact));
-    differing.map_or(Ok(()), |(column, _)| Err(not_exact(table, column)))
+    differing.map_or(Ok(()), |(column, _)| Err(inexact_error(table, column)))
 }
 
 /// Reads the members of an `ENUM` or `SET`. The column of a recursive query has the type of its
 /// first row, so each number that is put there becomes a member.
-async fn members(
+async fn read_members(
     session: &mut Session,
     table: &str,
     column: &str,
     kind: &str,
 ) -> Result<Option<String>> {
-    let count = unquoted(kind.as_bytes()).filter(|at| kind.as_bytes()[*at] == b',').count() + 1;
+    let count =
+        unquoted_offsets(kind.as_bytes()).filter(|at| kind.as_bytes()[*at] == b',').count() + 1;
     let number = if kind.starts_with("set") { "1 << n" } else { "n + 1" };
-    let all = format!(
+    let query = format!(
         "WITH RECURSIVE members (n, v) AS (SELECT 0, t.{column} FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE
          UNION ALL SELECT n + 1, {number} FROM members WHERE n < {count}) SELECT HEX(v) FROM members WHERE n > 0 ORDER BY n"
     );
     let found: Vec<String> =
-        session.rows(DOING, &all).await?.into_iter().flatten().filter_map(hexadecimal).collect();
+        session.rows(ACTION, &query).await?.into_iter().flatten().filter_map(hex_literal).collect();
     // A server that converted the column to a string would return the number itself.
-    let is_of_members = found.len() == count && (found[0] != "x'31'" || kind.contains("('1'"));
-    Ok(is_of_members.then(|| found.join(",")))
+    let are_members = found.len() == count && (found[0] != "x'31'" || kind.contains("('1'"));
+    Ok(are_members.then(|| found.join(",")))
 }
 
 /// Reads a column's default. `DEFAULT()` needs a row, which the join provides for an empty table.
-async fn default(session: &mut Session, table: &str, column: &str) -> Result<Option<String>> {
+async fn read_default(session: &mut Session, table: &str, column: &str) -> Result<Option<String>> {
     let value = format!(
         "SELECT HEX(DEFAULT({column})) FROM (SELECT 1) one LEFT JOIN (SELECT {column} FROM {table} LIMIT 1) t ON TRUE"
     );
-    Ok(session.rows(DOING, &value).await?.into_iter().flatten().find_map(hexadecimal))
+    Ok(session.rows(ACTION, &value).await?.into_iter().flatten().find_map(hex_literal))
 }
 
-fn hexadecimal(digits: Option<String>) -> Option<String> {
+fn hex_literal(digits: Option<String>) -> Option<String> {
     digits
         .filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()))
         .map(|digits| format!("x'{digits}'"))
@@ -126,7 +131,7 @@ fn hexadecimal(digits: Option<String>) -> Option<String> {
 
 /// Returns the offsets of the bytes outside of strings and quoted names. A doubled quote is read as
 /// the end of one string and the start of another.
-fn unquoted(text: &[u8]) -> impl Iterator<Item = usize> {
+fn unquoted_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
     let mut quote = None;
     (0..text.len()).filter(move |at| {
         let was_outside = quote.is_none();
@@ -140,7 +145,7 @@ fn unquoted(text: &[u8]) -> impl Iterator<Item = usize> {
 }
 
 /// Returns a line of `SHOW CREATE TABLE` with the exact members and default of its column.
-pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
+pub(crate) fn correct_line(line: &[u8], columns: &ExactColumns) -> Vec<u8> {
     let mut line = line.to_vec();
     let Some((_, exact)) =
         columns.iter().find(|(name, _)| line.starts_with(format!("  {} ", ident(name)).as_bytes()))
@@ -148,7 +153,7 @@ pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
         return line;
     };
     let find = |line: &[u8], from: usize, part: &[u8]| {
-        unquoted(line).find(|at| *at >= from && line[*at..].starts_with(part))
+        unquoted_offsets(line).find(|at| *at >= from && line[*at..].starts_with(part))
     };
     if let Some(members) = &exact.members
         && let Some((open, close)) =
@@ -166,29 +171,33 @@ pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
 }
 
 /// Returns the exact `CREATE TABLE` statement of a table.
-pub(super) async fn create_table(
+pub(super) async fn show_create_table(
     session: &mut Session,
     node: &Node,
     database: &str,
     table: &str,
 ) -> Result<String> {
-    let columns =
-        exact(session, node, database, Some(table)).await?.into_values().next().unwrap_or_default();
+    let columns = read_exact_columns(session, node, database, Some(table))
+        .await?
+        .into_values()
+        .next()
+        .unwrap_or_default();
     // MySQL would convert the texts in expressions from its three-byte UTF-8.
-    session.run(DOING, "SET SESSION character_set_results = binary").await?;
-    let shown_as =
-        session.rows(DOING, &format!("SHOW CREATE TABLE {}", full(database, table))).await?;
-    session.run(DOING, "SET SESSION character_set_results = utf8mb4").await?;
+    session.run(ACTION, "SET SESSION character_set_results = binary").await?;
+    let rows = session
+        .rows(ACTION, &format!("SHOW CREATE TABLE {}", qualified_name(database, table)))
+        .await?;
+    session.run(ACTION, "SET SESSION character_set_results = utf8mb4").await?;
     let missing = || {
         Error::failed(
             ErrorCode::BackupUnreadable,
             format!("the definition of {} could not be read", sanitize(table)),
         )
     };
-    let printed = shown_as.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
+    let printed = rows.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
     let lines: Vec<u8> = printed
         .split_inclusive('\n')
-        .flat_map(|line| corrected(line.as_bytes(), &columns))
+        .flat_map(|line| correct_line(line.as_bytes(), &columns))
         .collect();
     Ok(String::from_utf8_lossy(&lines).into_owned())
 }
@@ -200,26 +209,26 @@ pub(super) struct Trigger {
     /// The `SET` statement for the SQL mode and collation with which the trigger was created.
     pub settings: String,
     /// The timing and event, such as `BEFORE INSERT`.
-    when: String,
+    timing: String,
     pub body: String,
 }
 
 impl Trigger {
     /// Returns the `CREATE TRIGGER` statement. Both names must be quoted.
     pub fn create(&self, name: &str, table: &str) -> String {
-        format!("CREATE TRIGGER {name} {} ON {table} FOR EACH ROW{}", self.when, self.body)
+        format!("CREATE TRIGGER {name} {} ON {table} FOR EACH ROW{}", self.timing, self.body)
     }
 }
 
 /// How many characters of a trigger's name its staging name keeps.
-const STEM: usize = 50;
+const STEM_CHARS: usize = 50;
 
 /// Returns the name for a copied trigger whose own name is in use. Trigger names are unique in a
 /// database.
-pub(super) fn other_name(name: &str, stage: &str) -> String {
+pub(super) fn staging_trigger_name(name: &str, stage: &str) -> String {
     format!(
         "{}_{}",
-        name.chars().take(STEM).collect::<String>(),
+        name.chars().take(STEM_CHARS).collect::<String>(),
         &stage[stage.len().saturating_sub(6)..]
     )
 }
@@ -232,43 +241,45 @@ pub(super) async fn rename_triggers(
     table: &str,
     stage: &str,
 ) -> Result<()> {
-    let suffix = other_name("", stage);
-    let own_name = |trigger: &Trigger| {
+    let suffix = staging_trigger_name("", stage);
+    let original_name = |trigger: &Trigger| {
         trigger
             .name
             .strip_suffix(&suffix)
-            .filter(|own| own.chars().count() < STEM)
+            .filter(|original| original.chars().count() < STEM_CHARS)
             .map(String::from)
     };
-    let all = triggers(session, database, table).await?;
+    let triggers = read_triggers(session, database, table).await?;
     let in_use = format!(
         "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
         literal(database)
     );
     let in_use: Vec<String> =
-        session.rows(DOING, &in_use).await?.into_iter().flatten().flatten().collect();
+        session.rows(ACTION, &in_use).await?.into_iter().flatten().flatten().collect();
     let mut statements = vec![];
-    for (trigger, own) in all.iter().filter_map(|trigger| Some((trigger, own_name(trigger)?))) {
-        if !in_use.contains(&own) {
+    for (trigger, original) in
+        triggers.iter().filter_map(|trigger| Some((trigger, original_name(trigger)?)))
+    {
+        if !in_use.contains(&original) {
             let next = Trigger {
                 body: format!(" FOLLOWS {}{}", ident(&trigger.name), trigger.body),
                 ..trigger.clone()
             };
             statements.extend([
                 trigger.settings.clone(),
-                next.create(&full(database, &own), &full(database, table)),
+                next.create(&qualified_name(database, &original), &qualified_name(database, table)),
             ]);
-        } else if all.iter().all(|other| other.name != own) {
+        } else if triggers.iter().all(|other| other.name != original) {
             continue;
         }
-        statements.push(format!("DROP TRIGGER {}", full(database, &trigger.name)));
+        statements.push(format!("DROP TRIGGER {}", qualified_name(database, &trigger.name)));
     }
     if statements.is_empty() {
         return Ok(());
     }
     let lock = [
         format!("USE {}", ident(database)),
-        format!("LOCK TABLES {} WRITE", full(database, table)),
+        format!("LOCK TABLES {} WRITE", qualified_name(database, table)),
     ];
     session
         .run_all(
@@ -279,29 +290,29 @@ pub(super) async fn rename_triggers(
 }
 
 /// Whether the code has the name of the database before a dot.
-pub(super) fn names_database(code: &str, database: &str) -> bool {
-    let is_of_a_name = |c: char| c.is_alphanumeric() || "_$.@".contains(c);
+pub(super) fn mentions_database(code: &str, database: &str) -> bool {
+    let is_name_part = |c: char| c.is_alphanumeric() || "_$.@".contains(c);
     let plain = code
         .match_indices(&format!("{database}."))
-        .any(|(at, _)| !code[..at].ends_with(is_of_a_name));
+        .any(|(at, _)| !code[..at].ends_with(is_name_part));
     // In a trigger, `old` and `new` are its rows.
     code.contains(&format!("{}.", ident(database))) || plain && !["old", "new"].contains(&database)
 }
 
 /// Reads a table's triggers in the order in which they run. It uses `SHOW CREATE TRIGGER`, because
 /// `information_schema` has their code without escapes and emoji.
-pub(super) async fn triggers(
+pub(super) async fn read_triggers(
     session: &mut Session,
     database: &str,
     table: &str,
 ) -> Result<Vec<Trigger>> {
-    let within = within("EVENT_OBJECT_SCHEMA", database, "EVENT_OBJECT_TABLE", Some(table));
+    let scope = scope_condition("EVENT_OBJECT_SCHEMA", database, "EVENT_OBJECT_TABLE", Some(table));
     let names =
-        session.rows(DOING, &format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {within} ORDER BY ACTION_ORDER")).await?;
+        session.rows(ACTION, &format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {scope} ORDER BY ACTION_ORDER")).await?;
     let mut triggers = vec![];
     for name in names.into_iter().flatten().flatten() {
         let row = session
-            .rows(DOING, &format!("SHOW CREATE TRIGGER {}", full(database, &name)))
+            .rows(ACTION, &format!("SHOW CREATE TRIGGER {}", qualified_name(database, &name)))
             .await?
             .concat();
         let unreadable = || {
@@ -319,7 +330,7 @@ pub(super) async fn triggers(
             literal(mode),
             literal(collation)
         );
-        triggers.push(Trigger { name, settings, when: when.into(), body: body.into() });
+        triggers.push(Trigger { name, settings, timing: when.into(), body: body.into() });
     }
     Ok(triggers)
 }
@@ -327,7 +338,7 @@ pub(super) async fn triggers(
 /// Splits a `CREATE TRIGGER` into its timing and event, and its body after `FOR EACH ROW`.
 fn trigger_parts(statement: &str) -> Option<(&str, &str)> {
     let bytes = statement.as_bytes();
-    let is_of_a_name = |at: usize| {
+    let is_name_part = |at: usize| {
         bytes
             .get(at)
             .is_some_and(|b| b.is_ascii_alphanumeric() || b"_$.".contains(b) || !b.is_ascii())
@@ -336,13 +347,14 @@ fn trigger_parts(statement: &str) -> Option<(&str, &str)> {
         let is_spelled = bytes
             .get(at..at + word.len())
             .is_some_and(|some| some.eq_ignore_ascii_case(word.as_bytes()));
-        is_spelled && !is_of_a_name(at.wrapping_sub(1)) && !is_of_a_name(at + word.len())
+        is_spelled && !is_name_part(at.wrapping_sub(1)) && !is_name_part(at + word.len())
     };
-    let find =
-        |from: usize, word: &str| unquoted(bytes).find(|at| *at >= from && is_word(*at, word));
+    let find = |from: usize, word: &str| {
+        unquoted_offsets(bytes).find(|at| *at >= from && is_word(*at, word))
+    };
     let event =
         ["INSERT", "UPDATE", "DELETE"].into_iter().filter_map(|word| find(0, word)).min()?;
-    let timing = unquoted(&bytes[..event])
+    let timing = unquoted_offsets(&bytes[..event])
         .filter(|at| is_word(*at, "BEFORE") || is_word(*at, "AFTER"))
         .last()?;
     let on = find(event, "ON")?;
@@ -355,8 +367,8 @@ mod tests {
     use super::*;
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-    fn columns() -> Columns {
-        Columns::from([(
+    fn columns() -> ExactColumns {
+        ExactColumns::from([(
             "a(`".into(),
             ExactColumn { members: Some("x'01',x'02'".into()), default: Some("x'02'".into()) },
         )])
@@ -364,8 +376,11 @@ mod tests {
 
     #[test]
     fn a_trigger_gets_another_name_of_a_length_that_is_allowed() {
-        assert_eq!(other_name("copied", "mainstay_nd_0123456789"), "copied_456789");
-        assert_eq!(other_name(&"ä".repeat(64), "mainstay_nd_0123456789").chars().count(), 57);
+        assert_eq!(staging_trigger_name("copied", "mainstay_nd_0123456789"), "copied_456789");
+        assert_eq!(
+            staging_trigger_name(&"ä".repeat(64), "mainstay_nd_0123456789").chars().count(),
+            57
+        );
     }
 
     #[test]
@@ -376,7 +391,7 @@ mod tests {
             ("INTO alive.a", false),
             ("SET live = 1", false),
         ] {
-            assert_eq!(names_database(code, "live"), is_named, "{code}");
+            assert_eq!(mentions_database(code, "live"), is_named, "{code}");
         }
     }
 
@@ -384,8 +399,8 @@ mod tests {
     fn only_members_and_the_default_are_replaced() {
         let line = "  `a(``` enum('?)',' DEFAULT ''') NOT NULL DEFAULT '?''' COMMENT '?',\n";
         let wanted = "  `a(``` enum(x'01',x'02') NOT NULL DEFAULT x'02' COMMENT '?',\n";
-        assert_eq!(String::from_utf8(corrected(line.as_bytes(), &columns())).unwrap(), wanted);
-        assert_eq!(corrected(b"  `b` enum('?')", &columns()), b"  `b` enum('?')");
+        assert_eq!(String::from_utf8(correct_line(line.as_bytes(), &columns())).unwrap(), wanted);
+        assert_eq!(correct_line(b"  `b` enum('?')", &columns()), b"  `b` enum('?')");
     }
 
     #[test]
@@ -415,7 +430,7 @@ mod tests {
             let text: String = (0..random.random_range(0..12))
                 .map(|_| parts[random.random_range(0..parts.len())])
                 .collect();
-            assert!(String::from_utf8(corrected(text.as_bytes(), &columns())).is_ok(), "{text}");
+            assert!(String::from_utf8(correct_line(text.as_bytes(), &columns())).is_ok(), "{text}");
             assert!(
                 trigger_parts(&text)
                     .is_none_or(|(when, body)| text.contains(when) && text.ends_with(body)),

@@ -20,37 +20,37 @@ impl Extractor for MariaDb {
     async fn check(
         &self,
         target: &Node,
-        facts: &BackupMetadata,
-        part: &ExtractSpec,
+        metadata: &BackupMetadata,
+        spec: &ExtractSpec,
     ) -> Result<Option<u64>> {
-        final_names::check(target, facts, part).await
+        final_names::check(target, metadata, spec).await
     }
 
     async fn copy(
         &self,
         source: &Node,
         target: &Node,
-        part: &ExtractSpec,
+        spec: &ExtractSpec,
         progress: &Progress,
     ) -> Result<CopiedItem> {
-        copy::copy(source, target, part, progress).await
+        copy::copy(source, target, spec, progress).await
     }
 
     async fn apply_action(
         &self,
         target: &Node,
-        part: &ExtractSpec,
-        placing: ExtractAction,
+        spec: &ExtractSpec,
+        action: ExtractAction,
     ) -> Result<()> {
-        match placing {
-            ExtractAction::Publish => final_names::publish(target, part).await,
-            ExtractAction::Withdraw => final_names::withdraw(target, part).await,
-            ExtractAction::Finish => final_names::finish(target, part).await,
+        match action {
+            ExtractAction::Publish => final_names::publish(target, spec).await,
+            ExtractAction::Withdraw => final_names::withdraw(target, spec).await,
+            ExtractAction::Finish => final_names::finish(target, spec).await,
         }
     }
 
     async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
-        browse::contents(source).await
+        browse::list_contents(source).await
     }
 
     async fn export(

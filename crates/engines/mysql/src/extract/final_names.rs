@@ -8,11 +8,12 @@
 //! names too, which shows that the copy is incomplete.
 
 use super::{
-    DOING, OF_TABLES, counters, database, definition::rename_triggers, full, here, unquoted,
+    ACTION, FROM_USER_TABLES, cluster_session, counters, definition::rename_triggers,
+    qualified_name, requested_database, unquoted,
 };
 use crate::{
-    config::pair,
-    connect::{LOCK_WAIT_TIMEOUT, Session, ident, literal, reading, server_error},
+    config::first_two_values,
+    connect::{LOCK_WAIT_TIMEOUT, Session, ident, literal, server_error, sql_error},
 };
 use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec, wait::Wait};
 use mainstay_engine_support::tables::{
@@ -22,88 +23,96 @@ use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
 use std::time::Duration;
 
 const TABLE_EXISTS: u16 = 1050;
-const LONGEST_NAME: usize = 64;
+const MAX_NAME_CHARS: usize = 64;
 /// The comment of a list whose database was created for the copy.
-const CREATED: &str = "database created for this copy";
+const CREATED_COMMENT: &str = "database created for this copy";
 
 /// Checks that the copy can get its final name, and returns the estimated number of rows. Which
 /// table is meant is certain only once the backup runs, so this relies on the tables that its
 /// metadata lists.
 pub(super) async fn check(
     target: &Node,
-    facts: &BackupMetadata,
-    part: &ExtractSpec,
+    metadata: &BackupMetadata,
+    spec: &ExtractSpec,
 ) -> Result<Option<u64>> {
-    let mut session = here(target).await?;
-    let own = database(target, part);
-    if part.rename.as_ref().is_some_and(|name| name.chars().count() > LONGEST_NAME) {
+    let mut session = cluster_session(target).await?;
+    let database = requested_database(target, spec);
+    if spec.rename.as_ref().is_some_and(|name| name.chars().count() > MAX_NAME_CHARS) {
         return Err(Error::invalid(
             "rename",
-            format!("a name can have at most {LONGEST_NAME} characters"),
+            format!("a name can have at most {MAX_NAME_CHARS} characters"),
         ));
     }
-    let Some(typed) = &part.name else {
-        if part.replace {
+    let Some(typed) = &spec.name else {
+        if spec.replace {
             return Err(database_replaced());
         }
-        let name = part.rename.as_deref().unwrap_or(own);
-        return if names(&mut session, name).await?.is_empty() {
+        let name = spec.rename.as_deref().unwrap_or(database);
+        return if table_names(&mut session, name).await?.is_empty() {
             Ok(None)
         } else {
             Err(database_exists(name))
         };
     };
-    if typed.is_empty() || part.rename.as_ref().is_some_and(String::is_empty) {
+    if typed.is_empty() || spec.rename.as_ref().is_some_and(String::is_empty) {
         return Err(Error::invalid("table", "the name of a table cannot be empty"));
     }
     let typed = unquoted(typed);
-    let within = format!("{own}.{typed}");
-    let listed = [&typed, &within].into_iter().find_map(|name| Some((name, rows(facts, name)?)));
-    let guessed = if typed.contains('.') { &typed } else { &within };
-    let (schema, name) =
-        listed.map_or(guessed, |(name, _)| name).split_once('.').unwrap_or((own, typed.as_str()));
-    let name = part.rename.as_deref().unwrap_or(name);
-    if !part.replace && !kind(&mut session, schema, name).await?.is_empty() {
+    let qualified = format!("{database}.{typed}");
+    let listed = [&typed, &qualified]
+        .into_iter()
+        .find_map(|name| Some((name, estimated_rows(metadata, name)?)));
+    let guessed = if typed.contains('.') { &typed } else { &qualified };
+    let (schema, name) = listed
+        .map_or(guessed, |(name, _)| name)
+        .split_once('.')
+        .unwrap_or((database, typed.as_str()));
+    let name = spec.rename.as_deref().unwrap_or(name);
+    if !spec.replace && !table_type(&mut session, schema, name).await?.is_empty() {
         return Err(table_exists(&format!("{schema}.{name}")));
     }
-    if part.replace {
-        is_replaced(&mut session, schema, name, true).await?;
+    if spec.replace {
+        must_replace(&mut session, schema, name, true).await?;
     }
     Ok(listed.map(|(_, rows)| rows))
 }
 
 /// Returns a table's estimated rows. Their key is `live_rows.<database>.<table>`, followed by `#`
 /// and a name for each partition.
-fn rows(facts: &BackupMetadata, full: &str) -> Option<u64> {
-    let is_of = |key: &str| {
-        key.strip_prefix("live_rows.").and_then(|name| name.split('#').next()) == Some(full)
+fn estimated_rows(metadata: &BackupMetadata, table: &str) -> Option<u64> {
+    let is_of_table = |key: &str| {
+        key.strip_prefix("live_rows.").and_then(|name| name.split('#').next()) == Some(table)
     };
-    let counts: Vec<u64> =
-        facts.estimates.iter().filter(|(key, _)| is_of(key)).map(|(_, rows)| *rows).collect();
+    let counts: Vec<u64> = metadata
+        .estimates
+        .iter()
+        .filter(|(key, _)| is_of_table(key))
+        .map(|(_, rows)| *rows)
+        .collect();
     (!counts.is_empty()).then(|| counts.iter().sum())
 }
 
 /// Returns the `TABLE_TYPE` of the table or view with this name. It is empty if there is none.
-async fn kind(session: &mut Session, database: &str, name: &str) -> Result<String> {
+async fn table_type(session: &mut Session, database: &str, name: &str) -> Result<String> {
     let database = literal(database);
     let name = literal(name);
-    let kind = format!(
+    let query = format!(
         "SELECT TABLE_TYPE FROM information_schema.TABLES WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {name}"
     );
-    session.one("looking for the table", &kind).await
+    session.scalar("looking for the table", &query).await
 }
 
 /// Returns the names of all tables and views of a database, which may not exist.
-pub(super) async fn names(session: &mut Session, database: &str) -> Result<Vec<String>> {
-    let all = format!(
+pub(super) async fn table_names(session: &mut Session, database: &str) -> Result<Vec<String>> {
+    let query = format!(
         "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
         literal(database)
     );
-    Ok(session.rows("listing the tables", &all).await?.into_iter().flatten().flatten().collect())
+    Ok(session.rows("listing the tables", &query).await?.into_iter().flatten().flatten().collect())
 }
 
 /// The list table of a copy.
-struct List {
+struct CopyList {
     database: String,
     /// Whether the tables have their final names.
     is_published: bool,
@@ -115,111 +124,115 @@ fn list_name(stage: &str, is_published: bool) -> String {
     format!("{stage}_{}", if is_published { "done" } else { "new" })
 }
 
-fn old_name(stage: &str) -> String {
+fn replaced_name(stage: &str) -> String {
     format!("{stage}_old")
 }
 
 /// Creates the empty list table. This is the first step of a copy.
-pub(super) async fn begin(
+pub(super) async fn create_list(
     session: &mut Session,
     database: &str,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     is_created: bool,
 ) -> Result<()> {
-    let list = full(database, &list_name(&part.stage, false));
-    let comment = literal(if is_created { CREATED } else { "" });
+    let list = qualified_name(database, &list_name(&spec.stage, false));
+    let comment = literal(if is_created { CREATED_COMMENT } else { "" });
     let columns = format!(
-        "copy_name varchar({LONGEST_NAME}) PRIMARY KEY, table_name varchar({LONGEST_NAME}) NOT NULL"
+        "copy_name varchar({MAX_NAME_CHARS}) PRIMARY KEY, table_name varchar({MAX_NAME_CHARS}) NOT NULL"
     );
     let create = format!(
         "CREATE TABLE {list} ({columns}) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin COMMENT = {comment}"
     );
-    session.run(DOING, &create).await
+    session.run(ACTION, &create).await
 }
 
 /// Fills the list with each table's staging name and final name. This is the last step of a copy.
-pub(super) async fn complete(
+pub(super) async fn fill_list(
     session: &mut Session,
     database: &str,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     names: &[[&str; 2]],
 ) -> Result<()> {
     let rows: Vec<String> = names
         .iter()
-        .map(|[copy, place]| format!("({}, {})", literal(copy), literal(place)))
+        .map(|[staging, final_name]| format!("({}, {})", literal(staging), literal(final_name)))
         .collect();
-    let list = full(database, &list_name(&part.stage, false));
-    session.run(DOING, &format!("INSERT INTO {list} VALUES {}", rows.join(", "))).await
+    let list = qualified_name(database, &list_name(&spec.stage, false));
+    session.run(ACTION, &format!("INSERT INTO {list} VALUES {}", rows.join(", "))).await
 }
 
-async fn find(session: &mut Session, stage: &str) -> Result<Option<List>> {
+async fn find_list(session: &mut Session, stage: &str) -> Result<Option<CopyList>> {
     let published = list_name(stage, true);
-    let all = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COMMENT {OF_TABLES} AND TABLE_NAME IN ({}, {})",
+    let query = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COMMENT {FROM_USER_TABLES} AND TABLE_NAME IN ({}, {})",
         literal(&published),
         literal(&list_name(stage, false))
     );
     let list = |row: Vec<Option<String>>| {
         let [database, name, comment] = <[Option<String>; 3]>::try_from(row).ok()?;
-        Some(List {
+        Some(CopyList {
             database: database?,
             is_published: name? == published,
-            is_created: comment? == CREATED,
+            is_created: comment? == CREATED_COMMENT,
         })
     };
-    Ok(session.rows("looking for the copy", &all).await?.into_iter().find_map(list))
+    Ok(session.rows("looking for the copy", &query).await?.into_iter().find_map(list))
 }
 
 /// Returns the statement that renames tables of one database atomically.
-fn renamed(database: &str, names: &[(String, String)]) -> String {
-    let one = |(from, to): &(String, String)| {
-        format!("{} TO {}", full(database, from), full(database, to))
+fn rename_statement(database: &str, names: &[(String, String)]) -> String {
+    let clause = |(from, to): &(String, String)| {
+        format!("{} TO {}", qualified_name(database, from), qualified_name(database, to))
     };
-    format!("RENAME TABLE {}", names.iter().map(one).collect::<Vec<_>>().join(", "))
+    format!("RENAME TABLE {}", names.iter().map(clause).collect::<Vec<_>>().join(", "))
 }
 
 /// Reads each table's staging name and final name from the list.
-async fn listed(session: &mut Session, list: &List, stage: &str) -> Result<Vec<(String, String)>> {
-    let table = full(&list.database, &list_name(stage, list.is_published));
-    let all = format!("SELECT copy_name, table_name FROM {table} ORDER BY copy_name");
+async fn read_list(
+    session: &mut Session,
+    list: &CopyList,
+    stage: &str,
+) -> Result<Vec<(String, String)>> {
+    let table = qualified_name(&list.database, &list_name(stage, list.is_published));
+    let query = format!("SELECT copy_name, table_name FROM {table} ORDER BY copy_name");
     Ok(session
-        .rows("reading the names of the copy", &all)
+        .rows("reading the names of the copy", &query)
         .await?
         .into_iter()
-        .filter_map(pair)
+        .filter_map(first_two_values)
         .collect())
 }
 
 /// Gives the copies their final names. Clients see the old table before that, and the new one
 /// afterwards.
-pub(super) async fn publish(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let mut session = here(target).await?;
-    let stage = part.stage.as_str();
-    let gone =
+pub(super) async fn publish(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let mut session = cluster_session(target).await?;
+    let stage = spec.stage.as_str();
+    let deleted =
         || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
-    let list = find(&mut session, stage).await?.ok_or_else(gone)?;
+    let list = find_list(&mut session, stage).await?.ok_or_else(deleted)?;
     if list.is_published {
         return Ok(());
     }
-    let names = listed(&mut session, &list, stage).await?;
+    let names = read_list(&mut session, &list, stage).await?;
     let mut renames = vec![];
     let mut replaced = None;
     if names.is_empty() {
-        let why = format!(
+        let message = format!(
             "the copy in {} is not complete, as after a failover that lost its end; start it again",
             target.plan.name
         );
-        return Err(Error::conflict(ErrorCode::CopyIncomplete, why));
+        return Err(Error::conflict(ErrorCode::CopyIncomplete, message));
     }
-    for (copy, place) in names {
+    for (staging, final_name) in names {
         // A whole database is copied into an empty one, so it replaces no table.
-        if part.name.is_some()
-            && is_replaced(&mut session, &list.database, &place, part.replace).await?
+        if spec.name.is_some()
+            && must_replace(&mut session, &list.database, &final_name, spec.replace).await?
         {
-            renames.push((place.clone(), old_name(stage)));
-            replaced = Some([place.clone(), copy.clone()]);
+            renames.push((final_name.clone(), replaced_name(stage)));
+            replaced = Some([final_name.clone(), staging.clone()]);
         }
-        renames.push((copy, place));
+        renames.push((staging, final_name));
     }
     renames.push((list_name(stage, false), list_name(stage, true)));
     swap(target, &mut session, &list.database, &renames, replaced).await
@@ -239,20 +252,20 @@ async fn swap(
     replaced: Option<[String; 2]>,
 ) -> Result<()> {
     let failed = |e: sqlx::Error| match server_error(&e) {
-        Some((TABLE_EXISTS, said)) => {
-            Error::conflict(ErrorCode::TableExists, format!("{}: {said}", target.plan.name))
+        Some((TABLE_EXISTS, message)) => {
+            Error::conflict(ErrorCode::TableExists, format!("{}: {message}", target.plan.name))
         }
         Some((LOCK_WAIT_TIMEOUT, _)) => table_busy(),
-        _ => reading(&target.plan.name, "renaming the tables", &e),
+        _ => sql_error(&target.plan.name, "renaming the tables", &e),
     };
-    let statement = renamed(database, renames);
-    let mut holder = here(target).await?;
+    let statement = rename_statement(database, renames);
+    let mut lock_holder = cluster_session(target).await?;
     if let Some([current, successor]) = &replaced {
         if target.plan.peers.is_none()
-            && counters::read(&mut holder, database, current).await?.is_some()
+            && counters::read(&mut lock_holder, database, current).await?.is_some()
         {
-            holder
-                .try_rows(&format!("LOCK TABLES {} WRITE", full(database, current)))
+            lock_holder
+                .try_rows(&format!("LOCK TABLES {} WRITE", qualified_name(database, current)))
                 .await
                 .map_err(failed)?;
         }
@@ -260,22 +273,22 @@ async fn swap(
             session,
             database,
             successor,
-            counters::read(&mut holder, database, current).await?,
+            counters::read(&mut lock_holder, database, current).await?,
         )
         .await?;
     }
-    let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
+    let id = session.scalar(ACTION, "SELECT CONNECTION_ID()").await?;
     let unlock = async {
-        let waits = format!(
+        let count_waiting = format!(
             "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND STATE LIKE 'Waiting for table%'"
         );
         let mut wait = Wait::new(Duration::from_secs(2), Duration::from_millis(10));
-        while holder.one(DOING, &waits).await? == "0" {
+        while lock_holder.scalar(ACTION, &count_waiting).await? == "0" {
             if !wait.tick().await {
                 break;
             }
         }
-        holder.run(DOING, "UNLOCK TABLES").await?;
+        lock_holder.run(ACTION, "UNLOCK TABLES").await?;
         std::future::pending().await
     };
     tokio::select! {
@@ -286,14 +299,14 @@ async fn swap(
 
 /// Whether a table with this name exists and is to be replaced. Fails if that is not allowed, if it
 /// is a view, or if foreign keys refer to it, because they would follow the old table.
-async fn is_replaced(
+async fn must_replace(
     session: &mut Session,
     database: &str,
     name: &str,
     may_replace: bool,
 ) -> Result<bool> {
     let shown_name = format!("{database}.{name}");
-    let kind = kind(session, database, name).await?;
+    let kind = table_type(session, database, name).await?;
     if kind.is_empty() {
         return Ok(false);
     }
@@ -301,11 +314,11 @@ async fn is_replaced(
         return Err(table_exists(&shown_name));
     }
     if kind == "VIEW" {
-        let why = format!(
+        let message = format!(
             "{} is a view in the cluster, which is not replaced; give the copy another name",
             sanitize(&shown_name)
         );
-        return Err(Error::conflict(ErrorCode::TableNeeded, why));
+        return Err(Error::conflict(ErrorCode::TableNeeded, message));
     }
     let database = literal(database);
     let name = literal(name);
@@ -314,81 +327,100 @@ async fn is_replaced(
           WHERE REFERENCED_TABLE_SCHEMA = {database} AND REFERENCED_TABLE_NAME = {name}
             AND NOT (TABLE_SCHEMA = {database} AND TABLE_NAME = {name})"
     );
-    let others: Vec<String> = session
+    let referencing: Vec<String> = session
         .rows("looking for foreign keys", &keys)
         .await?
         .into_iter()
         .flatten()
         .flatten()
         .collect();
-    match others.is_empty() {
+    match referencing.is_empty() {
         true => Ok(true),
-        false => Err(table_needed(&shown_name, &format!("foreign keys of {}", others.join(", ")))),
+        false => {
+            Err(table_needed(&shown_name, &format!("foreign keys of {}", referencing.join(", "))))
+        }
     }
 }
 
 /// Deletes the copy, however far it got, and gives a replaced table its name back.
-pub(super) async fn withdraw(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let mut session = here(target).await?;
-    let stage = part.stage.as_str();
-    let Some(list) = find(&mut session, stage).await? else { return Ok(()) };
+pub(super) async fn withdraw(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let mut session = cluster_session(target).await?;
+    let stage = spec.stage.as_str();
+    let Some(list) = find_list(&mut session, stage).await? else { return Ok(()) };
     if list.is_published {
-        let there = names(&mut session, &list.database).await?;
-        let old = old_name(stage);
+        let existing = table_names(&mut session, &list.database).await?;
+        let old = replaced_name(stage);
         let mut renames = vec![];
         let mut replaced = None;
-        for (copy, place) in listed(&mut session, &list, stage).await? {
-            if there.contains(&place) {
-                renames.push((place.clone(), copy));
+        for (staging, final_name) in read_list(&mut session, &list, stage).await? {
+            if existing.contains(&final_name) {
+                renames.push((final_name.clone(), staging));
             }
-            if there.contains(&old) {
-                replaced = Some([place.clone(), old.clone()]);
-                renames.push((old.clone(), place));
+            if existing.contains(&old) {
+                replaced = Some([final_name.clone(), old.clone()]);
+                renames.push((old.clone(), final_name));
             }
         }
         renames.push((list_name(stage, true), list_name(stage, false)));
         swap(target, &mut session, &list.database, &renames, replaced).await?;
     }
-    clear(&mut session, &list, stage, list.is_created).await
+    drop_staged(&mut session, &list, stage, list.is_created).await
 }
 
 /// Deletes the replaced table and the list. A failover may have undone the rename, so that is
 /// repeated first if necessary.
-pub(super) async fn finish(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let mut session = here(target).await?;
-    let Some(list) = find(&mut session, &part.stage).await? else { return Ok(()) };
+pub(super) async fn finish(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let mut session = cluster_session(target).await?;
+    let Some(list) = find_list(&mut session, &spec.stage).await? else { return Ok(()) };
     if !list.is_published {
-        publish(target, part).await?;
+        publish(target, spec).await?;
     }
-    if part.replace {
+    if spec.replace {
         session
             .run(
-                DOING,
-                &format!("DROP TABLE IF EXISTS {}", full(&list.database, &old_name(&part.stage))),
+                ACTION,
+                &format!(
+                    "DROP TABLE IF EXISTS {}",
+                    qualified_name(&list.database, &replaced_name(&spec.stage))
+                ),
             )
             .await?;
-        let published = List { is_published: true, database: list.database.clone(), ..list };
-        for (_, table) in listed(&mut session, &published, &part.stage).await? {
-            rename_triggers(&mut here(target).await?, &list.database, &table, &part.stage).await?;
+        let published = CopyList { is_published: true, database: list.database.clone(), ..list };
+        for (_, table) in read_list(&mut session, &published, &spec.stage).await? {
+            rename_triggers(
+                &mut cluster_session(target).await?,
+                &list.database,
+                &table,
+                &spec.stage,
+            )
+            .await?;
         }
     }
-    clear(&mut session, &list, &part.stage, false).await
+    drop_staged(&mut session, &list, &spec.stage, false).await
 }
 
 /// Drops the tables with staging names, the list last. With `with_database`, it drops the database
 /// instead if that has no other tables.
-async fn clear(session: &mut Session, list: &List, stage: &str, with_database: bool) -> Result<()> {
-    const DOING: &str = "deleting what the copy has left";
-    let (mut ours, others): (Vec<_>, Vec<_>) =
-        names(session, &list.database).await?.into_iter().partition(|name| name.starts_with(stage));
+async fn drop_staged(
+    session: &mut Session,
+    list: &CopyList,
+    stage: &str,
+    with_database: bool,
+) -> Result<()> {
+    const ACTION: &str = "deleting what the copy has left";
+    let (mut staged, others): (Vec<_>, Vec<_>) = table_names(session, &list.database)
+        .await?
+        .into_iter()
+        .partition(|name| name.starts_with(stage));
     // Copies may refer to each other.
-    session.run(DOING, "SET SESSION foreign_key_checks = 0").await?;
+    session.run(ACTION, "SET SESSION foreign_key_checks = 0").await?;
     if with_database && others.is_empty() {
-        return session.run(DOING, &format!("DROP DATABASE {}", ident(&list.database))).await;
+        return session.run(ACTION, &format!("DROP DATABASE {}", ident(&list.database))).await;
     }
-    ours.sort_by_key(|name| *name == list_name(stage, true) || *name == list_name(stage, false));
-    let tables: Vec<String> = ours.iter().map(|name| full(&list.database, name)).collect();
-    session.run(DOING, &format!("DROP TABLE IF EXISTS {}", tables.join(", "))).await
+    staged.sort_by_key(|name| *name == list_name(stage, true) || *name == list_name(stage, false));
+    let tables: Vec<String> =
+        staged.iter().map(|name| qualified_name(&list.database, name)).collect();
+    session.run(ACTION, &format!("DROP TABLE IF EXISTS {}", tables.join(", "))).await
 }
 
 #[cfg(test)]
@@ -403,12 +435,16 @@ mod tests {
             ("live_rows.app.day", 9),
             ("tables.app", 2),
         ];
-        let facts = BackupMetadata {
+        let metadata = BackupMetadata {
             estimates: counted.map(|(key, rows)| (key.to_string(), rows)).into(),
             ..BackupMetadata::default()
         };
         assert_eq!(
-            (rows(&facts, "app.days"), rows(&facts, "app.day"), rows(&facts, "app.da")),
+            (
+                estimated_rows(&metadata, "app.days"),
+                estimated_rows(&metadata, "app.day"),
+                estimated_rows(&metadata, "app.da")
+            ),
             (Some(7), Some(9), None)
         );
     }
@@ -418,7 +454,7 @@ mod tests {
         let names = [("orders", "s_old"), ("s_0", "orders")]
             .map(|(from, to)| (from.to_string(), to.to_string()));
         assert_eq!(
-            renamed("app", &names),
+            rename_statement("app", &names),
             "RENAME TABLE `app`.`orders` TO `app`.`s_old`, `app`.`s_0` TO `app`.`orders`"
         );
     }

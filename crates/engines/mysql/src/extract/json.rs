@@ -5,16 +5,16 @@
 use crate::connect::literal;
 
 /// The number of decimal digits that a `DOUBLE` always keeps.
-const DIGITS: usize = 15;
+const DOUBLE_DIGITS: usize = 15;
 
 /// Returns an SQL expression that builds the value which the server printed as `text`. `None` if
 /// the text itself is exact.
-pub(super) fn expression(text: &str) -> Option<String> {
+pub(super) fn exact_expression(text: &str) -> Option<String> {
     let is_number = |token: &str| token.starts_with(|c: char| c == '-' || c.is_ascii_digit());
-    if !tokens(text).any(|token| is_number(token) && exact(token).is_some()) {
+    if !tokens(text).any(|token| is_number(token) && exact_literal(token).is_some()) {
         return None;
     }
-    let part = |token: &str| match token {
+    let to_sql = |token: &str| match token {
         "{" => "JSON_OBJECT(".into(),
         "[" => "JSON_ARRAY(".into(),
         "}" | "]" => ")".into(),
@@ -23,15 +23,18 @@ pub(super) fn expression(text: &str) -> Option<String> {
             Ok(string) => literal(&string),
             Err(_) => format!(
                 "CAST({} AS JSON)",
-                is_number(token).then(|| exact(token)).flatten().unwrap_or_else(|| literal(token))
+                is_number(token)
+                    .then(|| exact_literal(token))
+                    .flatten()
+                    .unwrap_or_else(|| literal(token))
             ),
         },
     };
-    Some(tokens(text).map(part).collect())
+    Some(tokens(text).map(to_sql).collect())
 }
 
 /// Returns the number as an SQL literal if parsing it as JSON text would change it.
-fn exact(number: &str) -> Option<String> {
+fn exact_literal(number: &str) -> Option<String> {
     let double: f64 = number
         .parse()
         .ok()
@@ -48,28 +51,28 @@ fn exact(number: &str) -> Option<String> {
     let is_double =
         printed == number && double.abs() < 1e15 && (double == 0.0 || double.abs() >= 1e-15);
     match is_double {
-        true => (number.len() > DIGITS).then(|| format!("{number}e0")),
+        true => (number.len() > DOUBLE_DIGITS).then(|| format!("{number}e0")),
         false => Some(number.into()),
     }
 }
 
 /// Splits JSON text into strings, other values and punctuation.
 fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
-    const SIGNS: [char; 6] = ['{', '}', '[', ']', ':', ','];
+    const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
     std::iter::from_fn(move || {
         text = text.trim_start();
         let end = match text.chars().next()? {
             '"' => {
                 let mut is_escaped = true;
-                let ends = |byte: u8| {
+                let is_closing_quote = |byte: u8| {
                     let was_escaped = is_escaped;
                     is_escaped = !was_escaped && byte == b'\\';
                     !was_escaped && byte == b'"'
                 };
-                text.bytes().position(ends).map_or(text.len(), |at| at + 1)
+                text.bytes().position(is_closing_quote).map_or(text.len(), |at| at + 1)
             }
-            sign if SIGNS.contains(&sign) => 1,
-            _ => text.find(SIGNS).unwrap_or(text.len()),
+            sign if PUNCTUATION.contains(&sign) => 1,
+            _ => text.find(PUNCTUATION).unwrap_or(text.len()),
         };
         let (token, rest) = text.split_at(end);
         text = rest;
@@ -85,10 +88,12 @@ mod tests {
     #[test]
     fn only_values_with_numbers_that_would_change_are_built() {
         assert_eq!(
-            expression(r#"{"a": [1, -1.5, 5.0, "1.50", 18446744073709551615], "\"1.50": null}"#),
+            exact_expression(
+                r#"{"a": [1, -1.5, 5.0, "1.50", 18446744073709551615], "\"1.50": null}"#
+            ),
             None
         );
-        let built = expression(r#"{"it's \"": [1.50, 0.30000000000000004, 2, true]}"#);
+        let built = exact_expression(r#"{"it's \"": [1.50, 0.30000000000000004, 2, true]}"#);
         let numbers = "CAST(1.50 AS JSON), CAST(0.30000000000000004e0 AS JSON), CAST('2' AS JSON), CAST('true' AS JSON)";
         assert_eq!(built, Some(format!("JSON_OBJECT('it''s \"', JSON_ARRAY({numbers}))")));
     }
@@ -103,7 +108,8 @@ mod tests {
                 .collect();
             assert_eq!(tokens(&text).collect::<String>(), text);
             assert!(
-                expression(&text).is_none_or(|built| built.matches('\'').count().is_multiple_of(2)),
+                exact_expression(&text)
+                    .is_none_or(|built| built.matches('\'').count().is_multiple_of(2)),
                 "{text}"
             );
         }

@@ -3,8 +3,8 @@
 //! The dump tools are not used, because they round `FLOAT` values and write statements only for the
 //! table's original name.
 
-use super::{DOING, SETTINGS, full, json, refused};
-use crate::connect::{Session, ident, literal, words};
+use super::{ACTION, COPY_SETTINGS, json, qualified_name, write_error};
+use crate::connect::{Session, error_message, ident, literal};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
 use mainstay_engine_support::migrating::said;
@@ -14,21 +14,21 @@ use sqlx_mysql::MySqlRow;
 use std::{borrow::Cow, collections::BTreeSet};
 
 /// The approximate size of one `INSERT` statement.
-pub(super) const BATCH: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 
 /// Makes a value that does not fit an error. Invalid dates, and rows that are older than a check
 /// constraint, are still copied unchanged.
-const STRICT: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES' \
+const STRICT_MODE: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES' \
                       /*M! , check_constraint_checks = 0 */";
 
 /// Substrings that identify binary types.
-const BYTES: [&str; 4] = ["blob", "binary", "bit", "vector"];
+const BINARY_TYPES: [&str; 4] = ["blob", "binary", "bit", "vector"];
 /// Substrings that identify spatial types.
-const PLACES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
+const SPATIAL_TYPES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
 
 /// The character sets that survive a round trip through UTF-8. Others have duplicate characters, or
 /// characters that Unicode lacks.
-const SAFE: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
+const ROUND_TRIP_CHARSETS: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
 
 pub(crate) struct Column {
     pub name: String,
@@ -40,64 +40,65 @@ pub(crate) struct Column {
     pub is_stored: bool,
     /// Whether its character set is not in [`ROUND_TRIP_CHARSETS`], so that its strings are copied
     /// as bytes.
-    is_encoded: bool,
+    has_lossy_charset: bool,
 }
 
 impl Column {
-    fn is_one_of(&self, parts: &[&str]) -> bool {
-        parts.iter().any(|part| self.kind.contains(part))
+    fn type_contains_any(&self, substrings: &[&str]) -> bool {
+        substrings.iter().any(|substring| self.kind.contains(substring))
     }
 
     /// Whether the values are shown to people in hexadecimal.
-    pub fn is_bytes(&self) -> bool {
-        self.kind != "bit" && self.is_one_of(&BYTES)
+    pub fn is_binary(&self) -> bool {
+        self.kind != "bit" && self.type_contains_any(&BINARY_TYPES)
     }
 
     fn is_text(&self) -> bool {
-        !self.is_encoded && ![BYTES, PLACES].iter().any(|parts| self.is_one_of(parts))
+        !self.has_lossy_charset
+            && ![BINARY_TYPES, SPATIAL_TYPES].iter().any(|types| self.type_contains_any(types))
     }
 
     /// Returns an expression that selects the value without loss, for an `INSERT`. The server
     /// prints fewer digits of a `FLOAT` than it stores. `ENUM` members are selected by number,
     /// because two may have the same name, and one may be empty like the value 0.
-    pub fn exact(&self) -> String {
+    pub fn exact_expression(&self) -> String {
         let name = ident(&self.name);
         match self.kind.as_str() {
             "float" => format!("CAST({name} AS DOUBLE)"),
             "enum" | "set" => format!("CAST({name} AS UNSIGNED)"),
             // sqlx does not know the type `VECTOR`.
-            kind if self.is_encoded || kind == "vector" => format!("CAST({name} AS BINARY)"),
+            kind if self.has_lossy_charset || kind == "vector" => format!("CAST({name} AS BINARY)"),
             _ => name,
         }
     }
 
     /// Returns an expression that selects the value for people. [`Column::display_value`] formats
     /// its result.
-    pub fn readable(&self) -> String {
+    pub fn readable_expression(&self) -> String {
         let name = ident(&self.name);
         match self.kind.as_str() {
             "bit" => format!("{name} + 0"),
-            "vector" | "float" => self.exact(),
-            _ if self.is_one_of(&PLACES) => format!("ST_AsText({name})"),
+            "vector" | "float" => self.exact_expression(),
+            _ if self.type_contains_any(&SPATIAL_TYPES) => format!("ST_AsText({name})"),
             _ => name,
         }
     }
 
     /// Returns an expression that selects at least the first `chars` characters of the value as
     /// text.
-    pub fn beginning(&self, chars: usize) -> String {
+    pub fn prefix_expression(&self, chars: usize) -> String {
         match self.kind.as_str() {
             "float" => ident(&self.name),
-            _ if self.is_bytes() => {
-                format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable())
+            _ if self.is_binary() => {
+                format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable_expression())
             }
-            _ => format!("LEFT({}, {chars})", self.readable()),
+            _ => format!("LEFT({}, {chars})", self.readable_expression()),
         }
     }
 
     /// Formats a value that [`Column::readable_expression`] has selected. Bytes are converted to
     /// hexadecimal here, because the server's `HEX()` returns NULL for large values.
-    pub fn shown<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
+    pub fn display_value<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
         let float = value
             .filter(|_| self.kind == "float")
             .and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
@@ -105,7 +106,7 @@ impl Column {
             return Some((float as f32).to_string().into_bytes().into());
         }
         value.map(|bytes| {
-            if self.is_bytes() {
+            if self.is_binary() {
                 format!("0x{}", hex::encode_upper(bytes)).into_bytes().into()
             } else {
                 bytes.into()
@@ -115,13 +116,13 @@ impl Column {
 }
 
 /// Reads a table's columns in their order.
-pub(crate) async fn columns(
+pub(crate) async fn read_columns(
     session: &mut Session,
     database: &str,
     table: &str,
 ) -> Result<Vec<Column>> {
-    let all = format!(
-        "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({SAFE}),
+    let query = format!(
+        "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({ROUND_TRIP_CHARSETS}),
                 COALESCE(EXTRA, '') NOT LIKE '%VIRTUAL%' AND COALESCE(GENERATION_EXPRESSION, '') NOT IN ('ROW START', 'ROW END')
            FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION",
         literal(database),
@@ -129,21 +130,22 @@ pub(crate) async fn columns(
     );
     let column = |row: Vec<Option<String>>| {
         let [name, kind, flags @ ..] = <[Option<String>; 5]>::try_from(row).ok()?;
-        let [is_generated, is_encoded, is_stored] = flags.map(|flag| flag.as_deref() == Some("1"));
+        let [is_generated, has_lossy_charset, is_stored] =
+            flags.map(|flag| flag.as_deref() == Some("1"));
         Some(Column {
             name: name?,
             kind: kind?.to_ascii_lowercase(),
             is_generated,
             is_stored,
-            is_encoded,
+            has_lossy_charset,
         })
     };
-    Ok(session.rows("reading the columns", &all).await?.into_iter().filter_map(column).collect())
+    Ok(session.rows("reading the columns", &query).await?.into_iter().filter_map(column).collect())
 }
 
 /// Returns the query for these columns. It selects an empty string first, because sqlx mistakes a
 /// first value of more than 16 MB for the end of the rows.
-pub(super) fn select(columns: impl Iterator<Item = String>, table: &str) -> String {
+pub(super) fn select_query(columns: impl Iterator<Item = String>, table: &str) -> String {
     format!(
         "SELECT ''{} FROM {table}",
         columns.map(|column| format!(", {column}")).collect::<String>()
@@ -151,117 +153,131 @@ pub(super) fn select(columns: impl Iterator<Item = String>, table: &str) -> Stri
 }
 
 /// Returns a column's value from a row of [`select_query`]. The first column has the index 0.
-pub(super) fn value(row: &MySqlRow, at: usize) -> Option<&[u8]> {
-    row.try_get_unchecked::<Option<&[u8]>, _>(at + 1).ok().flatten()
+pub(super) fn column_value(row: &MySqlRow, index: usize) -> Option<&[u8]> {
+    row.try_get_unchecked::<Option<&[u8]>, _>(index + 1).ok().flatten()
 }
 
-pub(super) fn unread(e: sqlx::Error) -> Error {
+pub(super) fn backup_read_error(e: sqlx::Error) -> Error {
     Error::failed(
         ErrorCode::BackupUnreadable,
-        format!("the table could not be read in the backup: {}", words(&e)),
+        format!("the table could not be read in the backup: {}", error_message(&e)),
     )
 }
 
 /// Inserts the rows of a table into a table of the cluster.
-pub(crate) struct Writer<'a> {
+pub(crate) struct RowWriter<'a> {
     pub session: &'a mut Session,
     pub target: &'a Node,
     /// The quoted name of the target table, with its database.
     pub table: String,
     /// Converts an error that occurs while the source is read.
-    pub unread: fn(sqlx::Error) -> Error,
+    pub read_error: fn(sqlx::Error) -> Error,
 }
 
-impl Writer<'_> {
+impl RowWriter<'_> {
     /// Copies all rows of the source's table. Each `INSERT` is its own transaction, so that
     /// replicas keep up.
     pub async fn copy_rows(
         &mut self,
-        from: &mut Session,
+        source: &mut Session,
         database: &str,
         table: &str,
         progress: &Progress,
     ) -> Result<()> {
-        let mut columns = columns(from, database, table).await?;
+        let mut columns = read_columns(source, database, table).await?;
         columns.retain(|column| !column.is_generated);
-        let head = insert(&self.table, &columns);
-        self.session.run(DOING, STRICT).await?;
-        let longest =
-            self.session.one(DOING, "SELECT @@max_allowed_packet").await?.parse().unwrap_or(BATCH);
-        let mut rows = from
-            .stream(select(columns.iter().map(Column::exact), &full(database, table)))
-            .map_err(self.unread)?;
-        let mut statement = head.clone();
+        let prefix = insert_prefix(&self.table, &columns);
+        self.session.run(ACTION, STRICT_MODE).await?;
+        let max_packet_bytes = self
+            .session
+            .scalar(ACTION, "SELECT @@max_allowed_packet")
+            .await?
+            .parse()
+            .unwrap_or(BATCH_BYTES);
+        let mut rows = source
+            .stream(select_query(
+                columns.iter().map(Column::exact_expression),
+                &qualified_name(database, table),
+            ))
+            .map_err(self.read_error)?;
+        let mut statement = prefix.clone();
         let mut empty_enums = 0;
-        while let Some(values) = rows.try_next().await.map_err(self.unread)? {
-            let row = written(&values, &columns);
-            if statement.len() > head.len() {
+        while let Some(row) = rows.try_next().await.map_err(self.read_error)? {
+            let tuple = row_literal(&row, &columns);
+            if statement.len() > prefix.len() {
                 // The batch is sent before it gets too large, so a large row has its own statement.
-                if statement.len() + row.len() > BATCH.min(longest / 2) {
-                    self.write(&statement, std::mem::take(&mut empty_enums), longest, progress)
-                        .await?;
-                    statement.truncate(head.len());
+                if statement.len() + tuple.len() > BATCH_BYTES.min(max_packet_bytes / 2) {
+                    self.insert_batch(
+                        &statement,
+                        std::mem::take(&mut empty_enums),
+                        max_packet_bytes,
+                        progress,
+                    )
+                    .await?;
+                    statement.truncate(prefix.len());
                 } else {
                     statement.push_str(", ");
                 }
             }
-            statement.push_str(&row);
+            statement.push_str(&tuple);
             empty_enums += columns
                 .iter()
                 .enumerate()
-                .filter(|(at, column)| column.kind == "enum" && value(&values, *at) == Some(b"0"))
+                .filter(|(index, column)| {
+                    column.kind == "enum" && column_value(&row, *index) == Some(b"0")
+                })
                 .count();
         }
-        if statement.len() > head.len() {
-            self.write(&statement, empty_enums, longest, progress).await?;
+        if statement.len() > prefix.len() {
+            self.insert_batch(&statement, empty_enums, max_packet_bytes, progress).await?;
         }
-        self.session.run(DOING, SETTINGS).await
+        self.session.run(ACTION, COPY_SETTINGS).await
     }
 
     /// Runs one `INSERT`. The `ENUM` value 0 can be written only without strict mode, and causes
     /// one warning each time. Any other warning is an error.
-    async fn write(
+    async fn insert_batch(
         &mut self,
         statement: &str,
         empty_enums: usize,
-        longest: usize,
+        max_packet_bytes: usize,
         progress: &Progress,
     ) -> Result<()> {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "copying the table was cancelled"));
         }
         // The server would close the connection without an explanation.
-        if statement.len() >= longest {
-            let why = format!(
+        if statement.len() >= max_packet_bytes {
+            let message = format!(
                 "a row needs a statement of {} MB, and {} takes {} MB; increase max_allowed_packet for the copy",
                 (statement.len() >> 20) + 1,
                 self.target.plan.name,
-                longest >> 20
+                max_packet_bytes >> 20
             );
-            return Err(Error::conflict(ErrorCode::RowTooLarge, why));
+            return Err(Error::conflict(ErrorCode::RowTooLarge, message));
         }
         if empty_enums > 0 {
             self.session
-                .run(DOING, "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'")
+                .run(ACTION, "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'")
                 .await?;
         }
-        self.session.try_rows(statement).await.map_err(|e| refused(self.target, &e))?;
-        if self.session.one(DOING, "SHOW COUNT(*) WARNINGS").await? != empty_enums.to_string() {
-            return Err(self.changed_value().await?);
+        self.session.try_rows(statement).await.map_err(|e| write_error(self.target, &e))?;
+        if self.session.scalar(ACTION, "SHOW COUNT(*) WARNINGS").await? != empty_enums.to_string() {
+            return Err(self.changed_value_error().await?);
         }
         if empty_enums > 0 {
-            self.session.run(DOING, STRICT).await?;
+            self.session.run(ACTION, STRICT_MODE).await?;
         }
         progress.add(statement.len() as u64);
         Ok(())
     }
 
     /// Builds an error from the warnings of the last statement, which name the changed columns.
-    async fn changed_value(&mut self) -> Result<Error> {
+    async fn changed_value_error(&mut self) -> Result<Error> {
         let mut warnings = BTreeSet::new();
         for warning in self
             .session
-            .rows(DOING, "SHOW WARNINGS")
+            .rows(ACTION, "SHOW WARNINGS")
             .await?
             .into_iter()
             .filter_map(|row| row.into_iter().nth(2)?)
@@ -275,16 +291,16 @@ impl Writer<'_> {
             );
         }
         let warnings = said(&warnings.into_iter().collect::<Vec<_>>().join("; "));
-        let sentence = format!(
+        let message = format!(
             "{} would store other values than the original has: {warnings}",
             self.target.plan.name
         );
-        Ok(Error::failed(ErrorCode::DoesNotFit, sentence))
+        Ok(Error::failed(ErrorCode::DoesNotFit, message))
     }
 }
 
 /// Returns the start of an `INSERT`, up to `VALUES`.
-pub(super) fn insert(table: &str, columns: &[Column]) -> String {
+pub(super) fn insert_prefix(table: &str, columns: &[Column]) -> String {
     format!(
         "INSERT INTO {table} ({}) VALUES ",
         columns.iter().map(|column| ident(&column.name)).collect::<Vec<_>>().join(", ")
@@ -292,14 +308,16 @@ pub(super) fn insert(table: &str, columns: &[Column]) -> String {
 }
 
 /// Formats a row as a tuple for an `INSERT`.
-pub(super) fn written(row: &MySqlRow, columns: &[Column]) -> String {
-    let values =
-        columns.iter().enumerate().map(|(at, column)| in_statement(value(row, at), column));
+pub(super) fn row_literal(row: &MySqlRow, columns: &[Column]) -> String {
+    let values = columns
+        .iter()
+        .enumerate()
+        .map(|(index, column)| value_literal(column_value(row, index), column));
     format!("({})", values.collect::<Vec<_>>().join(", "))
 }
 
 /// Formats a value as an SQL literal.
-fn in_statement(value: Option<&[u8]>, column: &Column) -> String {
+fn value_literal(value: Option<&[u8]>, column: &Column) -> String {
     let Some(bytes) = value else { return "NULL".into() };
     match std::str::from_utf8(bytes) {
         Ok(number)
@@ -308,7 +326,7 @@ fn in_statement(value: Option<&[u8]>, column: &Column) -> String {
             number.into()
         }
         Ok(text) if column.kind == "json" => {
-            json::expression(text).unwrap_or_else(|| literal(text))
+            json::exact_expression(text).unwrap_or_else(|| literal(text))
         }
         Ok(text) if text.is_empty() || column.is_text() => literal(text),
         _ => format!("0x{}", hex::encode(bytes)),
@@ -325,7 +343,7 @@ mod tests {
             kind: kind.into(),
             is_generated: false,
             is_stored: true,
-            is_encoded: false,
+            has_lossy_charset: false,
         }
     }
 
@@ -343,24 +361,24 @@ mod tests {
             ("decimal", Some(b"1.50"), "'1.50'"),
         ];
         for (kind, value, expected) in cases {
-            assert_eq!(in_statement(value, &column(kind)), expected, "{kind}");
+            assert_eq!(value_literal(value, &column(kind)), expected, "{kind}");
         }
-        let encoded = Column { is_encoded: true, ..column("varchar") };
+        let encoded = Column { has_lossy_charset: true, ..column("varchar") };
         assert_eq!(
-            (encoded.exact(), in_statement(Some(b"\0a"), &encoded)),
+            (encoded.exact_expression(), value_literal(Some(b"\0a"), &encoded)),
             ("CAST(`a``b` AS BINARY)".into(), "0x0061".into())
         );
     }
 
     #[test]
     fn columns_are_read_for_the_server_and_for_people() {
-        let both = |kind| (column(kind).exact(), column(kind).readable());
+        let both = |kind| (column(kind).exact_expression(), column(kind).readable_expression());
         assert_eq!(
             both("float"),
             ("CAST(`a``b` AS DOUBLE)".into(), "CAST(`a``b` AS DOUBLE)".into())
         );
         assert_eq!(
-            column("float").shown(Some(b"1234.710693359375")).as_deref(),
+            column("float").display_value(Some(b"1234.710693359375")).as_deref(),
             Some(&b"1234.7107"[..])
         );
         assert_eq!(both("bit").1, "`a``b` + 0");
@@ -371,10 +389,14 @@ mod tests {
         assert_eq!(both("multipoint").1, "ST_AsText(`a``b`)");
         assert_eq!(both("mediumblob"), ("`a``b`".into(), "`a``b`".into()));
         for (kind, shown) in [("mediumblob", "0x4A"), ("bit", "J"), ("char", "J")] {
-            assert_eq!(column(kind).shown(Some(b"J")).as_deref(), Some(shown.as_bytes()), "{kind}");
+            assert_eq!(
+                column(kind).display_value(Some(b"J")).as_deref(),
+                Some(shown.as_bytes()),
+                "{kind}"
+            );
         }
         assert_eq!(
-            select(["a".to_string(), "b".into()].into_iter(), "t"),
+            select_query(["a".to_string(), "b".into()].into_iter(), "t"),
             "SELECT '', a, b FROM t"
         );
     }

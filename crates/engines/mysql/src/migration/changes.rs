@@ -3,7 +3,7 @@
 
 use super::{
     binlog_position::BinlogPosition,
-    pipe::{Filter, LONGEST, find},
+    pipe::{Filter, MAX_STATEMENT_BYTES, find_bytes},
 };
 use std::io::{self, Write};
 
@@ -11,13 +11,13 @@ use std::io::{self, Write};
 /// because a part of one may be another valid statement.
 pub(super) struct BinlogFilter {
     /// The end of the event that is being read.
-    place: BinlogPosition,
+    position: BinlogPosition,
     /// Nothing after this offset is passed on. The tool's `--stop-position` is not exact for a
     /// remote server's log.
     end: u64,
     /// The statement to add after the format description event, after which MySQL would expect a
     /// GTID for each transaction.
-    after_head: &'static str,
+    after_format_description: &'static str,
     statement: Vec<u8>,
     /// Whether a `BINLOG` statement is open. Its lines are passed on at once, because rows take
     /// effect only with their commit.
@@ -26,11 +26,15 @@ pub(super) struct BinlogFilter {
 }
 
 impl BinlogFilter {
-    pub fn new(place: BinlogPosition, end: u64, after_head: &'static str) -> BinlogFilter {
+    pub fn new(
+        position: BinlogPosition,
+        end: u64,
+        after_format_description: &'static str,
+    ) -> BinlogFilter {
         BinlogFilter {
-            place,
+            position,
             end,
-            after_head,
+            after_format_description,
             statement: vec![],
             is_in_rows: false,
             is_in_transaction: false,
@@ -38,68 +42,73 @@ impl BinlogFilter {
     }
 }
 
-const END: &[u8] = b"/*!*/;\n";
+const STATEMENT_END: &[u8] = b"/*!*/;\n";
 
 impl Filter for BinlogFilter {
-    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
-        let is_first = !self.is_in_rows && self.statement.is_empty();
-        if is_first && (line.starts_with(b"#") || line == b"\n") {
-            let said = find(line, " end_log_pos ").and_then(|at| {
-                str::from_utf8(line[at + 13..].split(u8::is_ascii_whitespace).next()?).ok()
+    fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()> {
+        let is_statement_start = !self.is_in_rows && self.statement.is_empty();
+        if is_statement_start && (line.starts_with(b"#") || line == b"\n") {
+            let end_text = find_bytes(line, " end_log_pos ").and_then(|index| {
+                str::from_utf8(line[index + 13..].split(u8::is_ascii_whitespace).next()?).ok()
             });
-            self.place.at = said.and_then(|at| at.parse().ok()).unwrap_or(0).max(self.place.at);
+            self.position.offset =
+                end_text.and_then(|text| text.parse().ok()).unwrap_or(0).max(self.position.offset);
             return Ok(());
         }
-        if self.place.at > self.end {
+        if self.position.offset > self.end {
             return Ok(());
         }
-        if self.is_in_rows || is_first && line.starts_with(b"BINLOG '") {
-            self.is_in_rows = !line.ends_with(END);
-            to.write_all(line)?;
+        if self.is_in_rows || is_statement_start && line.starts_with(b"BINLOG '") {
+            self.is_in_rows = !line.ends_with(STATEMENT_END);
+            output.write_all(line)?;
             return if self.is_in_rows {
                 Ok(())
             } else {
-                to.write_all(std::mem::take(&mut self.after_head).as_bytes())
+                output.write_all(std::mem::take(&mut self.after_format_description).as_bytes())
             };
         }
         self.statement.extend_from_slice(line);
-        if self.statement.len() as u64 > LONGEST {
+        if self.statement.len() as u64 > MAX_STATEMENT_BYTES {
             return Err(io::Error::other("a statement in the binary log is too long"));
         }
-        if !line.ends_with(END) {
+        if !line.ends_with(STATEMENT_END) {
             return Ok(());
         }
         let statement = std::mem::take(&mut self.statement);
-        let words = String::from_utf8_lossy(&statement[..statement.len().min(300)]).to_uppercase();
-        if words.starts_with("COMMIT") {
-            to.write_all(&[self.place.noted().as_bytes(), END].concat())?;
+        let start = String::from_utf8_lossy(&statement[..statement.len().min(300)]).to_uppercase();
+        if start.starts_with("COMMIT") {
+            output.write_all(
+                &[self.position.record_statement().as_bytes(), STATEMENT_END].concat(),
+            )?;
         }
-        match words.split(|c: char| !c.is_ascii_alphabetic()).next() {
+        match start.split(|c: char| !c.is_ascii_alphabetic()).next() {
             Some("BEGIN" | "START") => self.is_in_transaction = true,
-            Some("COMMIT" | "ROLLBACK") if !words.starts_with("ROLLBACK TO") => {
+            Some("COMMIT" | "ROLLBACK") if !start.starts_with("ROLLBACK TO") => {
                 self.is_in_transaction = false
             }
             // This may be a `CREATE TABLE … AS SELECT`. Its rows get their own transaction, because
             // in MySQL's form of it the position could not be recorded before the commit.
             Some("CREATE") => {
-                let create = statement[..statement.len() - END.len()].trim_ascii_end();
+                let create = statement[..statement.len() - STATEMENT_END.len()].trim_ascii_end();
                 if let Some(create) = create
                     .strip_suffix(b" START TRANSACTION")
-                    .filter(|_| words.starts_with("CREATE TABLE"))
+                    .filter(|_| start.starts_with("CREATE TABLE"))
                     .or(self.is_in_transaction.then_some(create))
                 {
-                    return to.write_all(&[create, b"\n", END, b"BEGIN", END].concat());
+                    return output.write_all(
+                        &[create, b"\n", STATEMENT_END, b"BEGIN", STATEMENT_END].concat(),
+                    );
                 }
             }
             _ => {}
         }
-        if is_of_the_server(&words) { Ok(()) } else { to.write_all(&statement) }
+        if is_server_statement(&start) { Ok(()) } else { output.write_all(&statement) }
     }
 }
 
 /// Whether the statement concerns the source server and not the database: GTIDs, accounts, or
 /// making the source read-only.
-pub(super) fn is_of_the_server(statement: &str) -> bool {
+pub(super) fn is_server_statement(statement: &str) -> bool {
     let words: Vec<&str> = statement.split_whitespace().take(4).collect();
     match words.as_slice() {
         [version, "SET", name, ..] if version.starts_with("/*") => {
@@ -116,18 +125,18 @@ pub(super) fn is_of_the_server(statement: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn at(file: &str, at: u64) -> BinlogPosition {
-        BinlogPosition::new(file, at).unwrap()
+    fn at(file: &str, offset: u64) -> BinlogPosition {
+        BinlogPosition::new(file, offset).unwrap()
     }
 
     #[test]
     fn a_table_that_is_created_with_rows_gets_them_in_one_transaction() {
         for create in ["CREATE TABLE t (a int)", "CREATE TABLE t (a int) START TRANSACTION"] {
-            let mut changes = BinlogFilter::new(at("l.1", 4), 900, "");
+            let mut filter = BinlogFilter::new(at("l.1", 4), 900, "");
             let mut out = vec![];
             format!("BEGIN\n/*!*/;\n{create}\n/*!*/;\n")
                 .split_inclusive('\n')
-                .for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
+                .for_each(|line| filter.line(line.as_bytes(), &mut out).unwrap());
             assert_eq!(
                 String::from_utf8_lossy(&out),
                 "BEGIN\n/*!*/;\nCREATE TABLE t (a int)\n/*!*/;\nBEGIN/*!*/;\n"
@@ -142,18 +151,18 @@ mod tests {
                    create user a\n/*!*/;\nALTER DATABASE `a` READ ONLY = 1\n/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\nDROP TABLE t\n";
         let later =
             "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
-        let mut changes = BinlogFilter::new(at("l.1", 4), 900, "");
+        let mut filter = BinlogFilter::new(at("l.1", 4), 900, "");
         let mut out = vec![];
-        log.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
-        let noted = at("l.1", 812).noted();
+        log.split_inclusive('\n').for_each(|line| filter.line(line.as_bytes(), &mut out).unwrap());
+        let record = at("l.1", 812).record_statement();
         let wanted = format!(
-            "START TRANSACTION\n/*!*/;\nBINLOG '\nabc\n'/*!*/;\n{noted}/*!*/;\nCOMMIT/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\n"
+            "START TRANSACTION\n/*!*/;\nBINLOG '\nabc\n'/*!*/;\n{record}/*!*/;\nCOMMIT/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\n"
         );
         assert_eq!(String::from_utf8_lossy(&out), wanted);
-        changes.statement.clear();
+        filter.statement.clear();
         later
             .split_inclusive('\n')
-            .for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
+            .for_each(|line| filter.line(line.as_bytes(), &mut out).unwrap());
         assert_eq!(String::from_utf8_lossy(&out), wanted);
     }
 }

@@ -1,6 +1,6 @@
 //! Preflight checks for a migration. Each check that finds a problem says how to fix it.
 
-use super::{USERS, WAS_READ_ONLY, is_read_only, login, unlogged};
+use super::{NOT_SYSTEM_DATABASE, WAS_READ_ONLY, is_read_only, login, unlogged};
 use crate::{
     connect::{Session, admin, ident, literal},
     dialect::{Vendor, dialect},
@@ -16,129 +16,135 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{error::sanitize, migration::MigrationCheck, text::pluralize};
 
-const DOING: &str = "checking the database";
-const LIVE: &str = "live replication";
+const ACTION: &str = "checking the database";
+const LIVE_CHECK: &str = "live replication";
 
 pub(super) async fn check(
     node: &Node,
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
     let objects =
-        [("TABLES", "TABLE"), ("ROUTINES", "ROUTINE"), ("EVENTS", "EVENT")].map(|(all, of)| {
-            format!("(SELECT COUNT(*) FROM information_schema.{all} WHERE {of}_SCHEMA {USERS})")
+        [("TABLES", "TABLE"), ("ROUTINES", "ROUTINE"), ("EVENTS", "EVENT")].map(|(table, prefix)| {
+            format!("(SELECT COUNT(*) FROM information_schema.{table} WHERE {prefix}_SCHEMA {NOT_SYSTEM_DATABASE})")
         });
     let objects: u64 = admin(node)
         .await?
-        .one(DOING, &format!("SELECT {}", objects.join(" + ")))
+        .scalar(ACTION, &format!("SELECT {}", objects.join(" + ")))
         .await?
         .parse()
         .unwrap_or(1);
-    let mut survey = only(vec![match objects {
+    let mut preflight = only(vec![match objects {
         0 => MigrationCheck::ok("target", "the cluster is empty"),
-        n => MigrationCheck::stop(
+        count => MigrationCheck::stop(
             "target",
-            format!("the cluster has {}", pluralize(n, "object")),
+            format!("the cluster has {}", pluralize(count, "object")),
             "create a new cluster for the migration",
         ),
     }]);
-    let Some(source) = source else { return Ok(survey) };
-    match tokio::time::timeout(WITHIN, ask(node, source, &mut survey)).await {
-        Ok(Err(e)) if e.code.is_about_source() => survey.checks.push(no_login(e)),
-        Ok(asked) => asked?,
-        Err(_) => survey.checks.push(silent()),
+    let Some(source) = source else { return Ok(preflight) };
+    match tokio::time::timeout(WITHIN, check_source(node, source, &mut preflight)).await {
+        Ok(Err(e)) if e.code.is_about_source() => preflight.checks.push(no_login(e)),
+        Ok(result) => result?,
+        Err(_) => preflight.checks.push(silent()),
     }
-    Ok(survey)
+    Ok(preflight)
 }
 
 /// Runs the checks that need the source, and adds their results to `preflight`.
-async fn ask(node: &Node, source: &SourceDatabase, survey: &mut MigrationPreflight) -> Result<()> {
-    let mut from = login::session(node, source).await?;
-    from.run("opening the database", &format!("USE {}", ident(&source.database))).await?;
-    survey
+async fn check_source(
+    node: &Node,
+    source: &SourceDatabase,
+    preflight: &mut MigrationPreflight,
+) -> Result<()> {
+    let mut session = login::session(node, source).await?;
+    session.run("opening the database", &format!("USE {}", ident(&source.database))).await?;
+    preflight
         .checks
         .push(MigrationCheck::ok("login", format!("{} can log in", sanitize(&source.user))));
-    let version = versions(
-        &from.one(DOING, "SELECT VERSION()").await?,
+    let version = check_versions(
+        &session.scalar(ACTION, "SELECT VERSION()").await?,
         dialect(node).vendor,
         &node.installed.version,
     );
     let fits = version.fix.is_none();
-    survey.checks.push(version);
+    preflight.checks.push(version);
     if !fits {
         return Ok(());
     }
-    let of = format!(
+    let from_tables = format!(
         "FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
         literal(&source.database)
     );
-    survey.bytes = from
-        .one(DOING, &format!("SELECT SUM(DATA_LENGTH + INDEX_LENGTH) {of}"))
+    preflight.bytes = session
+        .scalar(ACTION, &format!("SELECT SUM(DATA_LENGTH + INDEX_LENGTH) {from_tables}"))
         .await?
         .parse()
         .unwrap_or(0);
-    survey.tables = from
-        .one(DOING, &format!("SELECT COUNT(*) {of} AND TABLE_TYPE <> 'VIEW'"))
+    preflight.tables = session
+        .scalar(ACTION, &format!("SELECT COUNT(*) {from_tables} AND TABLE_TYPE <> 'VIEW'"))
         .await?
         .parse()
         .unwrap_or(0);
     // The cluster's binary log needs as much space as the data.
-    survey.checks.push(room(
-        survey.bytes.saturating_mul(2),
+    preflight.checks.push(room(
+        preflight.bytes.saturating_mul(2),
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
-    let grants =
-        Grants { lines: names(&mut from, "SHOW GRANTS").await?, database: source.database.clone() };
-    let user = from.one(DOING, "SELECT CURRENT_USER()").await?;
+    let grants = Grants {
+        lines: read_values(&mut session, "SHOW GRANTS").await?,
+        database: source.database.clone(),
+    };
+    let user = session.scalar(ACTION, "SELECT CURRENT_USER()").await?;
     let user = user.rsplit_once('@').map_or_else(
         || said(&user),
         |(name, host)| said(&format!("{}@{}", literal(name), literal(host))),
     );
-    survey.checks.push(privileges(node, &mut from, &grants, &user).await?);
+    preflight.checks.push(check_privileges(node, &mut session, &grants, &user).await?);
     if !dialect(node).has_read_only_databases {
         let found = "the whole source server becomes read-only, with its other databases, but root and this user can still write";
         let fix = "make sure that no application uses this account, root, or another one with READ_ONLY ADMIN";
-        survey.checks.push(MigrationCheck::warning("read-only", found, fix));
+        preflight.checks.push(MigrationCheck::warning("read-only", found, fix));
     }
-    if unlogged::is_replica(&mut from).await? {
+    if unlogged::is_replica(&mut session).await? {
         let fix = "stop the writes at its primary before the cutover, or migrate from the primary";
-        survey.checks.push(MigrationCheck::warning(
+        preflight.checks.push(MigrationCheck::warning(
             "replica",
             "the source is a replica, and its primary will not become read-only",
             fix,
         ));
     }
-    survey.checks.extend(events(node, &mut from).await?);
-    let versioned = names(
-        &mut from,
-        &format!("SELECT TABLE_NAME {of} AND TABLE_TYPE = 'SYSTEM VERSIONED' LIMIT 5"),
+    preflight.checks.extend(check_events(node, &mut session).await?);
+    let versioned = read_values(
+        &mut session,
+        &format!("SELECT TABLE_NAME {from_tables} AND TABLE_TYPE = 'SYSTEM VERSIONED' LIMIT 5"),
     )
     .await?;
     if !versioned.is_empty() {
         let found = format!("the history of {} is not copied", said(&versioned.join(", ")));
-        survey.checks.push(MigrationCheck::warning(
+        preflight.checks.push(MigrationCheck::warning(
             "history",
             found,
             "to keep it, load a dump made with --dump-history",
         ));
     }
-    let others = format!(
-        "SELECT TABLE_NAME {of} AND (ENGINE <> 'InnoDB' OR TABLE_TYPE = 'SYSTEM VERSIONED') LIMIT 5"
+    let unsupported_tables = format!(
+        "SELECT TABLE_NAME {from_tables} AND (ENGINE <> 'InnoDB' OR TABLE_TYPE = 'SYSTEM VERSIONED') LIMIT 5"
     );
-    let others = names(&mut from, &others).await?;
-    let live = live(node, &mut from, &grants, &user, &others).await?;
-    survey.supports_live = live.fix.is_none();
-    survey.checks.push(live);
-    survey.source_state =
-        is_read_only(node, source, &mut from).await?.then(|| WAS_READ_ONLY.into());
+    let unsupported_tables = read_values(&mut session, &unsupported_tables).await?;
+    let live = check_live(node, &mut session, &grants, &user, &unsupported_tables).await?;
+    preflight.supports_live = live.fix.is_none();
+    preflight.checks.push(live);
+    preflight.source_state =
+        is_read_only(node, source, &mut session).await?.then(|| WAS_READ_ONLY.into());
     Ok(())
 }
 
 /// Returns all values that a query selects.
-async fn names(from: &mut Session, question: &str) -> Result<Vec<String>> {
-    Ok(from.rows(DOING, question).await?.into_iter().flatten().flatten().collect())
+async fn read_values(session: &mut Session, query: &str) -> Result<Vec<String>> {
+    Ok(session.rows(ACTION, query).await?.into_iter().flatten().flatten().collect())
 }
 
-fn versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck {
+fn check_versions(source: &str, vendor: Vendor, target: &str) -> MigrationCheck {
     let number = source.split('-').next().unwrap_or_default();
     let found = format!(
         "{} {} to {target}",
@@ -178,29 +184,30 @@ struct Grants {
 impl Grants {
     /// Returns those `privileges` that the user lacks. With `on_server`, only global grants count;
     /// otherwise grants on the database count too.
-    fn lacking(&self, rights: &[&'static str], on_server: bool) -> Vec<&'static str> {
-        let gives = |line: &str, right: &str| {
+    fn lacking(&self, privileges: &[&'static str], on_server: bool) -> Vec<&'static str> {
+        let gives = |line: &str, privilege: &str| {
             let (given, rest) = line.strip_prefix("GRANT ")?.split_once(" ON ")?;
-            let place = rest.split_once(".* TO ")?.0;
-            let name = place.trim_matches('`').replace("``", "`").replace('\\', "");
+            let scope = rest.split_once(".* TO ")?.0;
+            let name = scope.trim_matches('`').replace("``", "`").replace('\\', "");
             let covers = name == self.database
                 || name.strip_suffix('%').is_some_and(|start| self.database.starts_with(start));
-            let is_given =
-                given.split(',').any(|one| [right, "ALL PRIVILEGES"].contains(&one.trim()));
-            Some(is_given && (place == "*" || covers && !on_server))
+            let is_given = given
+                .split(',')
+                .any(|granted| [privilege, "ALL PRIVILEGES"].contains(&granted.trim()));
+            Some(is_given && (scope == "*" || covers && !on_server))
         };
-        rights
+        privileges
             .iter()
             .copied()
-            .filter(|right| !self.lines.iter().any(|line| gives(line, right) == Some(true)))
+            .filter(|privilege| !self.lines.iter().any(|line| gives(line, privilege) == Some(true)))
             .collect()
     }
 }
 
 /// Checks the user's privileges. Without some of them, the dump tool silently leaves objects out.
-async fn privileges(
+async fn check_privileges(
     node: &Node,
-    from: &mut Session,
+    session: &mut Session,
     grants: &Grants,
     user: &str,
 ) -> Result<MigrationCheck> {
@@ -210,7 +217,7 @@ async fn privileges(
     let mut on_routines = vec![];
     // Without `EXECUTE`, not even the names of routines are visible.
     let hidden = "SELECT COUNT(*) FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_DEFINITION IS NULL";
-    if on_database.contains(&"EXECUTE") || from.one(DOING, hidden).await? != "0" {
+    if on_database.contains(&"EXECUTE") || session.scalar(ACTION, hidden).await? != "0" {
         if dialect(node).vendor == Vendor::MySql {
             on_server.push("SHOW_ROUTINE")
         } else {
@@ -219,17 +226,17 @@ async fn privileges(
     }
     if dialect(node).has_read_only_databases {
         on_database.extend(grants.lacking(&["ALTER"], false));
-    } else if from.run(DOING, "SET GLOBAL read_only = @@GLOBAL.read_only").await.is_err() {
+    } else if session.run(ACTION, "SET GLOBAL read_only = @@GLOBAL.read_only").await.is_err() {
         on_server.push("READ_ONLY ADMIN");
     }
-    let places = [
+    let scopes = [
         (on_database, said(&ident(&grants.database)) + ".*"),
         (on_routines, "mysql.proc".into()),
         (on_server, "*.*".into()),
     ];
-    let needed = places.iter().filter(|(rights, _)| !rights.is_empty());
+    let needed = scopes.iter().filter(|(privileges, _)| !privileges.is_empty());
     let fix: Vec<_> = needed
-        .map(|(rights, on)| format!("GRANT {} ON {on} TO {user};", rights.join(", ")))
+        .map(|(privileges, scope)| format!("GRANT {} ON {scope} TO {user};", privileges.join(", ")))
         .collect();
     Ok(match fix.is_empty() {
         true => MigrationCheck::ok("privileges", "the user can read everything and stop writes"),
@@ -243,12 +250,12 @@ async fn privileges(
 
 /// Checks whether a live migration is possible. `unsupported_tables` are those that a snapshot does
 /// not cover, or whose history it lacks.
-async fn live(
+async fn check_live(
     node: &Node,
-    from: &mut Session,
+    session: &mut Session,
     grants: &Grants,
     user: &str,
-    others: &[String],
+    unsupported_tables: &[String],
 ) -> Result<MigrationCheck> {
     let mut obstacles: Vec<(String, String)> = vec![];
     if node.plan.peers.is_some() {
@@ -257,33 +264,33 @@ async fn live(
             "create a cluster with one primary".into(),
         ));
     }
-    let log = from.one(DOING, "SELECT IF(@@log_bin, CONCAT(@@GLOBAL.binlog_format, ' ', @@GLOBAL.binlog_row_image), 'off')").await?;
+    let log = session.scalar(ACTION, "SELECT IF(@@log_bin, CONCAT(@@GLOBAL.binlog_format, ' ', @@GLOBAL.binlog_row_image), 'off')").await?;
     if log != "ROW FULL" {
         obstacles.push((
             format!("the binary log is {}", sanitize(&log)),
             "set log_bin, binlog_format = ROW and binlog_row_image = FULL".into(),
         ));
     }
-    let lacking = grants.lacking(dialect(node).to_read_log, true);
+    let lacking = grants.lacking(dialect(node).binlog_read_privileges, true);
     if !lacking.is_empty() {
         obstacles.push((
             "the user cannot read the binary log".into(),
             format!("run: GRANT {} ON *.* TO {user}", lacking.join(", ")),
         ));
     } else if log != "off" {
-        obstacles.extend(unlogged::obstacles(from, &grants.database).await?);
+        obstacles.extend(unlogged::obstacles(session, &grants.database).await?);
     }
-    if !others.is_empty() {
+    if !unsupported_tables.is_empty() {
         obstacles.push((
-            format!("these are not plain InnoDB tables: {}", said(&others.join(", "))),
+            format!("these are not plain InnoDB tables: {}", said(&unsupported_tables.join(", "))),
             "convert them with ALTER TABLE".into(),
         ));
     }
     let (found, fixes): (Vec<_>, Vec<_>) = obstacles.into_iter().unzip();
     Ok(match found.is_empty() {
-        true => MigrationCheck::ok(LIVE, "applications can keep writing during the copy"),
+        true => MigrationCheck::ok(LIVE_CHECK, "applications can keep writing during the copy"),
         false => MigrationCheck::warning(
-            LIVE,
+            LIVE_CHECK,
             found.join("; "),
             &format!("{}; or copy once with writes stopped", fixes.join("; ")),
         ),
@@ -291,10 +298,10 @@ async fn live(
 }
 
 /// Returns warnings about the scheduled events that run at the source.
-async fn events(node: &Node, from: &mut Session) -> Result<Vec<MigrationCheck>> {
+async fn check_events(node: &Node, session: &mut Session) -> Result<Vec<MigrationCheck>> {
     let running = "SELECT COUNT(*) FROM information_schema.EVENTS
         WHERE EVENT_SCHEMA = DATABASE() AND STATUS = 'ENABLED' AND @@event_scheduler = 'ON'";
-    if from.one(DOING, running).await? == "0" {
+    if session.scalar(ACTION, running).await? == "0" {
         return Ok(vec![]);
     }
     let (found, fix) = match dialect(node).has_read_only_databases {
@@ -308,7 +315,7 @@ async fn events(node: &Node, from: &mut Session) -> Result<Vec<MigrationCheck>> 
         ),
     };
     let mut checks = vec![MigrationCheck::warning("events at the source", found, fix)];
-    if admin(node).await?.one(DOING, "SELECT @@event_scheduler").await? != "ON" {
+    if admin(node).await?.scalar(ACTION, "SELECT @@event_scheduler").await? != "ON" {
         let fix = format!(
             "run: mainstay cluster settings {} --set event_scheduler=on",
             node.plan.cluster_name
@@ -338,7 +345,7 @@ mod tests {
             ("8.0.36", Vendor::MariaDb, "11.8.9", false),
             ("10.11.6-MariaDB", Vendor::MySql, "26.1.0", false),
         ] {
-            assert_eq!(versions(source, vendor, target).fix.is_none(), fits, "{source}");
+            assert_eq!(check_versions(source, vendor, target).fix.is_none(), fits, "{source}");
         }
     }
 

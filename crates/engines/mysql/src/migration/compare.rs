@@ -9,11 +9,10 @@ use super::{server, snapshot};
 use crate::{
     connect::Session,
     extract::{
-        catalog::{Catalog, Table, tables},
+        catalog::{Catalog, Table, read_tables},
         checksum::Checksum,
-        counters,
-        definition::{Columns, exact, refuse_inexact},
-        here,
+        cluster_session, counters,
+        definition::{ExactColumns, read_exact_columns, refuse_inexact},
     },
 };
 use mainstay_drivers::{
@@ -25,20 +24,20 @@ use mainstay_model::{Error, ErrorCode, error::sanitize, text::pluralize};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
-const DOING: &str = "comparing the data";
+const ACTION: &str = "comparing the data";
 /// How long a cutover may spend on comparing.
-const QUICK_TIME: Duration = Duration::from_millis(600);
+const QUICK_TIMEOUT: Duration = Duration::from_millis(600);
 /// The largest table that a cutover compares.
-const QUICK_BYTES: u64 = 16 << 20;
+const QUICK_MAX_TABLE_BYTES: u64 = 16 << 20;
 /// The most differences of definitions that are listed.
-const LISTED: usize = 100;
+const MAX_LISTED_DIFFERENCES: usize = 100;
 
 type Tables = BTreeMap<String, Table>;
 
 /// Opens a session in the cluster with the same settings as at the source. It is the cluster's
 /// user's, because that user could replace a listed table with a view.
-pub(super) async fn reader(node: &Node) -> Result<Session> {
-    here(node).await
+pub(super) async fn cluster_reader(node: &Node) -> Result<Session> {
+    cluster_session(node).await
 }
 
 /// The definitions and checksums of the database, at the source or in the cluster.
@@ -46,7 +45,7 @@ pub(super) struct DatabaseContent {
     session: Session,
     pub tables: Tables,
     catalog: Catalog,
-    exact: BTreeMap<String, Columns>,
+    exact: BTreeMap<String, ExactColumns>,
     checksums: BTreeMap<String, Checksum>,
 }
 
@@ -57,10 +56,10 @@ impl DatabaseContent {
         node: &Node,
         database: &str,
     ) -> Result<DatabaseContent> {
-        let tables = tables(&mut session, database, None).await?;
+        let tables = read_tables(&mut session, database, None).await?;
         let mut checksums = BTreeMap::new();
         let catalog = Catalog::read(&mut session, node, database, None).await?;
-        let exact = exact(&mut session, node, database, None).await?;
+        let exact = read_exact_columns(&mut session, node, database, None).await?;
         for (name, _) in tables.iter().filter(|(_, table)| is_compared(table)) {
             let checksum = Checksum::read(&mut session, database, name)
                 .await
@@ -72,7 +71,7 @@ impl DatabaseContent {
     }
 
     pub async fn of_cluster(node: &Node, database: &str) -> Result<DatabaseContent> {
-        let mut session = reader(node).await?;
+        let mut session = cluster_reader(node).await?;
         snapshot::begin(node, &mut session, false).await?;
         DatabaseContent::read(session, node, database).await
     }
@@ -90,63 +89,72 @@ fn is_compared(table: &Table) -> bool {
 
 /// Fails unless all rows are the same. Then it advances the cluster's counters to those of the
 /// source.
-pub(super) async fn fully(
+pub(super) async fn compare_fully(
     source: &SourceDatabase,
-    mut theirs: DatabaseContent,
-    mut ours: DatabaseContent,
+    mut at_source: DatabaseContent,
+    mut in_cluster: DatabaseContent,
 ) -> Result<MigratedData> {
-    let mut differences = missing_tables(&theirs.tables, &ours.tables);
-    for (name, original) in &theirs.checksums {
+    let mut differences = missing_tables(&at_source.tables, &in_cluster.tables);
+    for (name, original) in &at_source.checksums {
         if differences.len() < 5
-            && let Some(copy) = ours.checksums.get(name)
-            && let Some(how) =
-                original.difference(copy, &mut theirs.session, &mut ours.session).await?
+            && let Some(copy) = in_cluster.checksums.get(name)
+            && let Some(difference) =
+                original.difference(copy, &mut at_source.session, &mut in_cluster.session).await?
         {
-            differences.push(format!("the table {} {how}", sanitize(name)));
+            differences.push(format!("the table {} {difference}", sanitize(name)));
         }
     }
-    refuse(&differences)?;
+    refuse_differences(&differences)?;
     // The log of `CREATE TABLE … AS SELECT` has the definition as the server prints it.
-    let inexact = theirs
-        .exact
-        .iter()
-        .try_for_each(|(table, columns)| refuse_inexact(table, columns, ours.exact.get(table)));
+    let inexact = at_source.exact.iter().try_for_each(|(table, columns)| {
+        refuse_inexact(table, columns, in_cluster.exact.get(table))
+    });
     inexact.map_err(|e| {
         e.with_hint("if the table was created during the migration, starting again is enough")
     })?;
-    let there = &mut theirs.session;
-    let here = &mut ours.session;
+    let source_session = &mut at_source.session;
+    let cluster_session = &mut in_cluster.session;
     // MariaDB would write a commit to its log, because of the savepoint.
-    there.run(DOING, "ROLLBACK").await?;
-    here.run(DOING, "ROLLBACK").await?;
+    source_session.run(ACTION, "ROLLBACK").await?;
+    cluster_session.run(ACTION, "ROLLBACK").await?;
     // MySQL reports a counter that is too low until the table has been opened, as it now has.
-    let opened = tables(there, &source.database, None).await?;
-    counters::raise_all(there, here, &source.database, [&opened, &ours.tables]).await?;
-    let mut notes = definitions(&theirs.catalog, &ours.catalog);
-    for (name, table) in &theirs.tables {
+    let opened = read_tables(source_session, &source.database, None).await?;
+    counters::raise_all(
+        source_session,
+        cluster_session,
+        &source.database,
+        [&opened, &in_cluster.tables],
+    )
+    .await?;
+    let mut notes = definition_differences(&at_source.catalog, &in_cluster.catalog);
+    for (name, table) in &at_source.tables {
         notes.extend(table.is_versioned.then(|| {
             format!("the history of {} was not copied, only its current rows", sanitize(name))
         }));
     }
-    notes.extend(server::accounts(there, source).await?);
-    notes.extend(server::settings(there, here).await?);
-    let rows = theirs.checksums.values().map(|checksum| checksum.rows).sum();
-    Ok(MigratedData { tables: theirs.checksums.len() as u64, rows: Some(rows), notes })
+    notes.extend(server::accounts_note(source_session, source).await?);
+    notes.extend(server::setting_differences(source_session, cluster_session).await?);
+    let rows = at_source.checksums.values().map(|checksum| checksum.rows).sum();
+    Ok(MigratedData { tables: at_source.checksums.len() as u64, rows: Some(rows), notes })
 }
 
-fn missing_tables(theirs: &Tables, ours: &Tables) -> Vec<String> {
-    let only = |these: &Tables, others: &Tables, side: &str| -> Vec<String> {
-        these
+fn missing_tables(source_tables: &Tables, cluster_tables: &Tables) -> Vec<String> {
+    let only_in = |tables: &Tables, others: &Tables, side: &str| -> Vec<String> {
+        tables
             .keys()
             .filter(|name| !others.contains_key(*name))
             .map(|name| format!("only {side} has the table {}", sanitize(name)))
             .collect()
     };
-    [only(theirs, ours, "the source"), only(ours, theirs, "the cluster")].concat()
+    [
+        only_in(source_tables, cluster_tables, "the source"),
+        only_in(cluster_tables, source_tables, "the cluster"),
+    ]
+    .concat()
 }
 
 /// Fails with the first differences, if there are any.
-fn refuse(differences: &[String]) -> Result<()> {
+fn refuse_differences(differences: &[String]) -> Result<()> {
     if differences.is_empty() {
         return Ok(());
     }
@@ -155,11 +163,13 @@ fn refuse(differences: &[String]) -> Result<()> {
     Err(Error::integrity(format!("the copy is not complete: {found}")).with_hint(hint))
 }
 
-fn definitions(theirs: &Catalog, ours: &Catalog) -> Vec<String> {
-    let mut notes = theirs.lacking_in(ours);
-    notes.extend(ours.beyond(theirs).map(|object| format!("{object} is only in the cluster")));
-    if notes.len() > LISTED {
-        let more = notes.split_off(LISTED).len();
+fn definition_differences(source: &Catalog, cluster: &Catalog) -> Vec<String> {
+    let mut notes = source.differences_in(cluster);
+    notes.extend(
+        cluster.objects_not_in(source).map(|object| format!("{object} is only in the cluster")),
+    );
+    if notes.len() > MAX_LISTED_DIFFERENCES {
+        let more = notes.split_off(MAX_LISTED_DIFFERENCES).len();
         notes.push(format!(
             "{more} more definitions differ; compare dumps of both sides made with --no-data"
         ));
@@ -174,20 +184,23 @@ pub(super) struct ComparisonStart([u64; 2]);
 impl ComparisonStart {
     /// Reads both clocks. The cluster's time is set back a little, because the seconds of two
     /// clocks do not begin together.
-    pub async fn now(there: &mut Session, here: &mut Session) -> Result<ComparisonStart> {
-        let theirs = there.one(DOING, "SELECT UNIX_TIMESTAMP()").await?;
+    pub async fn now(
+        source_session: &mut Session,
+        cluster_session: &mut Session,
+    ) -> Result<ComparisonStart> {
+        let source_time = source_session.scalar(ACTION, "SELECT UNIX_TIMESTAMP()").await?;
         Ok(ComparisonStart::read(&format!(
-            "{theirs} {}",
-            here.one(DOING, "SELECT UNIX_TIMESTAMP() - 2").await?
+            "{source_time} {}",
+            cluster_session.scalar(ACTION, "SELECT UNIX_TIMESTAMP() - 2").await?
         )))
     }
 
     /// Parses the result of [`ComparisonStart::mark`]. Without a valid mark, every table counts as
     /// changed.
     pub fn read(mark: &str) -> ComparisonStart {
-        let times = mark
-            .split_once(' ')
-            .and_then(|(theirs, ours)| Some([theirs.parse().ok()?, ours.parse().ok()?]));
+        let times = mark.split_once(' ').and_then(|(source_time, cluster_time)| {
+            Some([source_time.parse().ok()?, cluster_time.parse().ok()?])
+        });
         ComparisonStart(times.unwrap_or_default())
     }
 
@@ -198,66 +211,79 @@ impl ComparisonStart {
 
 /// Compares what the time of a cutover allows. The source must be read-only, and the cluster must
 /// have applied all of its binary log.
-pub(super) async fn quickly(
+pub(super) async fn compare_quickly(
     node: &Node,
     source: &SourceDatabase,
     since: &ComparisonStart,
 ) -> Result<MigratedData> {
     let database = &source.database;
-    let (mut there, mut here) = tokio::try_join!(snapshot::reader(node, source), reader(node))?;
-    let (theirs, ours) =
-        tokio::try_join!(tables(&mut there, database, None), tables(&mut here, database, None))?;
-    refuse(&missing_tables(&theirs, &ours))?;
-    counters::raise_all(&mut there, &mut here, database, [&theirs, &ours]).await?;
-    let is_changed = |name: &str| theirs[name].changed_at >= since.0[0];
-    let is_unlogged = |name: &str| is_changed(name) && ours[name].changed_at < since.0[1];
-    let mut unread: Vec<&str> = theirs
+    let (mut source_session, mut cluster_session) =
+        tokio::try_join!(snapshot::source_reader(node, source), cluster_reader(node))?;
+    let (source_tables, cluster_tables) = tokio::try_join!(
+        read_tables(&mut source_session, database, None),
+        read_tables(&mut cluster_session, database, None)
+    )?;
+    refuse_differences(&missing_tables(&source_tables, &cluster_tables))?;
+    counters::raise_all(
+        &mut source_session,
+        &mut cluster_session,
+        database,
+        [&source_tables, &cluster_tables],
+    )
+    .await?;
+    let is_changed = |name: &str| source_tables[name].changed_at >= since.0[0];
+    let is_unlogged = |name: &str| is_changed(name) && cluster_tables[name].changed_at < since.0[1];
+    let mut uncompared: Vec<&str> = source_tables
         .iter()
         .filter(|(_, table)| is_compared(table))
         .map(|(name, _)| name.as_str())
         .collect();
-    unread.sort_by_key(|name| (!is_unlogged(name), !is_changed(name), theirs[*name].bytes));
-    let all = unread.len();
+    uncompared
+        .sort_by_key(|name| (!is_unlogged(name), !is_changed(name), source_tables[*name].bytes));
+    let table_count = uncompared.len();
     let mut notes = vec![];
-    let small: Vec<&str> =
-        unread.iter().copied().filter(|name| theirs[*name].bytes <= QUICK_BYTES).collect();
-    let again = async {
-        for session in [&mut there, &mut here] {
+    let small: Vec<&str> = uncompared
+        .iter()
+        .copied()
+        .filter(|name| source_tables[*name].bytes <= QUICK_MAX_TABLE_BYTES)
+        .collect();
+    let recheck = async {
+        for session in [&mut source_session, &mut cluster_session] {
             // Otherwise a statement would keep running after the timeout.
-            session.run(DOING, "SET SESSION /*M! max_statement_time = 2 */ /*!80000 max_execution_time = 2000 */").await?;
+            session.run(ACTION, "SET SESSION /*M! max_statement_time = 2 */ /*!80000 max_execution_time = 2000 */").await?;
         }
         for name in small {
             let (original, copy) = tokio::try_join!(
-                Checksum::read(&mut there, database, name),
-                Checksum::read(&mut here, database, name)
+                Checksum::read(&mut source_session, database, name),
+                Checksum::read(&mut cluster_session, database, name)
             )?;
-            if let Some(how) = original.brief_difference(&copy) {
-                return refuse(&[format!("the table {} {how}", sanitize(name))]);
+            if let Some(difference) = original.brief_difference(&copy) {
+                return refuse_differences(&[format!("the table {} {difference}", sanitize(name))]);
             }
-            unread.retain(|other| *other != name);
+            uncompared.retain(|other| *other != name);
         }
         let catalogs = tokio::try_join!(
-            Catalog::read(&mut there, node, database, None),
-            Catalog::read(&mut here, node, database, None)
+            Catalog::read(&mut source_session, node, database, None),
+            Catalog::read(&mut cluster_session, node, database, None)
         )?;
-        notes = definitions(&catalogs.0, &catalogs.1);
+        notes = definition_differences(&catalogs.0, &catalogs.1);
         Ok(())
     };
-    timeout(QUICK_TIME, again).await.unwrap_or(Ok(()))?;
-    if let Some(name) = unread.iter().find(|name| is_unlogged(name)) {
-        let sentence = format!(
+    timeout(QUICK_TIMEOUT, recheck).await.unwrap_or(Ok(()))?;
+    if let Some(name) = uncompared.iter().find(|name| is_unlogged(name)) {
+        let message = format!(
             "the table {} was written to at the source, but its binary log has no such change",
             sanitize(name)
         );
-        return Err(Error::conflict(ErrorCode::SourceUnlogged, sentence)
+        return Err(Error::conflict(ErrorCode::SourceUnlogged, message)
             .with_hint("repeat the cutover, which compares all rows again"));
     }
     let changed: Vec<String> =
-        unread.iter().filter(|name| is_changed(name)).map(|name| sanitize(name)).collect();
+        uncompared.iter().filter(|name| is_changed(name)).map(|name| sanitize(name)).collect();
     if !changed.is_empty() {
         let tables = pluralize(changed.len(), "table");
         let names = changed[..changed.len().min(5)].join(", ");
         notes.push(format!("the last writes to {tables} ({names}) came from the binary log after the comparison, and were not compared"));
     }
-    Ok(MigratedData { tables: all as u64, rows: None, notes })
+    Ok(MigratedData { tables: table_count as u64, rows: None, notes })
 }

@@ -3,19 +3,19 @@
 
 use super::{
     binlog_position::BinlogPosition,
-    dump::Dump,
+    dump::DumpFilter,
     login,
     pipe::{self, Filter},
-    prepare, snapshot,
+    prepare_target, snapshot,
 };
 use crate::{
-    connect::{Session, ident, literal, reading},
+    connect::{Session, ident, literal, sql_error},
     dialect::dialect,
     extract::{
-        catalog::{Catalog, tables},
-        definition::{Columns, corrected, exact, refuse_inexact},
-        here,
-        rows::Writer,
+        catalog::{Catalog, read_tables},
+        cluster_session,
+        definition::{ExactColumns, correct_line, read_exact_columns, refuse_inexact},
+        rows::RowWriter,
     },
     tools::tool,
 };
@@ -27,25 +27,25 @@ use std::{
     io::{self, Write},
 };
 
-const DOING: &str = "reading the rows";
-const TRIES: usize = 3;
+const ACTION: &str = "reading the rows";
+const MAX_ATTEMPTS: usize = 3;
 
 /// Returns notes on what was left out or changed. With `with_position`, it also returns the
 /// source's binary log position at the snapshot.
 pub(super) async fn copy(
     node: &Node,
     source: &SourceDatabase,
-    with_place: bool,
+    with_position: bool,
     progress: &Progress,
 ) -> Result<(Vec<String>, Option<BinlogPosition>)> {
     let copying = async {
-        for _ in 0..TRIES {
-            let before = catalog(node, source).await?;
-            match attempt(node, source, with_place.then_some(&before), progress).await {
+        for _ in 0..MAX_ATTEMPTS {
+            let before = source_catalog(node, source).await?;
+            match try_copy(node, source, with_position.then_some(&before), progress).await {
                 Ok(Some(copied)) => return Ok(copied),
                 Err(e)
-                    if !with_place
-                        || !catalog(node, source).await.is_ok_and(|now| now != before) =>
+                    if !with_position
+                        || !source_catalog(node, source).await.is_ok_and(|now| now != before) =>
                 {
                     return Err(e);
                 }
@@ -54,10 +54,10 @@ pub(super) async fn copy(
                 ),
             }
         }
-        let sentence = "definitions at the source changed during each copy; start again when they no longer change, or use --method once";
-        Err(Error::conflict(ErrorCode::SourceRedefined, sentence))
+        let message = "definitions at the source changed during each copy; start again when they no longer change, or use --method once";
+        Err(Error::conflict(ErrorCode::SourceRedefined, message))
     };
-    let (mut notes, place) = cancellable(progress, "copying the database", copying).await?;
+    let (mut notes, position) = cancellable(progress, "copying the database", copying).await?;
     if node.plan.accounts.user.database.as_ref() != Some(&source.database) {
         notes.push(format!(
             "the database keeps its name: connect to {}",
@@ -70,12 +70,12 @@ pub(super) async fn copy(
             "root, {user} and other accounts with READ_ONLY ADMIN can still write to the old database; such writes are lost"
         ));
     }
-    Ok((notes, place))
+    Ok((notes, position))
 }
 
-async fn catalog(node: &Node, source: &SourceDatabase) -> Result<Catalog> {
+async fn source_catalog(node: &Node, source: &SourceDatabase) -> Result<Catalog> {
     Catalog::read(
-        &mut snapshot::reader(node, source).await?.patient(),
+        &mut snapshot::source_reader(node, source).await?.with_long_timeout(),
         node,
         &source.database,
         None,
@@ -86,35 +86,36 @@ async fn catalog(node: &Node, source: &SourceDatabase) -> Result<Catalog> {
 /// Copies the database once. For a source that accepts writes, `before` has its definitions.
 /// Returns `None` if they have changed by the snapshot, because the binary log after it would lack
 /// that change.
-async fn attempt(
+async fn try_copy(
     node: &Node,
     source: &SourceDatabase,
     before: Option<&Catalog>,
     progress: &Progress,
 ) -> Result<Option<(Vec<String>, Option<BinlogPosition>)>> {
-    prepare(node).await?;
+    prepare_target(node).await?;
     let database = &source.database;
-    let mut from = snapshot::reader(node, source).await?.patient();
-    let mut to = here(node).await?;
+    let mut source_session = snapshot::source_reader(node, source).await?.with_long_timeout();
+    let mut cluster = cluster_session(node).await?;
     if node.plan.accounts.user.database.as_ref() == Some(database) {
         // The database exists already, so the tool's `CREATE DATABASE` does not give it the
         // source's character set.
-        let of = format!(
+        let collation_query = format!(
             "SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
             literal(database)
         );
-        to.run(
-            DOING,
-            &format!(
-                "ALTER DATABASE {} COLLATE {}",
-                ident(database),
-                literal(&from.one(DOING, &of).await?)
-            ),
-        )
-        .await?;
+        cluster
+            .run(
+                ACTION,
+                &format!(
+                    "ALTER DATABASE {} COLLATE {}",
+                    ident(database),
+                    literal(&source_session.scalar(ACTION, &collation_query).await?)
+                ),
+            )
+            .await?;
     }
-    let original = exact(&mut from, node, database, None).await?;
-    let mut notes = definitions(
+    let original = read_exact_columns(&mut source_session, node, database, None).await?;
+    let mut notes = copy_definitions(
         node,
         source,
         &["--skip-triggers", "--routines", "--events"],
@@ -122,18 +123,18 @@ async fn attempt(
         progress,
     )
     .await?;
-    let copied = exact(&mut to, node, database, None).await?;
+    let copied = read_exact_columns(&mut cluster, node, database, None).await?;
     original
         .iter()
         .try_for_each(|(table, columns)| refuse_inexact(table, columns, copied.get(table)))?;
-    let place = snapshot::begin(node, &mut from, before.is_some()).await?;
+    let position = snapshot::begin(node, &mut source_session, before.is_some()).await?;
     if let Some(before) = before
-        && catalog(node, source).await? != *before
+        && source_catalog(node, source).await? != *before
     {
         return Ok(None);
     }
-    rows(node, database, &mut from, &mut to, progress).await?;
-    let later = definitions(
+    copy_all_rows(node, database, &mut source_session, &mut cluster, progress).await?;
+    let trigger_notes = copy_definitions(
         node,
         source,
         &["--triggers", "--no-create-db", "--no-create-info"],
@@ -141,63 +142,64 @@ async fn attempt(
         progress,
     )
     .await?;
-    notes.extend(later.into_iter().filter(|note| !notes.contains(note)).collect::<Vec<_>>());
-    Ok(Some((notes, place)))
+    notes
+        .extend(trigger_notes.into_iter().filter(|note| !notes.contains(note)).collect::<Vec<_>>());
+    Ok(Some((notes, position)))
 }
 
 /// Pipes the definitions that `flags` select from the dump tool into the cluster, and returns
 /// notes.
-async fn definitions(
+async fn copy_definitions(
     node: &Node,
     source: &SourceDatabase,
-    which: &[&str],
-    exact: BTreeMap<String, Columns>,
+    flags: &[&str],
+    exact: BTreeMap<String, ExactColumns>,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let from = login::source_file(node, source).await?;
-    let client = login::cluster_user(node).await?;
-    let (program, own) = dialect(node).dump;
-    let all = [
+    let source_login = login::source_login(node, source).await?;
+    let client = login::cluster_user_login(node).await?;
+    let (program, vendor_flags) = dialect(node).dump;
+    let common_flags = [
         "--no-data",
         "--single-transaction",
         "--no-tablespaces",
         "--default-character-set=utf8mb4",
     ];
-    let mut args = vec![from.argument()];
-    args.extend(all.iter().chain(own).chain(which).map(ToString::to_string));
+    let mut args = vec![source_login.argument()];
+    args.extend(common_flags.iter().chain(vendor_flags).chain(flags).map(ToString::to_string));
     args.extend(["--databases".into(), "--".into(), source.database.clone()]);
     let tables = exact
         .into_iter()
         .map(|(name, columns)| (format!("CREATE TABLE {} (\n", ident(&name)).into_bytes(), columns))
         .collect();
     let only_innodb = dialect(node).only_innodb || node.plan.peers.is_some();
-    let dump = Dump::new(dialect(node).vendor, only_innodb);
-    let filter = Definitions { dump, tables, columns: Columns::new() };
-    Ok(pipe::from_tool(node, tool(node, program, args)?, &client, filter, progress)
+    let dump = DumpFilter::new(dialect(node).vendor, only_innodb);
+    let filter = DefinitionFilter { dump, tables, columns: ExactColumns::new() };
+    Ok(pipe::feed_client_from_tool(node, tool(node, program, args)?, &client, filter, progress)
         .await?
         .dump
         .notes)
 }
 
 /// Filters the dump tool's output, and gives columns their exact members and defaults.
-struct Definitions {
-    dump: Dump,
+struct DefinitionFilter {
+    dump: DumpFilter,
     /// The tables that are still to come, by the first line of their definition.
-    tables: BTreeMap<Vec<u8>, Columns>,
+    tables: BTreeMap<Vec<u8>, ExactColumns>,
     /// The columns of the table that is being read.
-    columns: Columns,
+    columns: ExactColumns,
 }
 
-impl Filter for Definitions {
-    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
+impl Filter for DefinitionFilter {
+    fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()> {
         if !line.starts_with(b"  ") {
             self.columns = self.tables.remove(line).unwrap_or_default();
         }
-        self.dump.line(&corrected(line, &self.columns), to)
+        self.dump.line(&correct_line(line, &self.columns), output)
     }
 
-    fn rest(&mut self, to: &mut impl Write) -> io::Result<()> {
-        self.dump.rest(to)
+    fn finish(&mut self, output: &mut impl Write) -> io::Result<()> {
+        self.dump.finish(output)
     }
 
     fn keeps_comments(&self) -> bool {
@@ -207,28 +209,29 @@ impl Filter for Definitions {
 
 /// Copies the rows of each table that the cluster has. Those are the tables of the snapshot; the
 /// source may have more by now.
-async fn rows(
+async fn copy_all_rows(
     node: &Node,
     database: &str,
-    from: &mut Session,
-    to: &mut Session,
+    source: &mut Session,
+    cluster: &mut Session,
     progress: &Progress,
 ) -> Result<()> {
-    to.run("preparing the copy", "SET SESSION foreign_key_checks = 0").await?;
-    for (name, _) in tables(to, database, None).await?.iter().filter(|(_, table)| table.has_rows())
+    cluster.run("preparing the copy", "SET SESSION foreign_key_checks = 0").await?;
+    for (name, _) in
+        read_tables(cluster, database, None).await?.iter().filter(|(_, table)| table.has_rows())
     {
         let table = format!("{}.{}", ident(database), ident(name));
-        let mut writer = Writer {
-            session: &mut *to,
+        let mut writer = RowWriter {
+            session: &mut *cluster,
             target: node,
             table,
-            unread: |e| reading(SOURCE, DOING, &e),
+            read_error: |e| sql_error(SOURCE, ACTION, &e),
         };
         writer
-            .copy_rows(from, database, name, progress)
+            .copy_rows(source, database, name, progress)
             .await
             .map_err(|e| e.context(format!("table {}", sanitize(name))))?;
-        snapshot::release_tables(from).await?;
+        snapshot::release_tables(source).await?;
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! Implements `Migrator` with the modules beside this one.
 
 use super::{
-    USERS, WAS_READ_ONLY, check,
+    NOT_SYSTEM_DATABASE, WAS_READ_ONLY, check,
     compare::{self, ComparisonStart, DatabaseContent},
-    copy, import, is_read_only, login, release, snapshot,
+    copy, import, is_read_only, login, release_target, snapshot,
 };
 use crate::{
     MariaDb,
@@ -38,12 +38,12 @@ impl Migrator for MariaDb {
 
     /// Makes the source read-only. Its sessions stay open, and their writes are refused.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
-        let mut from = login::session(node, source).await?;
+        let mut session = login::session(node, source).await?;
         if !dialect(node).has_read_only_databases {
-            refuse_own_sessions(source, &mut from).await?;
+            refuse_shared_account(source, &mut session).await?;
         }
-        from.run("stopping writes", &read_only(node, source, true)).await?;
-        mark(node, source, &mut from).await
+        session.run("stopping writes", &read_only_statement(node, source, true)).await?;
+        write_mark(node, source, &mut session).await
     }
 
     async fn copy(
@@ -65,50 +65,55 @@ impl Migrator for MariaDb {
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        import::count(node).await
+        import::count_data(node).await
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
-        let mut session = admin(node).await?.patient();
+        let mut session = admin(node).await?.with_long_timeout();
         // A tool that was killed may still have a statement running.
         session.end_clients().await?;
-        let all = format!(
-            "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {USERS}"
+        let databases_query = format!(
+            "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_SYSTEM_DATABASE}"
         );
         session.run("emptying the cluster", "SET SESSION foreign_key_checks = 0").await?;
-        for name in
-            session.rows("listing its databases", &all).await?.into_iter().flatten().flatten()
+        for name in session
+            .rows("listing its databases", &databases_query)
+            .await?
+            .into_iter()
+            .flatten()
+            .flatten()
         {
             session
                 .run("emptying the cluster", &format!("DROP DATABASE IF EXISTS {}", ident(&name)))
                 .await?;
         }
         ensure_database(node, &mut session).await?;
-        release(node).await
+        release_target(node).await
     }
 
     async fn compare(
         &self,
         node: &Node,
         source: &SourceDatabase,
-        mark_then: &str,
+        expected_mark: &str,
         quickly: bool,
     ) -> Result<MigratedData> {
         // A cutover adds the mark of its comparison.
-        let (mark_then, verified) = mark_then.split_once('\n').unwrap_or((mark_then, ""));
+        let (expected_mark, verified) =
+            expected_mark.split_once('\n').unwrap_or((expected_mark, ""));
         let compared = match quickly {
-            true => compare::quickly(node, source, &ComparisonStart::read(verified)).await,
+            true => compare::compare_quickly(node, source, &ComparisonStart::read(verified)).await,
             false => compare_all(node, source).await,
         };
-        let mut from = login::session(node, source).await?;
-        if !is_read_only(node, source, &mut from).await?
-            || mark(node, source, &mut from).await? != mark_then
+        let mut session = login::session(node, source).await?;
+        if !is_read_only(node, source, &mut session).await?
+            || write_mark(node, source, &mut session).await? != expected_mark
         {
             return Err(source_changed());
         }
-        let arrived = compared?;
-        release(node).await?;
-        Ok(arrived)
+        let migrated = compared?;
+        release_target(node).await?;
+        Ok(migrated)
     }
 
     fn live(&self) -> Option<&dyn LiveMigration> {
@@ -127,7 +132,7 @@ impl AllowSourceWrites for MariaDb {
         if before == Some(WAS_READ_ONLY) {
             return Ok(());
         }
-        let statement = read_only(node, source, false);
+        let statement = read_only_statement(node, source, false);
         let allowed =
             async { login::session(node, source).await?.run("allowing writes", &statement).await };
         allowed.await.map_err(|e| {
@@ -143,25 +148,25 @@ impl AllowSourceWrites for MariaDb {
         source: &SourceDatabase,
         _before: Option<&str>,
     ) -> String {
-        read_only(node, source, false) + ";"
+        read_only_statement(node, source, false) + ";"
     }
 }
 
 /// Compares all rows. The source must be read-only.
 async fn compare_all(node: &Node, source: &SourceDatabase) -> Result<MigratedData> {
-    let mut from = snapshot::reader(node, source).await?.patient();
-    snapshot::begin(node, &mut from, false).await?;
-    let (theirs, ours) = tokio::try_join!(
-        DatabaseContent::read(from, node, &source.database),
+    let mut session = snapshot::source_reader(node, source).await?.with_long_timeout();
+    snapshot::begin(node, &mut session, false).await?;
+    let (at_source, in_cluster) = tokio::try_join!(
+        DatabaseContent::read(session, node, &source.database),
         DatabaseContent::of_cluster(node, &source.database)
     )?;
-    compare::fully(source, theirs, ours).await
+    compare::compare_fully(source, at_source, in_cluster).await
 }
 
 /// Returns the statement that turns the source's read-only mode on or off. MySQL can make one
 /// database read-only, permanently and for all users. MariaDB can do that only for the whole
 /// server, until it restarts, and not for administrators.
-pub(super) fn read_only(node: &Node, source: &SourceDatabase, on: bool) -> String {
+pub(super) fn read_only_statement(node: &Node, source: &SourceDatabase, on: bool) -> String {
     match dialect(node).has_read_only_databases {
         true => format!("ALTER DATABASE {} READ ONLY = {}", ident(&source.database), u8::from(on)),
         false => format!("SET GLOBAL read_only = {}", if on { "ON" } else { "OFF" }),
@@ -170,38 +175,42 @@ pub(super) fn read_only(node: &Node, source: &SourceDatabase, on: bool) -> Strin
 
 /// Fails if other sessions use the migration's account, which can still write to a read-only
 /// MariaDB. The migration's own sessions select no database.
-async fn refuse_own_sessions(source: &SourceDatabase, from: &mut Session) -> Result<()> {
+async fn refuse_shared_account(source: &SourceDatabase, session: &mut Session) -> Result<()> {
     let user = literal(&source.user);
     let database = literal(&source.database);
-    let open = format!(
+    let count_sessions = format!(
         "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}"
     );
     // The session of the preflight checks may still be closing.
     let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(100));
     loop {
-        if from.one("looking for sessions", &open).await? == "0" {
+        if session.scalar("looking for sessions", &count_sessions).await? == "0" {
             return Ok(());
         }
         if !wait.tick().await {
             break;
         }
     }
-    let sentence = format!(
+    let message = format!(
         "other sessions use the account {}, which can write to a read-only server; close them, or migrate with an account of its own",
         sanitize(&source.user)
     );
-    Err(Error::conflict(ErrorCode::SourceSharedAccount, sentence))
+    Err(Error::conflict(ErrorCode::SourceSharedAccount, message))
 }
 
 /// Returns a value that changes if an administrator writes to a read-only MariaDB.
-async fn mark(node: &Node, source: &SourceDatabase, from: &mut Session) -> Result<String> {
+async fn write_mark(node: &Node, source: &SourceDatabase, session: &mut Session) -> Result<String> {
     if dialect(node).has_read_only_databases {
         return Ok(String::new());
     }
-    let last = format!(
+    let last_update = format!(
         "SELECT MAX(UPDATE_TIME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
         literal(&source.database)
     );
-    from.one("reading its position", &format!("SELECT IF(@@log_bin, @@gtid_binlog_pos, ({last}))"))
+    session
+        .scalar(
+            "reading its position",
+            &format!("SELECT IF(@@log_bin, @@gtid_binlog_pos, ({last_update}))"),
+        )
         .await
 }

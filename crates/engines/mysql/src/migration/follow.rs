@@ -1,9 +1,9 @@
 //! Implements `LiveMigration` with the modules beside this one.
 
 use super::{
-    binlog_position::{DOING, NAME, no_place},
+    binlog_position::{ACTION, MIGRATION_NAME, no_position_error},
     copy,
-    live::{Follower, alone},
+    live::{Follower, exclusive_session},
     login, unlogged, verify,
 };
 use crate::{MariaDb, connect::admin};
@@ -37,14 +37,17 @@ impl LiveMigration for MariaDb {
             return Err(Error::conflict(ErrorCode::SourceUnlogged, found)
                 .with_hint(format!("{fix}; or use --method once")));
         }
-        let (notes, place) = copy::copy(node, source, true, progress).await?;
-        let place = place.ok_or_else(no_place)?;
+        let (notes, position) = copy::copy(node, source, true, progress).await?;
+        let position = position.ok_or_else(no_position_error)?;
         let table = format!(
-            "CREATE TABLE {NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB"
+            "CREATE TABLE {MIGRATION_NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB"
         );
         admin(node)
             .await?
-            .run_all(DOING, &[format!("CREATE DATABASE {NAME}"), table, place.noted()])
+            .run_all(
+                ACTION,
+                &[format!("CREATE DATABASE {MIGRATION_NAME}"), table, position.record_statement()],
+            )
             .await?;
         Ok(notes)
     }
@@ -52,7 +55,7 @@ impl LiveMigration for MariaDb {
     async fn lag(&self, node: &Node, source: &SourceDatabase, _name: &str) -> Result<u64> {
         let mut follower = Follower::open(node, source).await?;
         follower.apply(None, ROUND_BYTES).await?;
-        Ok(follower.missing(None).await?.iter().map(|(from, to)| to - from.at).sum())
+        Ok(follower.missing_ranges(None).await?.iter().map(|(from, to)| to - from.offset).sum())
     }
 
     async fn verify(
@@ -78,8 +81,8 @@ impl LiveMigration for MariaDb {
     }
 
     async fn detach(&self, node: &Node, _name: &str) -> Result<()> {
-        let mut session = alone(node).await?;
-        session.run(DOING, &format!("DROP DATABASE IF EXISTS {NAME}")).await
+        let mut session = exclusive_session(node).await?;
+        session.run(ACTION, &format!("DROP DATABASE IF EXISTS {MIGRATION_NAME}")).await
     }
 
     /// There is nothing to clean up, because the source expires its binary logs by its own

@@ -1,14 +1,14 @@
 //! Loads an uploaded dump into the cluster, and checks the result.
 
 use super::{
-    USERS,
-    dump::{Dump, Upload},
-    login, pipe, prepare, release,
+    NOT_SYSTEM_DATABASE,
+    dump::{DumpFilter, Upload},
+    login, pipe, prepare_target, release_target,
 };
 use crate::{
     connect::{Session, admin, ident},
     dialect::dialect,
-    extract::here,
+    extract::cluster_session,
 };
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData, progress::Progress};
 use mainstay_engine_support::{
@@ -23,10 +23,10 @@ use std::{
     path::Path,
 };
 
-const DOING: &str = "looking at what arrived";
+const ACTION: &str = "looking at what arrived";
 
 /// The codes of the warnings that the server stored another value than the dump has.
-const CHANGED: [u16; 9] = [1048, 1263, 1264, 1265, 1266, 1292, 1299, 1366, 1406];
+const CHANGED_VALUE_WARNINGS: [u16; 9] = [1048, 1263, 1264, 1265, 1266, 1292, 1299, 1366, 1406];
 
 /// The advice for each of these server error codes.
 const ADVICE: [(&[u16], &str); 15] = [
@@ -85,34 +85,34 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
     let file = tokio::task::spawn_blocking(move || DumpFile::open(&path, "--result-file"))
         .await
         .map_err(Error::internal)??;
-    prepare(node).await?;
-    let client = login::cluster_user(node).await?;
-    let (printed, answers) = io::pipe()?;
+    prepare_target(node).await?;
+    let client = login::cluster_user_login(node).await?;
+    let (printed, client_output) = io::pipe()?;
     let warnings = tokio::task::spawn_blocking(move || changed_values(printed));
     let upload = Upload {
         database: node.plan.accounts.user.database.clone().unwrap_or_default(),
         only_innodb: dialect(node).only_innodb || node.plan.peers.is_some(),
         was_utf16: matches!(file.encoding, Encoding::Utf16Le | Encoding::Utf16Be),
-        answers: Some(File::from(OwnedFd::from(answers))),
+        client_output: Some(File::from(OwnedFd::from(client_output))),
     };
-    let home = upload.database.clone();
+    let default_database = upload.database.clone();
     let only_innodb = upload.only_innodb;
-    let loading = pipe::feed(
+    let loading = pipe::feed_client(
         node,
         &client,
         file.content,
-        Dump::uploaded(dialect(node).vendor, upload),
+        DumpFilter::uploaded(dialect(node).vendor, upload),
         progress,
     );
     let mut notes =
         cancellable(progress, "loading the dump", loading).await.map_err(with_advice)?.notes;
     notes.extend(warnings.await.map_err(Error::internal)??);
-    let mut session = admin(node).await?.patient();
-    notes.extend(other_databases(&mut session, &home).await?);
+    let mut session = admin(node).await?.with_long_timeout();
+    notes.extend(other_databases(&mut session, &default_database).await?);
     if only_innodb {
         refuse_other_engines(&mut session).await?;
     }
-    release(node).await?;
+    release_target(node).await?;
     Ok(notes)
 }
 
@@ -141,12 +141,12 @@ fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
     // The result of a `SELECT` in the dump may have lines of any length.
     while printed.by_ref().take(4096).read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
-        if let Some((number, words)) =
+        if let Some((number, message)) =
             text.strip_prefix("Warning (Code ").and_then(|rest| rest.split_once("): "))
-            && number.parse().is_ok_and(|number: u16| CHANGED.contains(&number))
+            && number.parse().is_ok_and(|number: u16| CHANGED_VALUE_WARNINGS.contains(&number))
         {
             count += 1;
-            first.get_or_insert_with(|| said(words));
+            first.get_or_insert_with(|| said(message));
         }
         line.clear();
     }
@@ -154,13 +154,13 @@ fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
 }
 
 /// Returns a note if data arrived in other databases than the cluster's. Fails if nothing arrived.
-async fn other_databases(session: &mut Session, home: &str) -> Result<Option<String>> {
+async fn other_databases(session: &mut Session, default_database: &str) -> Result<Option<String>> {
     let used = format!(
-        "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_SCHEMA {USERS} \
-         UNION SELECT ROUTINE_SCHEMA FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {USERS} ORDER BY 1"
+        "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} \
+         UNION SELECT ROUTINE_SCHEMA FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_SYSTEM_DATABASE} ORDER BY 1"
     );
     let used: Vec<String> =
-        session.rows(DOING, &used).await?.into_iter().flatten().flatten().collect();
+        session.rows(ACTION, &used).await?.into_iter().flatten().flatten().collect();
     if used.is_empty() {
         return Err(Error::invalid(
             "file",
@@ -168,7 +168,7 @@ async fn other_databases(session: &mut Session, home: &str) -> Result<Option<Str
         ));
     }
     let others: Vec<String> =
-        used.iter().filter(|name| *name != home).map(|name| sanitize(name)).collect();
+        used.iter().filter(|name| *name != default_database).map(|name| sanitize(name)).collect();
     Ok((!others.is_empty()).then(|| {
         format!(
             "databases keep the names that the dump gives them: connect to {}",
@@ -179,37 +179,37 @@ async fn other_databases(session: &mut Session, home: &str) -> Result<Option<Str
 
 async fn refuse_other_engines(session: &mut Session) -> Result<()> {
     let other = format!(
-        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.TABLES WHERE TABLE_SCHEMA {USERS} \
+        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME, ' (', ENGINE, ')') FROM information_schema.TABLES WHERE TABLE_SCHEMA {NOT_SYSTEM_DATABASE} \
          AND TABLE_TYPE = 'BASE TABLE' AND ENGINE NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED') LIMIT 1"
     );
-    let table = session.one(DOING, &other).await?;
+    let table = session.scalar(ACTION, &other).await?;
     if table.is_empty() {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "this cluster backs up or replicates InnoDB tables only, and would lack {}",
         sanitize(&table)
     );
-    Err(Error::invalid("file", sentence)
+    Err(Error::invalid("file", message)
         .with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }
 
 /// Counts the tables and rows. It runs as the cluster's user, because that user could replace a
 /// listed table with a view.
-pub(super) async fn count(node: &Node) -> Result<MigratedData> {
-    let mut session = here(node).await?;
-    let all = format!(
+pub(super) async fn count_data(node: &Node) -> Result<MigratedData> {
+    let mut session = cluster_session(node).await?;
+    let tables_query = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE IN ('MRG_MyISAM', 'FEDERATED') FROM information_schema.TABLES \
-         WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA {USERS}"
+         WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA {NOT_SYSTEM_DATABASE}"
     );
-    let tables = session.rows(DOING, &all).await?;
+    let tables = session.rows(ACTION, &tables_query).await?;
     let mut rows = 0;
     for table in &tables {
         // Tables of those two engines have no rows of their own.
-        let [Some(database), Some(name), is_borrowed] = table.as_slice() else { continue };
-        if is_borrowed.as_deref() != Some("1") {
+        let [Some(database), Some(name), has_no_own_rows] = table.as_slice() else { continue };
+        if has_no_own_rows.as_deref() != Some("1") {
             let counted = session
-                .one(
+                .scalar(
                     "counting rows",
                     &format!("SELECT COUNT(*) FROM {}.{}", ident(database), ident(name)),
                 )

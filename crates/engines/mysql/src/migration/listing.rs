@@ -5,7 +5,7 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 use std::ops::Range;
 
-const EVENTS_AT_ONCE: u32 = 10_000;
+const EVENTS_PER_QUERY: u32 = 10_000;
 
 pub(super) struct Event<'a> {
     pub kind: &'a str,
@@ -16,22 +16,22 @@ pub(super) struct Event<'a> {
 }
 
 /// Visits the events of this part of a log in order, and perhaps some that follow it.
-pub(super) async fn each_event(
+pub(super) async fn for_each_event(
     server: &mut Session,
     file: &str,
-    mut part: Range<u64>,
+    mut range: Range<u64>,
     mut visit: impl FnMut(Event) -> Result<()>,
 ) -> Result<()> {
-    while !part.is_empty() {
+    while !range.is_empty() {
         let listing = format!(
-            "SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}",
+            "SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_PER_QUERY}",
             literal(file),
-            part.start
+            range.start
         );
-        let begun = part.start;
+        let batch_start = range.start;
         let events = server.rows("reading its binary log", &listing).await?;
         let number = |event: &[Option<String>], column: usize| {
-            event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0)
+            event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|offset| *offset > 0)
         };
         for (index, event) in events.iter().enumerate() {
             // Within a transaction, MariaDB reports only where events begin.
@@ -40,14 +40,14 @@ pub(super) async fn each_event(
             else {
                 break;
             };
-            part.start = end.max(part.start);
+            range.start = end.max(range.start);
             let [_, _, Some(kind), _, _, Some(text)] = event.as_slice() else { continue };
-            visit(Event { kind, end: part.start, text })?;
+            visit(Event { kind, end: range.start, text })?;
         }
-        if part.start == begun {
+        if range.start == batch_start {
             return Err(Error::unavailable(
                 ErrorCode::SourceUnreadable,
-                format!("the binary log {file} ends before position {}", part.end),
+                format!("the binary log {file} ends before position {}", range.end),
             ));
         }
     }

@@ -10,9 +10,9 @@
 
 use super::{
     allow_large_statements,
-    binlog_position::{BinlogPosition, DOING, NAME, REACHED, end_of_log},
-    changes::{BinlogFilter, is_of_the_server},
-    listing::{Event, each_event},
+    binlog_position::{ACTION, APPLIED_ROW, BinlogPosition, MIGRATION_NAME, end_of_log},
+    changes::{BinlogFilter, is_server_statement},
+    listing::{Event, for_each_event},
     login, pipe, unsupported_statements,
 };
 use crate::{
@@ -28,26 +28,28 @@ use mainstay_model::{Error, ErrorCode, Secret};
 use std::time::Duration;
 
 /// The offset of the first event in a binary log.
-const START: u64 = 4;
+const FIRST_EVENT_OFFSET: u64 = 4;
 /// The ID of the row that records the position in the cluster's own binary log after which DDL may
 /// have been applied.
-const BEFORE_DEFINITIONS: u8 = 2;
+const BEFORE_DDL_ROW: u8 = 2;
 
 /// Opens an administrator session that holds the migration's lock. It also kills any client that a
 /// crash has left applying changes.
-pub(super) async fn alone(node: &Node) -> Result<Session> {
-    let mut session = admin(node).await?.patient();
-    let clients = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{NAME}'");
-    if session.one(DOING, &format!("SELECT GET_LOCK('{NAME}', 60)")).await? == "1" {
-        unlogged(&mut session, &[format!("DROP USER IF EXISTS {NAME}@localhost")]).await?;
+pub(super) async fn exclusive_session(node: &Node) -> Result<Session> {
+    let mut session = admin(node).await?.with_long_timeout();
+    let clients =
+        format!("SELECT ID FROM information_schema.PROCESSLIST WHERE USER = '{MIGRATION_NAME}'");
+    if session.scalar(ACTION, &format!("SELECT GET_LOCK('{MIGRATION_NAME}', 60)")).await? == "1" {
+        run_unlogged(&mut session, &[format!("DROP USER IF EXISTS {MIGRATION_NAME}@localhost")])
+            .await?;
         let mut wait = Wait::new(Duration::from_secs(60), Duration::from_millis(100));
         loop {
-            let client = session.one(DOING, &clients).await?;
+            let client = session.scalar(ACTION, &clients).await?;
             if client.is_empty() {
                 return Ok(session);
             }
             // The session may have ended by now.
-            let _ = session.run(DOING, &format!("KILL {client}")).await;
+            let _ = session.run(ACTION, &format!("KILL {client}")).await;
             if !wait.tick().await {
                 break;
             }
@@ -60,18 +62,18 @@ pub(super) async fn alone(node: &Node) -> Result<Session> {
 }
 
 /// Runs statements without binary logging, so that they reach no replica and no archive.
-pub(super) async fn unlogged(session: &mut Session, statements: &[String]) -> Result<()> {
-    session.run(DOING, "SET SESSION sql_log_bin = 0").await?;
-    session.run_all(DOING, statements).await?;
-    session.run(DOING, "SET SESSION sql_log_bin = 1").await
+pub(super) async fn run_unlogged(session: &mut Session, statements: &[String]) -> Result<()> {
+    session.run(ACTION, "SET SESSION sql_log_bin = 0").await?;
+    session.run_all(ACTION, statements).await?;
+    session.run(ACTION, "SET SESSION sql_log_bin = 1").await
 }
 
 /// Applies the source's binary log to the cluster. Only one exists at a time.
 pub(super) struct Follower<'a> {
     node: &'a Node,
     source: &'a SourceDatabase,
-    from: Session,
-    to: Session,
+    source_session: Session,
+    cluster_session: Session,
 }
 
 impl<'a> Follower<'a> {
@@ -79,29 +81,33 @@ impl<'a> Follower<'a> {
         Ok(Follower {
             node,
             source,
-            from: login::session(node, source).await?,
-            to: alone(node).await?,
+            source_session: login::session(node, source).await?,
+            cluster_session: exclusive_session(node).await?,
         })
     }
 
     /// Opens a new session at the source, which may have closed the old one while it was idle
     /// during a comparison.
     pub async fn reconnect(&mut self) -> Result<()> {
-        self.from = login::session(self.node, self.source).await?;
+        self.source_session = login::session(self.node, self.source).await?;
         Ok(())
     }
 
     /// Whether the cluster has applied changes beyond this position.
-    pub async fn is_past(&mut self, place: &BinlogPosition) -> Result<bool> {
-        self.note_definitions().await?;
-        Ok(self.note(REACHED).await?.is_some_and(|reached| reached.order() > place.order()))
+    pub async fn is_past(&mut self, position: &BinlogPosition) -> Result<bool> {
+        self.record_applied_ddl().await?;
+        Ok(self
+            .recorded_position(APPLIED_ROW)
+            .await?
+            .is_some_and(|reached| reached.sort_key() > position.sort_key()))
     }
 
-    pub async fn has_definitions_after(&mut self, place: &BinlogPosition) -> Result<bool> {
-        for (begin, end) in
-            parts(&mut self.from, Some(place.clone()), None).await?.unwrap_or_default()
+    pub async fn has_ddl_after(&mut self, position: &BinlogPosition) -> Result<bool> {
+        for (begin, end) in log_ranges(&mut self.source_session, Some(position.clone()), None)
+            .await?
+            .unwrap_or_default()
         {
-            if !self.definitions(&begin, end).await?.is_empty() {
+            if !self.ddl_positions(&begin, end).await?.is_empty() {
                 return Ok(true);
             }
         }
@@ -109,69 +115,72 @@ impl<'a> Follower<'a> {
     }
 
     /// Reads the position that is recorded in this row.
-    async fn note(&mut self, row: u8) -> Result<Option<BinlogPosition>> {
+    async fn recorded_position(&mut self, row: u8) -> Result<Option<BinlogPosition>> {
         let rows = self
-            .to
-            .rows(DOING, &format!("SELECT file, at FROM {NAME}.place WHERE id = {row}"))
+            .cluster_session
+            .rows(ACTION, &format!("SELECT file, at FROM {MIGRATION_NAME}.place WHERE id = {row}"))
             .await?;
         Ok(rows.first().and_then(|row| BinlogPosition::read(row)))
     }
 
     /// Returns the ranges of the source's binary logs that the cluster lacks, each as its start and
     /// its end offset.
-    pub async fn missing(
+    pub async fn missing_ranges(
         &mut self,
         until: Option<&BinlogPosition>,
     ) -> Result<Vec<(BinlogPosition, u64)>> {
-        let reached = self.note(REACHED).await?;
-        let gone = || {
+        let reached = self.recorded_position(APPLIED_ROW).await?;
+        let deleted = || {
             Error::failed(
                 ErrorCode::SourceLogGone,
                 "the source has deleted binary logs that the cluster still needs",
             )
         };
-        let parts = parts(&mut self.from, reached, until).await?;
-        parts.ok_or_else(|| {
-            gone().with_hint("let it keep them for longer, and start the migration again")
+        let ranges = log_ranges(&mut self.source_session, reached, until).await?;
+        ranges.ok_or_else(|| {
+            deleted().with_hint("let it keep them for longer, and start the migration again")
         })
     }
 
     /// Records the DDL that was applied just before a crash. It is at the end of the cluster's own
     /// binary log, after the row events of the last recorded position.
-    async fn note_definitions(&mut self) -> Result<()> {
-        let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
+    async fn record_applied_ddl(&mut self) -> Result<()> {
+        let Some(before) = self.recorded_position(BEFORE_DDL_ROW).await? else { return Ok(()) };
         let database = &self.source.database;
-        let mut unnoted = 0;
-        for (begin, end) in parts(&mut self.to, Some(before), None).await?.unwrap_or_default() {
+        let mut unrecorded = 0;
+        for (begin, end) in
+            log_ranges(&mut self.cluster_session, Some(before), None).await?.unwrap_or_default()
+        {
             let count = |event: Event| {
-                unnoted = if event.kind == "Table_map" {
+                unrecorded = if event.kind == "Table_map" {
                     0
                 } else {
-                    unnoted + usize::from(changes_definition(&event, database))
+                    unrecorded + usize::from(is_ddl(&event, database))
                 };
                 Ok(())
             };
-            each_event(&mut self.to, &begin.file, begin.at..end, count).await?;
+            for_each_event(&mut self.cluster_session, &begin.file, begin.offset..end, count)
+                .await?;
         }
-        if unnoted > 0 {
+        if unrecorded > 0 {
             let mut changes = vec![];
-            for (begin, end) in self.missing(None).await? {
-                if changes.len() < unnoted {
-                    changes.extend(self.definitions(&begin, end).await?);
+            for (begin, end) in self.missing_ranges(None).await? {
+                if changes.len() < unrecorded {
+                    changes.extend(self.ddl_positions(&begin, end).await?);
                 }
             }
-            if let Some(last) = changes.get(unnoted - 1) {
-                self.to.run(DOING, &last.noted()).await?;
+            if let Some(last) = changes.get(unrecorded - 1) {
+                self.cluster_session.run(ACTION, &last.record_statement()).await?;
             }
         }
-        self.to
-            .run(DOING, &format!("DELETE FROM {NAME}.place WHERE id = {BEFORE_DEFINITIONS}"))
+        self.cluster_session
+            .run(ACTION, &format!("DELETE FROM {MIGRATION_NAME}.place WHERE id = {BEFORE_DDL_ROW}"))
             .await
     }
 
     /// Returns the end position of each DDL statement in this range of the source's log. Fails if
     /// one of them cannot be applied.
-    async fn definitions(
+    async fn ddl_positions(
         &mut self,
         begin: &BinlogPosition,
         end: u64,
@@ -180,45 +189,52 @@ impl<'a> Follower<'a> {
         let mut ends = vec![];
         let collect = |event: Event| {
             ends.extend(
-                changes_definition(&event, database)
-                    .then(|| BinlogPosition { at: event.end, ..begin.clone() }),
+                is_ddl(&event, database)
+                    .then(|| BinlogPosition { offset: event.end, ..begin.clone() }),
             );
             unsupported_statements::refuse(&event, database)
         };
-        each_event(&mut self.from, &begin.file, begin.at..end, collect).await?;
+        for_each_event(&mut self.source_session, &begin.file, begin.offset..end, collect).await?;
         Ok(ends)
     }
 
     /// Applies the source's binary log up to its end, or `until` a position. It stops early after
     /// the log with which it has applied `max_bytes`.
-    pub async fn apply(&mut self, until: Option<&BinlogPosition>, mut bytes: u64) -> Result<()> {
-        self.note_definitions().await?;
-        let parts = self.missing(until).await?;
-        if parts.is_empty() {
+    pub async fn apply(
+        &mut self,
+        until: Option<&BinlogPosition>,
+        mut max_bytes: u64,
+    ) -> Result<()> {
+        self.record_applied_ddl().await?;
+        let ranges = self.missing_ranges(until).await?;
+        if ranges.is_empty() {
             return Ok(());
         }
-        let from = login::source_file(self.node, self.source).await?;
-        let client = self.client().await?;
-        let (program, own) = dialect(self.node).read_log;
-        for (begin, end) in parts {
-            if !self.definitions(&begin, end).await?.is_empty()
-                && let Some(own) = end_of_log(&mut self.to).await?
+        let source_login = login::source_login(self.node, self.source).await?;
+        let client = self.create_applier().await?;
+        let (program, vendor_flags) = dialect(self.node).binlog_tool;
+        for (begin, end) in ranges {
+            if !self.ddl_positions(&begin, end).await?.is_empty()
+                && let Some(cluster_end) = end_of_log(&mut self.cluster_session).await?
             {
-                self.to.run(DOING, &own.noted_in(BEFORE_DEFINITIONS)).await?;
+                self.cluster_session
+                    .run(ACTION, &cluster_end.record_statement_for(BEFORE_DDL_ROW))
+                    .await?;
             }
             let mut args = vec![
-                from.argument(),
+                source_login.argument(),
                 "--read-from-remote-server".into(),
                 format!("--database={}", self.source.database),
             ];
-            args.extend(own.iter().map(ToString::to_string));
-            args.extend([format!("--start-position={}", begin.at), begin.file.clone()]);
-            let changes = BinlogFilter::new(begin.clone(), end, dialect(self.node).after_log_head);
-            let applied = pipe::from_tool(
+            args.extend(vendor_flags.iter().map(ToString::to_string));
+            args.extend([format!("--start-position={}", begin.offset), begin.file.clone()]);
+            let filter =
+                BinlogFilter::new(begin.clone(), end, dialect(self.node).after_format_description);
+            let applied = pipe::feed_client_from_tool(
                 self.node,
                 tool(self.node, program, args)?,
                 &client,
-                changes,
+                filter,
                 &Progress::default(),
             )
             .await;
@@ -231,93 +247,99 @@ impl<'a> Follower<'a> {
             })?;
             // A source that shuts down may end the stream early without an error, so this checks
             // that it still runs.
-            self.from.run(DOING, "DO 1").await?;
-            self.to.run(DOING, &BinlogPosition { at: end, ..begin.clone() }.noted()).await?;
-            bytes = bytes.saturating_sub(end - begin.at);
-            if bytes == 0 {
+            self.source_session.run(ACTION, "DO 1").await?;
+            self.cluster_session
+                .run(ACTION, &BinlogPosition { offset: end, ..begin.clone() }.record_statement())
+                .await?;
+            max_bytes = max_bytes.saturating_sub(end - begin.offset);
+            if max_bytes == 0 {
                 break;
             }
         }
-        unlogged(&mut self.to, &[format!("DROP USER IF EXISTS {NAME}@localhost")]).await
+        run_unlogged(
+            &mut self.cluster_session,
+            &[format!("DROP USER IF EXISTS {MIGRATION_NAME}@localhost")],
+        )
+        .await
     }
 
     /// Creates the account that applies changes, and returns its option file.
-    async fn client(&mut self) -> Result<LoginFile> {
+    async fn create_applier(&mut self) -> Result<LoginFile> {
         let password = Secret::new(hex::encode(rand::random::<[u8; 16]>()));
-        let who = format!("{NAME}@localhost");
-        let rights = dialect(self.node).to_replay_log;
+        let account_name = format!("{MIGRATION_NAME}@localhost");
+        let privileges = dialect(self.node).binlog_replay_privileges;
         // In a grant, `_` and `%` are wildcards.
         let database =
             self.source.database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
         let statements = [
-            format!("CREATE USER {who} IDENTIFIED BY {}", literal(password.reveal())),
-            format!("GRANT {rights} ON *.* TO {who}"),
-            format!("GRANT ALL ON {}.* TO {who}", ident(&database)),
-            format!("GRANT INSERT, DELETE ON {NAME}.place TO {who}"),
+            format!("CREATE USER {account_name} IDENTIFIED BY {}", literal(password.reveal())),
+            format!("GRANT {privileges} ON *.* TO {account_name}"),
+            format!("GRANT ALL ON {}.* TO {account_name}", ident(&database)),
+            format!("GRANT INSERT, DELETE ON {MIGRATION_NAME}.place TO {account_name}"),
         ];
-        unlogged(&mut self.to, &statements).await?;
-        allow_large_statements(&mut self.to).await?;
-        LoginFile::of(self.node, NAME, &password, None).await
+        run_unlogged(&mut self.cluster_session, &statements).await?;
+        allow_large_statements(&mut self.cluster_session).await?;
+        LoginFile::for_user(self.node, MIGRATION_NAME, &password, None).await
     }
 }
 
 /// Whether the event is DDL in this database, which is applied as a statement and not as rows.
-fn changes_definition(event: &Event, database: &str) -> bool {
+fn is_ddl(event: &Event, database: &str) -> bool {
     let statement = || event.text.strip_prefix(&format!("use {}; ", ident(database)));
     event.kind.starts_with("Query")
-        && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
+        && statement().is_some_and(|statement| !is_server_statement(&statement.to_uppercase()))
 }
 
 /// Returns the ranges of a server's binary logs from `position` to their end, or `until` another
 /// position. `None` if a needed log was deleted.
-async fn parts(
+async fn log_ranges(
     server: &mut Session,
-    place: Option<BinlogPosition>,
+    position: Option<BinlogPosition>,
     until: Option<&BinlogPosition>,
 ) -> Result<Option<Vec<(BinlogPosition, u64)>>> {
     let end = if until.is_some() { until.cloned() } else { end_of_log(server).await? };
     let logs: Vec<_> = server
-        .rows(DOING, "SHOW BINARY LOGS")
+        .rows(ACTION, "SHOW BINARY LOGS")
         .await?
         .iter()
         .filter_map(|row| BinlogPosition::read(row))
         .collect();
-    Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
+    Ok(position.zip(end).and_then(|(position, end)| ranges_between(&logs, &position, &end)))
 }
 
 /// Returns the ranges between two positions. The offset of each of `logs` is its size. `None` if a
 /// needed log is not among them.
-fn between(
+fn ranges_between(
     logs: &[BinlogPosition],
     reached: &BinlogPosition,
     end: &BinlogPosition,
 ) -> Option<Vec<(BinlogPosition, u64)>> {
-    let index = |place: &BinlogPosition| logs.iter().position(|log| log.file == place.file);
-    let part = |log: &BinlogPosition| {
-        let from = if log.file == reached.file { reached.at } else { START };
+    let index = |position: &BinlogPosition| logs.iter().position(|log| log.file == position.file);
+    let range = |log: &BinlogPosition| {
+        let from = if log.file == reached.file { reached.offset } else { FIRST_EVENT_OFFSET };
         (
-            BinlogPosition { at: from, ..log.clone() },
-            if log.file == end.file { end.at } else { log.at },
+            BinlogPosition { offset: from, ..log.clone() },
+            if log.file == end.file { end.offset } else { log.offset },
         )
     };
-    let parts: Vec<_> = logs.get(index(reached)?..=index(end)?)?.iter().map(part).collect();
+    let ranges: Vec<_> = logs.get(index(reached)?..=index(end)?)?.iter().map(range).collect();
     // A log that is shorter than before is a different file with the same name.
-    (!parts.is_empty() && parts.iter().all(|(from, to)| from.at <= *to))
-        .then(|| parts.into_iter().filter(|(from, to)| from.at < *to).collect())
+    (!ranges.is_empty() && ranges.iter().all(|(from, to)| from.offset <= *to))
+        .then(|| ranges.into_iter().filter(|(from, to)| from.offset < *to).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn at(file: &str, at: u64) -> BinlogPosition {
-        BinlogPosition::new(file, at).unwrap()
+    fn at(file: &str, offset: u64) -> BinlogPosition {
+        BinlogPosition::new(file, offset).unwrap()
     }
 
     #[test]
     fn what_is_missing_lies_between_two_places() {
         let logs = [at("l.1", 900), at("l.2", 500), at("l.3", 800), at("l.4", 200)];
-        let missing = |reached, end| between(&logs, &reached, &end);
+        let missing = |reached, end| ranges_between(&logs, &reached, &end);
         assert_eq!(
             missing(at("l.1", 700), at("l.3", 300)),
             Some(vec![(at("l.1", 700), 900), (at("l.2", 4), 500), (at("l.3", 4), 300)])

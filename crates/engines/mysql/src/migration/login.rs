@@ -5,7 +5,7 @@ use crate::{
     connect::{self, Session},
     dialect::{Vendor, dialect},
     login_file::LoginFile,
-    replicate::quoted,
+    replicate::quote_option,
 };
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::{arg, host_files, migrating::trusted_certificates};
@@ -21,8 +21,9 @@ fn host(source: &SourceDatabase) -> String {
 
 /// Opens a session at the source.
 pub(super) async fn session(node: &Node, source: &SourceDatabase) -> Result<Session> {
-    let login =
-        connect::login(&source.user, &source.password).host(&host(source)).port(source.port);
+    let login = connect::login_options(&source.user, &source.password)
+        .host(&host(source))
+        .port(source.port);
     let login = match source.tls {
         SourceTls::Verify => {
             let trusted =
@@ -40,24 +41,24 @@ pub(super) async fn session(node: &Node, source: &SourceDatabase) -> Result<Sess
 
 /// The option file for a tool that connects to the source, and the file with the certificates that
 /// it trusts.
-pub(super) struct SourceFile {
+pub(super) struct SourceLogin {
     login: LoginFile,
     _ca: Option<LoginFile>,
 }
 
-impl SourceFile {
+impl SourceLogin {
     pub fn argument(&self) -> String {
         self.login.argument()
     }
 }
 
-pub(super) async fn source_file(node: &Node, source: &SourceDatabase) -> Result<SourceFile> {
+pub(super) async fn source_login(node: &Node, source: &SourceDatabase) -> Result<SourceLogin> {
     let ca = match source.ca.clone() {
-        Some(pem) => Some(LoginFile::with(node, pem).await?),
+        Some(pem) => Some(LoginFile::with_content(node, pem).await?),
         None => None,
     };
     let trusted =
-        quoted(&ca.as_ref().map_or(trusted_certificates().into(), |file| arg(file.path())));
+        quote_option(&ca.as_ref().map_or(trusted_certificates().into(), |file| arg(file.path())));
     let tls = match (dialect(node).vendor, source.tls) {
         (Vendor::MySql, SourceTls::Verify) => {
             format!("ssl-mode = VERIFY_IDENTITY\nssl-ca = {trusted}")
@@ -70,19 +71,19 @@ pub(super) async fn source_file(node: &Node, source: &SourceDatabase) -> Result<
         (Vendor::MariaDb, SourceTls::Require) => "ssl\nskip-ssl-verify-server-cert".into(),
         (Vendor::MariaDb, SourceTls::Off) => "skip-ssl".into(),
     };
-    let host = quoted(&host(source));
-    let user = quoted(&source.user);
-    let password = quoted(source.password.reveal());
+    let host = quote_option(&host(source));
+    let user = quote_option(&source.user);
+    let password = quote_option(source.password.reveal());
     let lines = format!(
         "[client]\nprotocol = tcp\nhost = {host}\nport = {}\nuser = {user}\npassword = {password}\n{tls}\n",
         source.port
     );
-    Ok(SourceFile { login: LoginFile::with(node, lines).await?, _ca: ca })
+    Ok(SourceLogin { login: LoginFile::with_content(node, lines).await?, _ca: ca })
 }
 
 /// Writes an option file for the cluster's user, so that a dump is loaded with no more privileges
 /// than clients have.
-pub(super) async fn cluster_user(node: &Node) -> Result<LoginFile> {
+pub(super) async fn cluster_user_login(node: &Node) -> Result<LoginFile> {
     let user = &node.plan.accounts.user;
-    LoginFile::of(node, &user.user, &user.password, user.database.as_deref()).await
+    LoginFile::for_user(node, &user.user, &user.password, user.database.as_deref()).await
 }

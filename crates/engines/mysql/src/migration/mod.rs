@@ -28,7 +28,7 @@ use crate::{
     connect::{Session, admin, literal},
     dialect::{Vendor, dialect},
     events, mysql,
-    parameters::chosen,
+    parameters::chosen_lines,
 };
 use mainstay_drivers::{
     Result,
@@ -37,7 +37,7 @@ use mainstay_drivers::{
 };
 
 /// Empties the cluster, and lets it accept statements of any size until [`release_target`].
-async fn prepare(node: &Node) -> Result<()> {
+async fn prepare_target(node: &Node) -> Result<()> {
     MariaDb.clear_target(node).await?;
     allow_large_statements(&mut admin(node).await?).await
 }
@@ -47,34 +47,40 @@ async fn allow_large_statements(admin: &mut Session) -> Result<()> {
 }
 
 /// Follows a column with a database's name, and excludes the system databases.
-const USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+const NOT_SYSTEM_DATABASE: &str =
+    "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// The `MigrationPreflight::source_state` of a source that was read-only already.
 const WAS_READ_ONLY: &str = "read-only";
 
-async fn is_read_only(node: &Node, source: &SourceDatabase, from: &mut Session) -> Result<bool> {
-    let of_database = "SELECT OPTIONS LIKE '%READ ONLY=1%' FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME =";
-    let question = if dialect(node).has_read_only_databases {
-        format!("{of_database} {}", literal(&source.database))
+async fn is_read_only(
+    node: &Node,
+    source: &SourceDatabase,
+    source_session: &mut Session,
+) -> Result<bool> {
+    let database_query = "SELECT OPTIONS LIKE '%READ ONLY=1%' FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME =";
+    let query = if dialect(node).has_read_only_databases {
+        format!("{database_query} {}", literal(&source.database))
     } else {
         "SELECT @@read_only".into()
     };
-    Ok(!["0", "OFF", ""].contains(&from.one("reading its state", &question).await?.as_str()))
+    Ok(!["0", "OFF", ""]
+        .contains(&source_session.scalar("reading its state", &query).await?.as_str()))
 }
 
 /// Restores `max_allowed_packet` and enables the scheduled events, once the copy is complete.
-async fn release(node: &Node) -> Result<()> {
+async fn release_target(node: &Node) -> Result<()> {
     let mut session = admin(node).await?;
-    let usual = chosen((dialect(node).parameters)(), &node.plan.settings)
+    let configured = chosen_lines((dialect(node).parameters)(), &node.plan.settings)
         .into_iter()
         .find(|(name, _)| *name == "max_allowed_packet");
-    let usual = usual.map_or("DEFAULT".into(), |(_, bytes)| bytes);
+    let configured = configured.map_or("DEFAULT".into(), |(_, bytes)| bytes);
     session
-        .run("changing its settings", &format!("SET GLOBAL max_allowed_packet = {usual}"))
+        .run("changing its settings", &format!("SET GLOBAL max_allowed_packet = {configured}"))
         .await?;
     if dialect(node).vendor == Vendor::MySql {
-        events::wake_all(&mut session, mysql::failover::ASLEEP).await
+        events::enable_selected(&mut session, mysql::failover::DISABLED_ON_REPLICA).await
     } else {
-        events::wake(&mut session).await
+        events::enable_replicated(&mut session).await
     }
 }

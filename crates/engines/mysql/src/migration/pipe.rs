@@ -1,6 +1,6 @@
 //! Pipes statements into the engine's command-line client, line by line through a filter.
 
-use crate::{connect::LONG, dialect::dialect, login_file::LoginFile, tools::tool};
+use crate::{connect::LONG_TIMEOUT, dialect::dialect, login_file::LoginFile, tools::tool};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -16,21 +16,21 @@ use std::{
 };
 
 /// No server accepts a longer statement.
-pub(super) const LONGEST: u64 = 1 << 30;
+pub(super) const MAX_STATEMENT_BYTES: u64 = 1 << 30;
 
 /// Rewrites SQL text on its way to the client.
 pub(super) trait Filter: Send + 'static {
     /// Filters one line, which has its line end unless it is the last.
-    fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()>;
+    fn line(&mut self, line: &[u8], output: &mut impl Write) -> io::Result<()>;
 
     /// Writes what was held back after the last line.
-    fn rest(&mut self, _to: &mut impl Write) -> io::Result<()> {
+    fn finish(&mut self, _output: &mut impl Write) -> io::Result<()> {
         Ok(())
     }
 
     /// Returns the file for the client's output, which includes the server's warnings. `None`
     /// discards the output.
-    fn answers(&mut self) -> Option<File> {
+    fn client_output(&mut self) -> Option<File> {
         None
     }
 
@@ -42,16 +42,16 @@ pub(super) trait Filter: Send + 'static {
 }
 
 /// Returns the offset of the first occurrence of `needle`.
-pub(super) fn find(text: &[u8], part: &str) -> Option<usize> {
-    text.windows(part.len()).position(|some| some == part.as_bytes())
+pub(super) fn find_bytes(text: &[u8], needle: &str) -> Option<usize> {
+    text.windows(needle.len()).position(|window| window == needle.as_bytes())
 }
 
 /// Runs the client on `input` through `filter`, and returns the filter. In binary mode the client
 /// obeys none of its own commands, such as those that start programs or read files.
-pub(super) async fn feed<F: Filter>(
+pub(super) async fn feed_client<F: Filter>(
     node: &Node,
     login: &LoginFile,
-    from: impl Read + Send + 'static,
+    input: impl Read + Send + 'static,
     mut filter: F,
     progress: &Progress,
 ) -> Result<F> {
@@ -62,37 +62,37 @@ pub(super) async fn feed<F: Filter>(
         "--max-allowed-packet=1G",
         "--default-character-set=utf8mb4",
     ];
-    let answers = filter.answers();
-    let warnings = answers.as_ref().map(|_| "--show-warnings".into());
+    let client_output = filter.client_output();
+    let warnings = client_output.as_ref().map(|_| "--show-warnings".into());
     let comments = filter.keeps_comments().then(|| "--comments".into());
     let args = std::iter::once(login.argument())
         .chain(flags.map(String::from))
         .chain(warnings)
         .chain(comments)
         .collect();
-    let client = ToolCommand { timeout: LONG, ..tool(node, dialect(node).client, args)? };
-    let (input, output) = io::pipe()?;
+    let client = ToolCommand { timeout: LONG_TIMEOUT, ..tool(node, dialect(node).client, args)? };
+    let (client_input, filter_output) = io::pipe()?;
     let progress = progress.clone();
-    let passing = tokio::task::spawn_blocking(move || {
-        pass(from, &mut filter, output, &progress).map(|()| filter)
+    let filtering = tokio::task::spawn_blocking(move || {
+        run_filter(input, &mut filter, filter_output, &progress).map(|()| filter)
     });
     // The results of a dump's `SELECT` statements are not needed, and may be of any size.
     #[allow(clippy::disallowed_methods, reason = "a device")]
-    let output = Some(answers.map_or_else(|| File::create("/dev/null"), Ok)?);
-    let streams = ToolStreams { input: Some(File::from(OwnedFd::from(input))), output };
+    let output = Some(client_output.map_or_else(|| File::create("/dev/null"), Ok)?);
+    let streams = ToolStreams { input: Some(File::from(OwnedFd::from(client_input))), output };
     let loaded = node.runtime.exec_with_streams(client, streams).await?;
-    match passing.await.map_err(Error::internal)? {
+    match filtering.await.map_err(Error::internal)? {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(unreadable(e)),
         Ok(filter) if loaded.status == 0 => Ok(filter),
         _ => Err(Error::failed(
             ErrorCode::EngineRefused,
-            format!("the cluster refused a statement: {}", complaint(&loaded)),
+            format!("the cluster refused a statement: {}", last_error(&loaded)),
         )),
     }
 }
 
 /// Runs the client on the output of a tool that reads from the source.
-pub(super) async fn from_tool<F: Filter>(
+pub(super) async fn feed_client_from_tool<F: Filter>(
     node: &Node,
     tool: ToolCommand,
     login: &LoginFile,
@@ -104,7 +104,7 @@ pub(super) async fn from_tool<F: Filter>(
         tool,
         ToolStreams { input: None, output: Some(File::from(OwnedFd::from(output))) },
     );
-    let (read, fed) = tokio::join!(reading, feed(node, login, input, filter, progress));
+    let (read, fed) = tokio::join!(reading, feed_client(node, login, input, filter, progress));
     let read = read?;
     // If the client exits, the tool only fails with a broken pipe, so the client's error is
     // reported.
@@ -115,32 +115,32 @@ pub(super) async fn from_tool<F: Filter>(
     }
     Err(Error::unavailable(
         ErrorCode::SourceUnreachable,
-        format!("reading from the source failed: {}", complaint(&read)),
+        format!("reading from the source failed: {}", last_error(&read)),
     ))
 }
 
-fn pass(
-    from: impl Read,
+fn run_filter(
+    input: impl Read,
     filter: &mut impl Filter,
-    to: impl Write,
+    output: impl Write,
     progress: &Progress,
 ) -> io::Result<()> {
-    let mut from = BufReader::with_capacity(1 << 16, from);
-    let mut to = BufWriter::with_capacity(1 << 16, to);
+    let mut input = BufReader::with_capacity(1 << 16, input);
+    let mut output = BufWriter::with_capacity(1 << 16, output);
     let mut line = vec![];
-    while from.by_ref().take(LONGEST).read_until(b'\n', &mut line)? > 0 {
-        filter.line(&line, &mut to)?;
+    while input.by_ref().take(MAX_STATEMENT_BYTES).read_until(b'\n', &mut line)? > 0 {
+        filter.line(&line, &mut output)?;
         progress.add(line.len() as u64);
         line.clear();
     }
-    filter.rest(&mut to)?;
-    to.flush()
+    filter.finish(&mut output)?;
+    output.flush()
 }
 
 /// Returns a tool's last error line. Some clients print the statement, with its data, before the
 /// error.
-fn complaint(out: &ToolOutput) -> String {
-    let mut lines = out.stderr.lines().rev().filter(|line| !line.trim().is_empty());
+fn last_error(output: &ToolOutput) -> String {
+    let mut lines = output.stderr.lines().rev().filter(|line| !line.trim().is_empty());
     said(
         lines
             .clone()

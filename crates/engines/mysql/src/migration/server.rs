@@ -2,14 +2,14 @@
 //! applications may depend on them.
 
 use crate::{
-    config::pair,
+    config::first_two_values,
     connect::{Session, literal},
 };
 use mainstay_drivers::{Result, migration::SourceDatabase};
 use mainstay_engine_support::migrating::said;
 use std::collections::BTreeMap;
 
-const DOING: &str = "comparing the servers";
+const ACTION: &str = "comparing the servers";
 
 /// Settings that change what a statement stores or returns.
 const SETTINGS: &str = "'sql_mode', 'old_mode', 'time_zone', 'system_time_zone', 'collation_server', 'lower_case_table_names',
@@ -19,25 +19,29 @@ const SETTINGS: &str = "'sql_mode', 'old_mode', 'time_zone', 'system_time_zone',
  'innodb_ft_min_token_size', 'innodb_ft_enable_stopword', 'innodb_ft_server_stopword_table', 'ngram_token_size'";
 
 /// Returns a note for each of these settings that differs.
-pub(super) async fn settings(there: &mut Session, here: &mut Session) -> Result<Vec<String>> {
-    let theirs = values(there).await?;
-    let ours = values(here).await?;
-    let sentence = |(name, theirs): (&String, &String)| {
-        let ours = ours.get(name).filter(|ours| *ours != theirs)?;
+pub(super) async fn setting_differences(
+    source: &mut Session,
+    cluster: &mut Session,
+) -> Result<Vec<String>> {
+    let source_values = read_settings(source).await?;
+    let cluster_values = read_settings(cluster).await?;
+    let describe = |(name, source_value): (&String, &String)| {
+        let cluster_value = cluster_values.get(name).filter(|value| *value != source_value)?;
         Some(format!(
-            "the setting {name} is '{}' at the source and '{ours}' in the cluster",
-            said(theirs)
+            "the setting {name} is '{}' at the source and '{cluster_value}' in the cluster",
+            said(source_value)
         ))
     };
-    Ok(theirs.iter().filter_map(sentence).collect())
+    Ok(source_values.iter().filter_map(describe).collect())
 }
 
 /// Reads the settings, with the time zone and the isolation level in a comparable form.
-async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
+async fn read_settings(session: &mut Session) -> Result<BTreeMap<String, String>> {
     let rows = session
-        .rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({SETTINGS})"))
+        .rows(ACTION, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({SETTINGS})"))
         .await?;
-    let mut values: BTreeMap<String, String> = rows.into_iter().filter_map(pair).collect();
+    let mut values: BTreeMap<String, String> =
+        rows.into_iter().filter_map(first_two_values).collect();
     let system = values.remove("system_time_zone").unwrap_or_default();
     if let Some(zone) = values.get_mut("time_zone") {
         let name = if zone == "SYSTEM" { system } else { zone.clone() };
@@ -51,12 +55,12 @@ async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
 }
 
 /// Returns a note that names the other accounts with privileges on the database.
-pub(super) async fn accounts(
-    there: &mut Session,
+pub(super) async fn accounts_note(
+    session: &mut Session,
     source: &SourceDatabase,
 ) -> Result<Option<String>> {
     let database = literal(&source.database);
-    let all = format!(
+    let query = format!(
         "SELECT CONCAT(User, '@', Host) FROM (
            SELECT User, Host FROM mysql.user WHERE 'Y' IN (Select_priv, Insert_priv, Update_priv, Delete_priv, Execute_priv)
            UNION SELECT User, Host FROM mysql.db WHERE {database} LIKE Db
@@ -65,16 +69,16 @@ pub(super) async fn accounts(
           WHERE User NOT IN ('root', 'mysql', 'mysql.infoschema', {}) ORDER BY 1",
         literal(&source.user)
     );
-    let names: Vec<String> = match there.rows(DOING, &all).await {
+    let names: Vec<String> = match session.rows(ACTION, &query).await {
         Ok(rows) => rows.into_iter().flatten().flatten().collect(),
         Err(e) if e.is_transient() => return Err(e),
         Err(_) => return Ok(Some("accounts and their grants were not copied; the source's user is not allowed to list them".into())),
     };
-    let sentence = || {
+    let message = || {
         format!(
             "these accounts and their grants were not copied, so use the cluster's user: {}",
             said(&names.join(", "))
         )
     };
-    Ok((!names.is_empty()).then(sentence))
+    Ok((!names.is_empty()).then(message))
 }

@@ -3,27 +3,27 @@
 //! other session would be missed. A new view, trigger, routine or event names its definer, which
 //! the account that applies changes is not allowed to do.
 
-use super::{changes::is_of_the_server, listing::Event};
+use super::{changes::is_server_statement, listing::Event};
 use crate::connect::ident;
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::said;
 use mainstay_model::{Error, ErrorCode};
 
 /// The first words of DDL statements. Changes of rows are logged as row events.
-const CHANGING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
+const DDL_KEYWORDS: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
 /// Fails if the event is such a statement.
 pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
-    let why = match event.kind.starts_with("Query") {
+    let reason = match event.kind.starts_with("Query") {
         true if is_missed(event.text, database) => "its session had not selected the database",
         true if has_definer(event.text, database) => "it defines a view, trigger, routine or event",
         _ => return Ok(()),
     };
-    let sentence = format!(
-        "the source ran a statement that cannot be followed, as {why}: {}",
+    let message = format!(
+        "the source ran a statement that cannot be followed, as {reason}: {}",
         said(event.text)
     );
-    Err(Error::failed(ErrorCode::StatementMissed, sentence)
+    Err(Error::failed(ErrorCode::StatementMissed, message)
         .with_hint("start again, and change no definitions until the cutover"))
 }
 
@@ -31,12 +31,12 @@ pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
 /// with the definer among the first words.
 fn has_definer(text: &str, database: &str) -> bool {
     let statement = text.strip_prefix(&format!("use {}; ", ident(database))).unwrap_or_default();
-    let is_before = |word: &&str| {
+    let precedes_definer = |word: &&str| {
         ["CREATE", "ALTER", "OR", "REPLACE"].contains(word) || word.starts_with("ALGORITHM=")
     };
     statement
         .split_whitespace()
-        .find(|word| !is_before(word))
+        .find(|word| !precedes_definer(word))
         .is_some_and(|word| word.starts_with("DEFINER="))
 }
 
@@ -50,20 +50,20 @@ fn is_missed(text: &str, database: &str) -> bool {
         .strip_prefix("use `")
         .and_then(|rest| rest.split_once("`; "))
         .map_or(text, |(_, statement)| statement);
-    let is_of_a_name = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
+    let is_name_part = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
     let plain = statement.to_lowercase().replace(['`', '"'], "");
     let name = database.to_lowercase().replace(['`', '"'], "");
     let qualifies = |at: usize| {
-        !plain[..at].ends_with(is_of_a_name)
+        !plain[..at].ends_with(is_name_part)
             && plain[at + name.len()..].trim_start().starts_with('.')
     };
     // Clients put comments before statements.
-    let changes = statement
-        .split(|c| !is_of_a_name(c))
-        .any(|word| CHANGING.iter().any(|known| known.eq_ignore_ascii_case(word)));
+    let is_ddl = statement
+        .split(|c| !is_name_part(c))
+        .any(|word| DDL_KEYWORDS.iter().any(|known| known.eq_ignore_ascii_case(word)));
     // An account's host may begin like the database, and its statement may have a password.
-    changes
-        && !is_of_the_server(&statement.to_uppercase())
+    is_ddl
+        && !is_server_statement(&statement.to_uppercase())
         && plain.match_indices(&name).any(|(at, _)| qualifies(at))
 }
 

@@ -3,7 +3,7 @@
 //! that snapshot.
 
 use super::{
-    binlog_position::{BinlogPosition, no_place},
+    binlog_position::{BinlogPosition, no_position_error},
     compare::{self, ComparisonStart, DatabaseContent},
     live::Follower,
     snapshot,
@@ -16,66 +16,74 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use std::time::Duration;
 
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 pub(super) async fn verify(node: &Node, source: &SourceDatabase) -> Result<LiveVerification> {
     let mut follower = Follower::open(node, source).await?;
-    for _ in 0..TRIES {
-        if let Some(verified) = attempt(node, source, &mut follower).await? {
+    for _ in 0..MAX_ATTEMPTS {
+        if let Some(verified) = try_verify(node, source, &mut follower).await? {
             return Ok(verified);
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    let sentence = "definitions at the source changed during each comparison; repeat the cutover when they no longer change";
-    Err(Error::conflict(ErrorCode::SourceRedefined, sentence))
+    let message = "definitions at the source changed during each comparison; repeat the cutover when they no longer change";
+    Err(Error::conflict(ErrorCode::SourceRedefined, message))
 }
 
 /// Compares once. Returns `None` if the two sides were not at the same position.
-async fn attempt(
+async fn try_verify(
     node: &Node,
     source: &SourceDatabase,
     follower: &mut Follower<'_>,
 ) -> Result<Option<LiveVerification>> {
-    let mut from = snapshot::reader(node, source).await?;
-    let since = ComparisonStart::now(&mut from, &mut compare::reader(node).await?).await?;
-    let place = snapshot::begin(node, &mut from, true).await?.ok_or_else(no_place)?;
+    let mut session = snapshot::source_reader(node, source).await?;
+    let since =
+        ComparisonStart::now(&mut session, &mut compare::cluster_reader(node).await?).await?;
+    let position =
+        snapshot::begin(node, &mut session, true).await?.ok_or_else(no_position_error)?;
     // A transaction is in the log before snapshots see it.
-    if follower.is_past(&place).await? {
+    if follower.is_past(&position).await? {
         return Ok(None);
     }
-    let ours = async {
-        follower.apply(Some(&place), u64::MAX).await?;
+    let in_cluster = async {
+        follower.apply(Some(&position), u64::MAX).await?;
         DatabaseContent::of_cluster(node, &source.database).await
     };
-    let (theirs, ours) =
-        tokio::join!(DatabaseContent::read(from.patient(), node, &source.database), ours);
-    let ours = ours?;
-    let is_defined_alike = theirs.as_ref().is_ok_and(|theirs| theirs.is_defined_like(&ours));
-    let compared = async { compare::fully(source, in_snapshot(theirs?)?, ours).await }.await;
+    let (at_source, in_cluster) = tokio::join!(
+        DatabaseContent::read(session.with_long_timeout(), node, &source.database),
+        in_cluster
+    );
+    let in_cluster = in_cluster?;
+    let is_defined_alike =
+        at_source.as_ref().is_ok_and(|at_source| at_source.is_defined_like(&in_cluster));
+    let compared = async {
+        compare::compare_fully(source, require_plain_innodb(at_source?)?, in_cluster).await
+    }
+    .await;
     // A snapshot does not cover definitions, and `TRUNCATE` invalidates it for a table.
-    if (compared.is_err() || !is_defined_alike) && is_redefined(follower, &place).await? {
+    if (compared.is_err() || !is_defined_alike) && is_redefined(follower, &position).await? {
         return Ok(None);
     }
     Ok(Some(LiveVerification { arrived: compared?, mark: since.mark() }))
 }
 
-async fn is_redefined(follower: &mut Follower<'_>, place: &BinlogPosition) -> Result<bool> {
+async fn is_redefined(follower: &mut Follower<'_>, position: &BinlogPosition) -> Result<bool> {
     follower.reconnect().await?;
-    follower.has_definitions_after(place).await
+    follower.has_ddl_after(position).await
 }
 
 /// Fails for a table that a snapshot does not cover. The preflight checks refuse such tables, but
 /// one may have been created since.
-fn in_snapshot(content: DatabaseContent) -> Result<DatabaseContent> {
+fn require_plain_innodb(content: DatabaseContent) -> Result<DatabaseContent> {
     let Some((name, _)) =
         content.tables.iter().find(|(_, table)| table.engine != "InnoDB" || table.is_versioned)
     else {
         return Ok(content);
     };
-    let sentence = format!(
+    let message = format!(
         "{} is not a plain InnoDB table, so it cannot be compared while the source takes writes",
         sanitize(name)
     );
-    Err(Error::conflict(ErrorCode::SourceNotInnodb, sentence)
+    Err(Error::conflict(ErrorCode::SourceNotInnodb, message)
         .with_hint("convert it with ALTER TABLE, or start again with --method once"))
 }

@@ -1,10 +1,10 @@
 //! MySQL's accounts: the same as MariaDB's, with `caching_sha2_password` hashes.
 
-use super::password::hashed;
+use super::password::password_hash;
 use crate::{
     accounts::{ensure_database, login_options},
     connect::{Session, ident, literal},
-    grants::Login,
+    grants::LoginStatements,
     names::{ADMIN, REPLICATION},
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -12,14 +12,14 @@ use mainstay_model::{Secret, db_user::DbAccount};
 
 /// `BACKUP_ADMIN` allows a clone. `REFERENCES` shows the names of all tables, and `PROCESS` their
 /// sizes.
-const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
+const REPLICATION_PRIVILEGES: &str = "REPLICATION SLAVE, PROCESS, REFERENCES, BACKUP_ADMIN";
 
 pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
-    session.run_all("setting up its accounts", &others(node)).await?;
+    session.run_all("setting up its accounts", &replication_and_user_statements(node)).await?;
     ensure_database(node, session).await?;
     crate::grants::ensure_all(node, session, &|account| user_login(node, account)).await?;
     // The administrator comes last, so that an earlier failure leaves Mainstay's login unchanged.
-    session.run_all("setting up its accounts", &administrator(node)).await
+    session.run_all("setting up its accounts", &admin_statements(node)).await
 }
 
 /// Returns the statements for a database user's account. `RETAIN CURRENT PASSWORD` makes the
@@ -28,11 +28,14 @@ pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()>
 pub(crate) fn user_login(
     node: &Node,
     DbAccount { user, password, old_password, .. }: &DbAccount,
-) -> Login {
-    let who = format!("{}@'%'", literal(&user.name));
-    let of = format!("{}/{}", node.plan.cluster, user.name);
+) -> LoginStatements {
+    let account_name = format!("{}@'%'", literal(&user.name));
+    let salt_seed = format!("{}/{}", node.plan.cluster, user.name);
     let identified = |password: &Secret| {
-        format!("{who} IDENTIFIED WITH caching_sha2_password AS {}", hashed(password, &of))
+        format!(
+            "{account_name} IDENTIFIED WITH caching_sha2_password AS {}",
+            password_hash(password, &salt_seed)
+        )
     };
     let options = login_options(user.connection_limit.unwrap_or(0), "", user.disabled);
     let current = identified(password);
@@ -43,30 +46,31 @@ pub(crate) fn user_login(
         ],
         None => vec![
             format!("ALTER USER {current} {options}"),
-            format!("ALTER USER {who} DISCARD OLD PASSWORD"),
+            format!("ALTER USER {account_name} DISCARD OLD PASSWORD"),
         ],
     };
     // An empty password cannot be retained.
-    Login { create: format!("CREATE USER IF NOT EXISTS {current} ACCOUNT LOCK"), set }
+    LoginStatements { create: format!("CREATE USER IF NOT EXISTS {current} ACCOUNT LOCK"), set }
 }
 
 /// Returns the statements that create an account, which is locked until it has its password.
-fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
-    let who = format!("{}@{}", literal(name), literal(host));
-    let of = format!("{}/{name}", node.plan.cluster);
-    let open = login_options(0, "", false);
+fn account_statements(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2] {
+    let account_name = format!("{}@{}", literal(name), literal(host));
+    let salt_seed = format!("{}/{name}", node.plan.cluster);
+    let options = login_options(0, "", false);
     [
-        format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
+        format!("CREATE USER IF NOT EXISTS {account_name} ACCOUNT LOCK"),
         format!(
-            "ALTER USER {who} IDENTIFIED WITH caching_sha2_password AS {} {open}",
-            hashed(password, &of)
+            "ALTER USER {account_name} IDENTIFIED WITH caching_sha2_password AS {} {options}",
+            password_hash(password, &salt_seed)
         ),
     ]
 }
 
 /// Returns the statements that restore the administrator's login and privileges from any state.
-pub(super) fn administrator(node: &Node) -> Vec<String> {
-    let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
+pub(super) fn admin_statements(node: &Node) -> Vec<String> {
+    let mut statements =
+        account_statements(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
     statements.push(format!(
         "GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION",
         literal(ADMIN)
@@ -75,13 +79,13 @@ pub(super) fn administrator(node: &Node) -> Vec<String> {
 }
 
 /// Returns the statements that set up the replication user and the cluster's user.
-fn others(node: &Node) -> Vec<String> {
+fn replication_and_user_statements(node: &Node) -> Vec<String> {
     let accounts = &node.plan.accounts;
     let user = literal(&accounts.user.user);
     let replication = literal(REPLICATION);
-    let mut statements = account(node, REPLICATION, "%", &accounts.replication).to_vec();
-    statements.push(format!("GRANT {REPLICATION_RIGHTS} ON *.* TO {replication}@'%'"));
-    statements.extend(account(node, &accounts.user.user, "%", &accounts.user.password));
+    let mut statements = account_statements(node, REPLICATION, "%", &accounts.replication).to_vec();
+    statements.push(format!("GRANT {REPLICATION_PRIVILEGES} ON *.* TO {replication}@'%'"));
+    statements.extend(account_statements(node, &accounts.user.user, "%", &accounts.user.password));
     // The grants that keep the user out of the system databases come first, as in MariaDB.
     statements.push(format!("GRANT REFERENCES ON mysql.* TO {user}@'%'"));
     statements.push(format!("GRANT SELECT, EXECUTE, SHOW VIEW ON sys.* TO {user}@'%'"));
@@ -97,9 +101,9 @@ pub(super) const COLLATION: &str = "utf8mb4_0900_ai_ci";
 
 /// Returns the statements for the first start of a new data directory. They run before anybody can
 /// log in, and leave no account without a password.
-pub(super) fn first_statements(node: &Node) -> Vec<String> {
-    let mut statements = administrator(node);
-    statements.extend(others(node));
+pub(super) fn bootstrap_statements(node: &Node) -> Vec<String> {
+    let mut statements = admin_statements(node);
+    statements.extend(replication_and_user_statements(node));
     // These statements run with the defaults that the server was built with, not with its settings.
     let create = |name: &String| {
         format!("CREATE DATABASE IF NOT EXISTS {} COLLATE {COLLATION}", ident(name))

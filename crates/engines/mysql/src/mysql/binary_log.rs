@@ -4,9 +4,9 @@
 use super::create_select;
 use crate::{
     binlog::replay::has_memory_tables,
-    connect::{LONG, Session, admin},
+    connect::{LONG_TIMEOUT, Session, admin},
     login_file::LoginFile,
-    tools::{succeeded, tool},
+    tools::{require_success, tool},
 };
 use mainstay_drivers::{
     Result,
@@ -14,7 +14,7 @@ use mainstay_drivers::{
     files,
     runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
-use mainstay_engine_support::arg as text;
+use mainstay_engine_support::arg;
 use mainstay_model::{Error, ErrorCode};
 use std::{
     fs::File,
@@ -25,15 +25,15 @@ use std::{
 
 /// The directory of the binary logs in a backup. No database's directory has this name, because the
 /// server encodes `-` in file names.
-pub(super) const DIRECTORY: &str = "binary-log";
+pub(super) const BINLOG_DIR: &str = "binary-log";
 
-const DOING: &str = "reading the place of its binary log";
+const ACTION: &str = "reading the place of its binary log";
 
 /// Returns the name and size of the current binary log.
-async fn end(session: &mut Session) -> Result<(String, u64)> {
-    let status = session.named(DOING, "SHOW BINARY LOG STATUS").await?.unwrap_or_default();
-    let place = || Some((status.get("File")?.clone(), status.get("Position")?.parse().ok()?));
-    place().ok_or_else(|| {
+async fn current_end(session: &mut Session) -> Result<(String, u64)> {
+    let status = session.named_row(ACTION, "SHOW BINARY LOG STATUS").await?.unwrap_or_default();
+    let position = || Some((status.get("File")?.clone(), status.get("Position")?.parse().ok()?));
+    position().ok_or_else(|| {
         Error::failed(
             ErrorCode::NoPosition,
             "the server does not report the place of its binary log",
@@ -41,39 +41,39 @@ async fn end(session: &mut Session) -> Result<(String, u64)> {
     })
 }
 
-pub(super) async fn current(session: &mut Session) -> Result<String> {
-    Ok(end(session).await?.0)
+pub(super) async fn current_file(session: &mut Session) -> Result<String> {
+    Ok(current_end(session).await?.0)
 }
 
 /// Returns the binary logs from `first` on. The last one comes with its current size, because it is
 /// still growing.
-pub(super) async fn since(
+pub(super) async fn files_since(
     session: &mut Session,
     first: &str,
 ) -> Result<Vec<(String, Option<u64>)>> {
-    let (last, size) = end(session).await?;
+    let (last, size) = current_end(session).await?;
     let names = session
-        .rows(DOING, "SHOW BINARY LOGS")
+        .rows(ACTION, "SHOW BINARY LOGS")
         .await?
         .into_iter()
         .filter_map(|row| row.into_iter().next()?);
     let mut files: Vec<_> =
         names.skip_while(|name| name != first).map(|name| (name, None)).collect();
-    let end = files.iter().position(|(name, _)| *name == last);
-    let Some(end) = end else {
+    let last_index = files.iter().position(|(name, _)| *name == last);
+    let Some(last_index) = last_index else {
         return Err(Error::failed(
             ErrorCode::LogRemoved,
             format!("the binary log {first} was removed before the backup could read it"),
         ));
     };
-    files.truncate(end + 1);
-    files[end].1 = Some(size);
+    files.truncate(last_index + 1);
+    files[last_index].1 = Some(size);
     Ok(files)
 }
 
 /// Applies a backup's binary logs, if it has any, to the running isolated instance.
 pub(super) async fn replay(node: &Node) -> Result<()> {
-    apply(node, &files(&node.paths.data.join(DIRECTORY))?, None).await
+    apply(node, &sorted_files(&node.paths.data.join(BINLOG_DIR))?, None).await
 }
 
 /// Applies binary logs to the running isolated instance, the last one up to the offset `stop`. The
@@ -83,38 +83,47 @@ pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> R
         return Ok(());
     }
     let login = LoginFile::for_admin(node).await?;
-    let mut read = vec!["--no-defaults".to_string()];
-    if has_memory_tables(&mut admin(node).await?.patient()).await? {
-        read.push("--idempotent".into());
+    let mut reader_args = vec!["--no-defaults".to_string()];
+    if has_memory_tables(&mut admin(node).await?.with_long_timeout()).await? {
+        reader_args.push("--idempotent".into());
     }
-    read.extend(stop.map(|place| format!("--stop-position={place}")));
-    read.extend(logs.iter().map(|log| text(log)));
+    reader_args.extend(stop.map(|offset| format!("--stop-position={offset}")));
+    reader_args.extend(logs.iter().map(|log| arg(log)));
     // The largest rows make the largest statements.
-    let write = vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
+    let client_args =
+        vec![login.argument(), "--binary-mode".into(), "--max-allowed-packet=1G".into()];
     let (filter_input, tool_output) = io::pipe()?;
     let (client_input, filter_output) = io::pipe()?;
     let filtering =
         tokio::task::spawn_blocking(move || create_select::split(filter_input, filter_output));
     let input = Some(File::from(OwnedFd::from(client_input)));
     let output = Some(File::from(OwnedFd::from(tool_output)));
-    let reading = run(node, "mysqlbinlog", read, ToolStreams { input: None, output });
-    let writing = run(node, "mysql", write, ToolStreams { input, output: None });
+    let reading = run_tool(node, "mysqlbinlog", reader_args, ToolStreams { input: None, output });
+    let writing = run_tool(node, "mysql", client_args, ToolStreams { input, output: None });
     let (read, written) = tokio::join!(reading, writing);
     // The client's error comes first, because `mysqlbinlog` then only reports a broken pipe.
-    succeeded("mysql", node, written?)?;
-    succeeded("mysqlbinlog", node, read?)?;
+    require_success("mysql", node, written?)?;
+    require_success("mysqlbinlog", node, read?)?;
     Ok(filtering.await.map_err(Error::internal)??)
 }
 
 /// Runs a tool with a long timeout, because both tools wait for the server, and one statement may
 /// take long.
-async fn run(node: &Node, name: &str, args: Vec<String>, files: ToolStreams) -> Result<ToolOutput> {
+async fn run_tool(
+    node: &Node,
+    name: &str,
+    args: Vec<String>,
+    streams: ToolStreams,
+) -> Result<ToolOutput> {
     node.runtime
-        .exec_with_streams(ToolCommand { timeout: LONG, ..tool(node, name, args)? }, files)
+        .exec_with_streams(
+            ToolCommand { timeout: LONG_TIMEOUT, ..tool(node, name, args)? },
+            streams,
+        )
         .await
 }
 
-fn files(dir: &Path) -> Result<Vec<PathBuf>> {
+fn sorted_files(dir: &Path) -> Result<Vec<PathBuf>> {
     let entries = match files::read_dir(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(vec![]),
         entries => entries?,

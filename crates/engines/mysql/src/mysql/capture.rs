@@ -7,11 +7,11 @@
 //! already has.
 
 use super::{
-    binary_log::{self, DIRECTORY},
-    clone::{CloneSource, clone_to, remove_left_behind, scratch},
+    binary_log::{self, BINLOG_DIR},
+    clone::{CloneSource, clone_to, remove_leftovers, scratch_path},
     group::position,
-    status::status,
-    sums::{Crc32Reader, LIST, Sums},
+    status::replica_status,
+    sums::{CHECKSUM_LIST, Checksums, Crc32Reader},
 };
 use crate::{
     connect::{Session, admin},
@@ -37,14 +37,15 @@ use std::{
 use tokio::runtime::Handle;
 
 /// The directory of the clone's files in a backup.
-const DATA: &str = "data";
+const DATA_DIR: &str = "data";
 /// The directory of the files that are captured after the clone: the binary logs and the checksum
 /// list.
-const LATE: &str = "late";
+const LATE_DIR: &str = "late";
 
 /// Returns the path in a data directory for a path in a backup.
-pub(super) fn restored(captured: &Path) -> Option<&Path> {
-    let inside = captured.strip_prefix(DATA).or_else(|_| captured.strip_prefix(LATE)).ok()?;
+pub(super) fn restored_path(captured: &Path) -> Option<&Path> {
+    let inside =
+        captured.strip_prefix(DATA_DIR).or_else(|_| captured.strip_prefix(LATE_DIR)).ok()?;
     (inside != Path::new("")).then_some(inside)
 }
 
@@ -53,21 +54,22 @@ pub(super) async fn capture(
     gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
-    remove_left_behind(node).await?;
+    remove_leftovers(node).await?;
     let mut session = admin(node).await?;
-    let is_replica = node.plan.peers.is_none() && status(&mut session).await?.is_some();
+    let is_replica = node.plan.peers.is_none() && replica_status(&mut session).await?.is_some();
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
     // The clone has every transaction that was committed by now.
     let as_of = now();
     let start = position(node, &mut session).await?;
-    let log = if gate.is_some() { Some(binary_log::current(&mut session).await?) } else { None };
-    let before = counts::tables(&mut session).await?;
-    let scratch = Scratch(scratch(&node.paths.root));
+    let first_log =
+        if gate.is_some() { Some(binary_log::current_file(&mut session).await?) } else { None };
+    let tables_before = counts::tables(&mut session).await?;
+    let scratch = ScratchDir(scratch_path(&node.paths.root));
     progress.start_phase("copying the data on its host");
     clone_to(node, &CloneSource::Itself, &scratch.0, progress).await?;
     let stopped_at = Some(now());
-    let items = files_below(&scratch.0)?;
-    let facts = BackupMetadata {
+    let items = list_clone(&scratch.0)?;
+    let metadata = BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
         node: node.plan.name.clone(),
@@ -88,22 +90,22 @@ pub(super) async fn capture(
         gate,
         progress: progress.clone(),
         session,
-        facts,
-        before,
-        log,
+        facts: metadata,
+        tables_before,
+        first_log,
         bytes,
         items: items.into_iter(),
         phase: Phase::Data,
-        sums: Arc::default(),
-        keeper: None,
+        checksums: Arc::default(),
+        reflinker: None,
         _scratch: scratch,
     }))
 }
 
 /// A temporary directory that is deleted with its content on drop.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(e) = files::remove_dir_all(&self.0)
             && e.kind() != io::ErrorKind::NotFound
@@ -122,7 +124,7 @@ fn now() -> Time {
 
 /// A file or directory on this host, and its path in the backup.
 pub(super) struct CloneEntry {
-    pub from: PathBuf,
+    pub source: PathBuf,
     pub path: PathBuf,
     pub metadata: Metadata,
     /// How many bytes of it are captured.
@@ -132,27 +134,27 @@ pub(super) struct CloneEntry {
 }
 
 impl CloneEntry {
-    pub fn of(from: PathBuf, path: PathBuf) -> Result<CloneEntry> {
+    pub fn read(source: PathBuf, path: PathBuf) -> Result<CloneEntry> {
         let metadata =
-            files::metadata(&from).map_err(|e| Error::from(e).context(from.display()))?;
+            files::metadata(&source).map_err(|e| Error::from(e).context(source.display()))?;
         let size = if metadata.is_file() { metadata.len() } else { 0 };
-        Ok(CloneEntry { from, path, metadata, size, is_scratch: false })
+        Ok(CloneEntry { source, path, metadata, size, is_scratch: false })
     }
 }
 
 /// Lists a clone recursively, with each directory before its content.
-fn files_below(root: &Path) -> Result<Vec<CloneEntry>> {
-    let mut items = vec![CloneEntry::of(root.to_owned(), DATA.into())?];
+fn list_clone(root: &Path) -> Result<Vec<CloneEntry>> {
+    let mut items = vec![CloneEntry::read(root.to_owned(), DATA_DIR.into())?];
     let mut next = 0;
     while next < items.len() {
         if items[next].metadata.is_dir() {
-            let from = items[next].from.clone();
+            let source = items[next].source.clone();
             let path = items[next].path.clone();
-            for entry in files::read_dir(&from)? {
+            for entry in files::read_dir(&source)? {
                 let name = entry?.file_name();
                 items.push(CloneEntry {
                     is_scratch: true,
-                    ..CloneEntry::of(from.join(&name), path.join(&name))?
+                    ..CloneEntry::read(source.join(&name), path.join(&name))?
                 });
             }
         }
@@ -179,15 +181,15 @@ struct Capture {
     session: Session,
     facts: BackupMetadata,
     /// The table counts before the backup. They are exact only if they are the same afterwards.
-    before: Counts,
+    tables_before: Counts,
     /// The binary log that was current when the clone began. Only a group backup has it.
-    log: Option<String>,
+    first_log: Option<String>,
     bytes: u64,
     items: IntoIter<CloneEntry>,
     phase: Phase,
-    sums: Arc<Sums>,
-    keeper: Option<Arc<dyn Reflinker>>,
-    _scratch: Scratch,
+    checksums: Arc<Checksums>,
+    reflinker: Option<Arc<dyn Reflinker>>,
+    _scratch: ScratchDir,
 }
 
 impl SnapshotSource for Capture {
@@ -196,30 +198,30 @@ impl SnapshotSource for Capture {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        if self.phase != Phase::End || !self.sums.is_complete()? {
+        if self.phase != Phase::End || !self.checksums.is_complete()? {
             return Err(Error::internal("a backup was finished before its files were read"));
         }
-        let mut facts = self.facts.clone();
+        let mut metadata = self.facts.clone();
         let session = &mut self.session;
         let counted = async {
             Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?))
         };
-        let (after, rows) = self.handle.block_on(counted)?;
-        facts.memory_tables = self.handle.block_on(counts::memory_tables(session))?;
-        facts.estimates.extend(rows);
-        facts.estimates.extend(after.clone());
-        if after == self.before {
-            facts.exact = after;
+        let (tables_after, rows) = self.handle.block_on(counted)?;
+        metadata.memory_tables = self.handle.block_on(counts::memory_tables(session))?;
+        metadata.estimates.extend(rows);
+        metadata.estimates.extend(tables_after.clone());
+        if tables_after == self.tables_before {
+            metadata.exact = tables_after;
         }
-        Ok(facts)
+        Ok(metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
         Some(self.bytes)
     }
 
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.keeper = Some(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.reflinker = Some(reflinker);
     }
 }
 
@@ -234,7 +236,7 @@ impl Capture {
             if self.phase == Phase::End {
                 return Ok(None);
             }
-            while !self.sums.is_complete()? {
+            while !self.checksums.is_complete()? {
                 self.refuse_cancelled()?;
             }
             if self.phase == Phase::Late {
@@ -242,7 +244,7 @@ impl Capture {
                 return Ok(Some(self.checksum_list()));
             }
             self.phase = Phase::Late;
-            self.items = self.conclude()?.into_iter();
+            self.items = self.late_entries()?.into_iter();
         }
     }
 
@@ -257,7 +259,7 @@ impl Capture {
     }
 
     fn entry(&self, item: CloneEntry) -> Result<SourceEntry> {
-        let CloneEntry { from, path, metadata, size, is_scratch } = item;
+        let CloneEntry { source, path, metadata, size, is_scratch } = item;
         let mode = metadata.mode() & 0o7777;
         let mtime = modified(&metadata);
         if metadata.is_dir() {
@@ -266,20 +268,20 @@ impl Capture {
         if !metadata.is_file() {
             return Err(Error::failed(
                 ErrorCode::OddFile,
-                format!("{} is neither a file nor a directory", from.display()),
+                format!("{} is neither a file nor a directory", source.display()),
             ));
         }
         // The list has the path that the file gets in a restore.
-        let ticket = self.sums.register(restored(&path).unwrap_or(&path));
-        let keeper = self.keeper.clone();
+        let ticket = self.checksums.register(restored_path(&path).unwrap_or(&path));
+        let reflinker = self.reflinker.clone();
         let entry = path.clone();
         let open = move || -> io::Result<Box<dyn Read + Send>> {
-            let file = files::open(&from)?;
+            let file = files::open(&source)?;
             if is_scratch {
-                files::remove_file(&from)?;
+                files::remove_file(&source)?;
             }
-            let file = match keeper {
-                Some(keeper) => keeper.reflink(&entry, file, size),
+            let file = match reflinker {
+                Some(reflinker) => reflinker.reflink(&entry, file, size),
                 None => file,
             };
             Ok(Box::new(Crc32Reader::new(file, size, ticket)))
@@ -295,16 +297,16 @@ impl Capture {
 
     /// Returns the entries that follow the clone. In a group backup, it fixes the consistency point
     /// now, and adds the binary logs up to that point.
-    fn conclude(&mut self) -> Result<Vec<CloneEntry>> {
-        let mut items = vec![CloneEntry::of(self.node.paths.root.clone(), LATE.into())?];
-        let (Some(gate), Some(first)) = (&self.gate, &self.log) else { return Ok(items) };
+    fn late_entries(&mut self) -> Result<Vec<CloneEntry>> {
+        let mut items = vec![CloneEntry::read(self.node.paths.root.clone(), LATE_DIR.into())?];
+        let (Some(gate), Some(first)) = (&self.gate, &self.first_log) else { return Ok(items) };
         gate.wait_until_open()?;
         let as_of = now();
         let node = &self.node;
         let session = &mut self.session;
         let point = async {
             Ok::<_, Error>((
-                binary_log::since(session, first).await?,
+                binary_log::files_since(session, first).await?,
                 position(node, session).await?,
             ))
         };
@@ -314,10 +316,10 @@ impl Capture {
         self.facts.stopped_at = Some(now());
         self.facts.history = stop.history.clone();
         self.facts.stop = Some(stop);
-        let place = Path::new(LATE).join(DIRECTORY);
-        items.push(CloneEntry::of(self.node.paths.root.clone(), place.clone())?);
+        let log_dir = Path::new(LATE_DIR).join(BINLOG_DIR);
+        items.push(CloneEntry::read(self.node.paths.root.clone(), log_dir.clone())?);
         for (name, size) in logs {
-            let item = CloneEntry::of(self.node.paths.data.join(&name), place.join(&name))?;
+            let item = CloneEntry::read(self.node.paths.data.join(&name), log_dir.join(&name))?;
             let size = size.unwrap_or(item.size);
             items.push(CloneEntry { size, ..item });
         }
@@ -325,12 +327,17 @@ impl Capture {
     }
 
     fn checksum_list(&self) -> SourceEntry {
-        let list = self.sums.list().into_bytes();
+        let list = self.checksums.list().into_bytes();
         let size = Some(list.len() as u64);
         let open = Box::new(move || Ok(Box::new(Cursor::new(list)) as Box<dyn Read + Send>));
         let kind =
             SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing };
-        SourceEntry { path: Path::new(LATE).join(LIST), mode: 0o600, mtime: now(), kind }
+        SourceEntry {
+            path: Path::new(LATE_DIR).join(CHECKSUM_LIST),
+            mode: 0o600,
+            mtime: now(),
+            kind,
+        }
     }
 }
 
@@ -352,7 +359,7 @@ mod tests {
         for name in ["shop/a.ibd", "shop-2", "ibdata1"] {
             std::fs::write(dir.path().join(name), name).unwrap();
         }
-        let items = files_below(dir.path()).unwrap();
+        let items = list_clone(dir.path()).unwrap();
         let found: Vec<_> =
             items.iter().map(|i| (i.path.to_str().unwrap(), i.size, i.is_scratch)).collect();
         let expected = [

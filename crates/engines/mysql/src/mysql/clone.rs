@@ -5,7 +5,7 @@
 //! clone is killed. A clone has only InnoDB's rows, so a server with tables of another on-disk
 //! storage engine, such as MyISAM, is refused.
 
-use crate::connect::{Session, admin, ident, literal, peer, reading, server_error};
+use crate::connect::{Session, admin, ident, literal, peer, server_error, sql_error};
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
@@ -22,36 +22,38 @@ use std::{
 use tokio::{runtime::Handle, time::sleep};
 
 /// The server's errors while another clone is running.
-const BUSY: [u16; 2] = [3633, 3634];
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const BUSY_ERRORS: [u16; 2] = [3633, 3634];
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The space that a clone needs for logs, in addition to its tables.
-const LOGS: u64 = 128 << 20;
+const LOG_BYTES: u64 = 128 << 20;
 
-const SIZE: &str =
+const DATA_SIZE: &str =
     "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) FROM information_schema.INNODB_TABLESPACES";
 
 /// Selects the tables whose rows a clone would lack. MEMORY tables do not count, because a restart
 /// empties them too.
-const OTHERS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
+const NON_INNODB_TABLES: &str =
+    "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
  WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE NOT IN ('InnoDB', 'MEMORY', 'BLACKHOLE', 'FEDERATED')
    AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
  ORDER BY TABLE_SCHEMA, TABLE_NAME";
 /// The most tables that an error lists.
-const NAMED: usize = 10;
+const MAX_LISTED_TABLES: usize = 10;
 
-const SCRATCH: &str = "backup.";
+const SCRATCH_PREFIX: &str = "backup.";
 /// The prefix of this process's scratch directories. Any other is a leftover of an earlier process.
-static OWN: LazyLock<String> = LazyLock::new(|| format!("{SCRATCH}{:08x}.", rand::random::<u32>()));
+static PROCESS_PREFIX: LazyLock<String> =
+    LazyLock::new(|| format!("{SCRATCH_PREFIX}{:08x}.", rand::random::<u32>()));
 
 /// Returns a new path in a node's directory for a temporary clone.
-pub(super) fn scratch(root: &Path) -> PathBuf {
-    root.join(format!("{}{:08x}", *OWN, rand::random::<u32>()))
+pub(super) fn scratch_path(root: &Path) -> PathBuf {
+    root.join(format!("{}{:08x}", *PROCESS_PREFIX, rand::random::<u32>()))
 }
 
-pub(super) async fn remove_left_behind(node: &Node) -> Result<()> {
+pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
     for entry in files::read_dir(&node.paths.root)?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with(SCRATCH) && !name.starts_with(OWN.as_str()) {
+        if name.starts_with(SCRATCH_PREFIX) && !name.starts_with(PROCESS_PREFIX.as_str()) {
             remove_dir(&entry.path()).await?;
         }
     }
@@ -85,46 +87,53 @@ impl CloneSource {
 /// the servers' OS user.
 pub(super) async fn clone_to(
     node: &Node,
-    of: &CloneSource,
-    to: &Path,
+    source: &CloneSource,
+    destination: &Path,
     progress: &Progress,
 ) -> Result<()> {
-    let mut session = of.session(node).await?.patient();
-    refuse_others(&mut session).await?;
-    let size = session.one("reading the size of its data", SIZE).await?.parse().unwrap_or(0);
-    refuse_without_room(node, of.name(node), size).await?;
+    let mut session = source.session(node).await?.with_long_timeout();
+    require_only_innodb(&mut session).await?;
+    let size =
+        session.scalar("reading the size of its data", DATA_SIZE).await?.parse().unwrap_or(0);
+    require_free_space(node, source.name(node), size).await?;
     progress.set_total(size);
     tokio::select! {
-        copied = run(node, of, &mut session, to) => copied?,
-        () = watch(to, progress) => {
-            return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", of.name(node))));
+        copied = run_clone(node, source, &mut session, destination) => copied?,
+        () = watch(destination, progress) => {
+            return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", source.name(node))));
         }
     }
     // Such a table may have been created during the clone.
-    refuse_others(&mut session).await
+    require_only_innodb(&mut session).await
 }
 
 /// Runs the statement, and retries it while the server is busy with another clone.
-async fn run(node: &Node, of: &CloneSource, session: &mut Session, to: &Path) -> Result<()> {
-    const DOING: &str = "copying its data";
-    let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
+async fn run_clone(
+    node: &Node,
+    source: &CloneSource,
+    session: &mut Session,
+    destination: &Path,
+) -> Result<()> {
+    const ACTION: &str = "copying its data";
+    let id = session.scalar(ACTION, "SELECT CONNECTION_ID()").await?;
     let mut running = RunningClone {
         node: node.clone(),
-        of: of.clone(),
+        source: source.clone(),
         id,
         handle: Handle::current(),
         has_ended: false,
     };
-    let statement = format!("CLONE LOCAL DATA DIRECTORY = {}", literal(&to.to_string_lossy()));
+    let statement =
+        format!("CLONE LOCAL DATA DIRECTORY = {}", literal(&destination.to_string_lossy()));
     loop {
-        remove_dir(to).await?;
+        remove_dir(destination).await?;
         match session.try_rows(&statement).await {
-            Err(e) if server_error(&e).is_some_and(|(code, _)| BUSY.contains(&code)) => {
-                sleep(LOOK_EVERY).await
+            Err(e) if server_error(&e).is_some_and(|(code, _)| BUSY_ERRORS.contains(&code)) => {
+                sleep(POLL_INTERVAL).await
             }
-            done => {
+            result => {
                 running.has_ended = true;
-                return done.map(drop).map_err(|e| reading(of.name(node), DOING, &e));
+                return result.map(drop).map_err(|e| sql_error(source.name(node), ACTION, &e));
             }
         }
     }
@@ -133,7 +142,7 @@ async fn run(node: &Node, of: &CloneSource, session: &mut Session, to: &Path) ->
 /// Kills the clone if it is dropped before the clone has ended.
 struct RunningClone {
     node: Node,
-    of: CloneSource,
+    source: CloneSource,
     id: String,
     handle: Handle,
     has_ended: bool,
@@ -145,11 +154,11 @@ impl Drop for RunningClone {
             return;
         }
         let node = self.node.clone();
-        let of = self.of.clone();
+        let source = self.source.clone();
         let kill = format!("KILL {}", self.id);
         self.handle.spawn(async move {
             // If the server has stopped, the clone has ended too.
-            if let Ok(mut session) = of.session(&node).await {
+            if let Ok(mut session) = source.session(&node).await {
                 let _ = session.run("ending a copy of its data", &kill).await;
             }
         });
@@ -157,58 +166,58 @@ impl Drop for RunningClone {
 }
 
 /// Fails if a clone would lack the rows of a table.
-async fn refuse_others(session: &mut Session) -> Result<()> {
-    let found = session.rows("looking for tables that are not InnoDB's", OTHERS).await?;
-    let tables: Vec<[String; 3]> = found
+async fn require_only_innodb(session: &mut Session) -> Result<()> {
+    let rows = session.rows("looking for tables that are not InnoDB's", NON_INNODB_TABLES).await?;
+    let tables: Vec<[String; 3]> = rows
         .into_iter()
         .filter_map(|row| {
             row.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().try_into().ok()
         })
         .collect();
-    if tables.is_empty() { Ok(()) } else { Err(not_copied(&tables)) }
+    if tables.is_empty() { Ok(()) } else { Err(not_innodb_error(&tables)) }
 }
 
 /// Builds the error that names these tables (database, name and engine) and the statements that
 /// convert them.
-fn not_copied(tables: &[[String; 3]]) -> Error {
+fn not_innodb_error(tables: &[[String; 3]]) -> Error {
     let names: Vec<_> = tables
         .iter()
-        .take(NAMED)
+        .take(MAX_LISTED_TABLES)
         .map(|[database, name, engine]| format!("{database}.{name} ({engine})"))
         .collect();
-    let convert = tables.iter().take(NAMED).map(|[database, name, _]| {
+    let convert = tables.iter().take(MAX_LISTED_TABLES).map(|[database, name, _]| {
         format!("ALTER TABLE {}.{} ENGINE = InnoDB;", ident(database), ident(name))
     });
-    let more = if tables.len() > NAMED {
-        format!(" and {} more", tables.len() - NAMED)
+    let more = if tables.len() > MAX_LISTED_TABLES {
+        format!(" and {} more", tables.len() - MAX_LISTED_TABLES)
     } else {
         String::new()
     };
-    let sentence = format!(
+    let message = format!(
         "backups and replicas of MySQL have InnoDB tables only, and would lack {}{more}",
         names.join(", ")
     );
     Error::conflict(
         ErrorCode::NotInnodb,
-        format!("{sentence}; convert them: {}", convert.collect::<Vec<_>>().join(" ")),
+        format!("{message}; convert them: {}", convert.collect::<Vec<_>>().join(" ")),
     )
 }
 
-async fn refuse_without_room(node: &Node, name: &str, size: u64) -> Result<()> {
-    let needed = size.saturating_add(size / 10).saturating_add(LOGS);
+async fn require_free_space(node: &Node, name: &str, size: u64) -> Result<()> {
+    let needed = size.saturating_add(size / 10).saturating_add(LOG_BYTES);
     let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
     if free >= needed {
         return Ok(());
     }
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    let sentence = format!(
+    let message = format!(
         "the data of {name} is first copied on this host, which needs {} MiB, but {} has only {} MiB free; free {} MiB there",
         mib(needed),
         node.paths.root.display(),
         free >> 20,
         mib(needed - free)
     );
-    Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
+    Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message))
 }
 
 #[cfg(test)]
@@ -218,7 +227,7 @@ mod tests {
     #[test]
     fn tables_that_would_be_missing_are_named_with_what_converts_them() {
         let table = |name: &str| ["shop".to_string(), name.to_string(), "MyISAM".to_string()];
-        let error = not_copied(&[table("a"), table("b`c")]);
+        let error = not_innodb_error(&[table("a"), table("b`c")]);
         assert!(
             error.message.contains("would lack shop.a (MyISAM), shop.b`c (MyISAM);"),
             "{error:?}"
@@ -227,6 +236,6 @@ mod tests {
             "ALTER TABLE `shop`.`a` ENGINE = InnoDB; ALTER TABLE `shop`.`b``c` ENGINE = InnoDB;"
         ));
         let many: Vec<_> = (0..12).map(|n| table(&n.to_string())).collect();
-        assert!(not_copied(&many).message.contains(" and 2 more; convert"));
+        assert!(not_innodb_error(&many).message.contains(" and 2 more; convert"));
     }
 }

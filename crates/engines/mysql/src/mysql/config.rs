@@ -1,15 +1,15 @@
 //! A MySQL node's configuration files, at the same paths as MariaDB's.
 
 use super::{
-    accounts::administrator,
-    discover::{CLONE, plugins, share},
+    accounts::admin_statements,
+    discover::{CLONE_PLUGIN, plugin_dir, share_dir},
     group_config, parameters,
 };
 use crate::{
-    config::{administrator_file, certificate, main_file, slow_log, written},
+    config::{admin_init_file, certificate_file, main_file, render, slow_log_file},
     event_owners,
     names::socket,
-    parameters::{Line, chosen},
+    parameters::{ConfigLine, chosen_lines},
     role::file as role_file,
     start_limits,
     tools::{base_dir, environment},
@@ -18,26 +18,26 @@ use mainstay_drivers::{
     engine::{Exposure, Node, ServiceSpec},
     runtime::{FileSpec, InstanceSpec},
 };
-use mainstay_engine_support::{arg as text, private_file, stem};
+use mainstay_engine_support::{arg, private_file, stem};
 use std::time::Duration;
 
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
 
 pub(super) fn service(node: &Node) -> ServiceSpec {
-    let served = node.exposure == Exposure::Served;
+    let is_served = node.exposure == Exposure::Served;
     ServiceSpec {
         files: files(node),
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
-            slow_log_file: served.then(|| slow_log(node)),
+            slow_log_file: is_served.then(|| slow_log_file(node)),
             // A group member must first get the addresses of the others: see `group.rs`.
-            restarts: if served && node.plan.peers.is_none() { 5 } else { 0 },
+            restarts: if is_served && node.plan.peers.is_none() { 5 } else { 0 },
             lock_files: vec![socket(node).with_added_extension("lock")],
             ..node.instance_spec(
                 "mysqld",
-                vec![format!("--defaults-file={}", text(&main_file(node)))],
-                if served { "mysql.log" } else { "isolated.log" },
+                vec![format!("--defaults-file={}", arg(&main_file(node)))],
+                if is_served { "mysql.log" } else { "isolated.log" },
             )
         },
         ready_within: Duration::from_secs(60),
@@ -53,24 +53,27 @@ pub(super) fn files(node: &Node) -> Vec<FileSpec> {
             lines.extend(isolated_lines(node));
             // Whatever the accounts in a backup are, Mainstay can log in.
             let text =
-                administrator(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
-            files.push(private_file(administrator_file(node), text));
+                admin_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+            files.push(private_file(admin_init_file(node), text));
         }
     }
-    files.insert(0, private_file(main_file(node), written(&lines) + &group_config::include(node)));
+    files.insert(
+        0,
+        private_file(main_file(node), render(&lines) + &group_config::include_directive(node)),
+    );
     files
 }
 
 /// Returns the installation's paths, wherever it was unpacked, and the options whose defaults
 /// depend on the build.
-pub(super) fn places(node: &Node) -> Vec<Line> {
+pub(super) fn installation_lines(node: &Node) -> Vec<ConfigLine> {
     let base = base_dir(node);
-    let mut lines = vec![("basedir", text(&base))];
-    if let Some(share) = share(&base) {
-        lines.push(("lc_messages_dir", text(&share)));
-        lines.push(("character_sets_dir", text(&share.join("charsets"))));
+    let mut lines = vec![("basedir", arg(&base))];
+    if let Some(share) = share_dir(&base) {
+        lines.push(("lc_messages_dir", arg(&share)));
+        lines.push(("character_sets_dir", arg(&share.join("charsets"))));
     }
-    lines.extend(plugins(&base).map(|dir| ("plugin_dir", text(&dir))));
+    lines.extend(plugin_dir(&base).map(|dir| ("plugin_dir", arg(&dir))));
     // The default of some packages is a directory that only their installer creates.
     lines.push(("secure_file_priv", "NULL".into()));
     lines.push(("mysqlx", "OFF".into()));
@@ -81,15 +84,15 @@ pub(super) fn places(node: &Node) -> Vec<Line> {
     lines
 }
 
-fn common_lines(node: &Node) -> Vec<Line> {
-    let mut lines = places(node);
+fn common_lines(node: &Node) -> Vec<ConfigLine> {
+    let mut lines = installation_lines(node);
     lines.extend([
-        ("datadir", text(&node.paths.data)),
-        ("tmpdir", text(&node.paths.run)),
-        ("socket", text(&socket(node))),
-        ("pid_file", text(&node.paths.run.join(format!("{}.pid", stem(node))))),
-        ("ssl_cert", text(&certificate(node))),
-        ("ssl_key", text(&certificate(node))),
+        ("datadir", arg(&node.paths.data)),
+        ("tmpdir", arg(&node.paths.run)),
+        ("socket", arg(&socket(node))),
+        ("pid_file", arg(&node.paths.run.join(format!("{}.pid", stem(node))))),
+        ("ssl_cert", arg(&certificate_file(node))),
+        ("ssl_key", arg(&certificate_file(node))),
         ("skip_name_resolve", "ON".into()),
         ("gtid_mode", "ON".into()),
         ("enforce_gtid_consistency", "ON".into()),
@@ -99,14 +102,14 @@ fn common_lines(node: &Node) -> Vec<Line> {
     lines
 }
 
-fn served_lines(node: &Node) -> Vec<Line> {
-    let mut lines: Vec<Line> = vec![
+fn served_lines(node: &Node) -> Vec<ConfigLine> {
+    let mut lines: Vec<ConfigLine> = vec![
         ("bind_address", node.plan.address.to_string()),
         ("port", node.plan.port.to_string()),
-        ("plugin_load_add", CLONE.into()),
+        ("plugin_load_add", CLONE_PLUGIN.into()),
         // The ID is the same at each start, and differs between the nodes of a cluster.
         ("server_id", crc32c::crc32c(node.plan.id.as_str().as_bytes()).max(2).to_string()),
-        ("init_file", text(&role_file(&node.paths.data))),
+        ("init_file", arg(&role_file(&node.paths.data))),
         ("read_only", "ON".into()),
         ("log_bin", "binlog".into()),
         ("relay_log", "relay".into()),
@@ -121,9 +124,9 @@ fn served_lines(node: &Node) -> Vec<Line> {
         // The primary lists its replicas by these values.
         ("report_host", node.plan.name.clone()),
         ("report_port", node.plan.port.to_string()),
-        ("slow_query_log_file", text(&slow_log(node))),
+        ("slow_query_log_file", arg(&slow_log_file(node))),
     ];
-    let chosen = chosen(parameters::rows(), &node.plan.settings);
+    let chosen = chosen_lines(parameters::rows(), &node.plan.settings);
     if let Some((_, size)) = chosen.iter().find(|(name, _)| *name == BUFFER_POOL) {
         // Otherwise the server rounds the size up to a multiple of these two.
         lines.extend([
@@ -131,15 +134,17 @@ fn served_lines(node: &Node) -> Vec<Line> {
             ("innodb_buffer_pool_chunk_size", size.clone()),
         ]);
     }
-    lines.extend(chosen.into_iter().filter_map(|line| crate::zone_setting::for_file(node, line)));
+    lines.extend(
+        chosen.into_iter().filter_map(|line| crate::zone_setting::to_config_line(node, line)),
+    );
     lines.extend(start_limits::lines(node));
     lines.extend(group_config::lines(node));
-    lines.extend(event_owners::line(node));
+    lines.extend(event_owners::config_line(node));
     lines
 }
 
 /// An isolated instance has no network, binary log, replication or events.
-fn isolated_lines(node: &Node) -> Vec<Line> {
+fn isolated_lines(node: &Node) -> Vec<ConfigLine> {
     vec![
         ("skip_networking", "ON".into()),
         ("skip_log_bin", "ON".into()),
@@ -151,6 +156,6 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
         // A binary log does not say that a session turned these off to create a table.
         ("innodb_strict_mode", "OFF".into()),
         ("restrict_fk_on_non_standard_key", "OFF".into()),
-        ("init_file", text(&administrator_file(node))),
+        ("init_file", arg(&admin_init_file(node))),
     ]
 }

@@ -7,48 +7,49 @@
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
-const GTID: &[u8] = b"SET @@SESSION.GTID_NEXT= '";
-const END: &[u8] = b"/*!*/;\n";
+const GTID_PREFIX: &[u8] = b"SET @@SESSION.GTID_NEXT= '";
+const STATEMENT_END: &[u8] = b"/*!*/;\n";
 const BEGIN: &[u8] = b"\nBEGIN\n/*!*/;\n";
-const CREATED: &[u8] = b" START TRANSACTION\n/*!*/;\n";
-const BUFFER: usize = 1 << 16;
+const CREATE_END: &[u8] = b" START TRANSACTION\n/*!*/;\n";
+const BUFFER_BYTES: usize = 1 << 16;
 
 /// Copies the output of `mysqlbinlog`, and splits each `CREATE TABLE … SELECT`.
-pub(super) fn split(from: impl Read, to: impl Write) -> io::Result<()> {
-    let mut from = BufReader::with_capacity(BUFFER, from);
-    let mut to = BufWriter::with_capacity(BUFFER, to);
+pub(super) fn split(input: impl Read, output: impl Write) -> io::Result<()> {
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
     // A transaction is held back from its GTID up to its first rows.
     let mut head = vec![];
     let mut line = vec![];
-    while from.read_until(b'\n', &mut line)? > 0 {
-        if line.starts_with(GTID) || line.starts_with(b"BINLOG '") {
-            to.write_all(&head)?;
+    while input.read_until(b'\n', &mut line)? > 0 {
+        if line.starts_with(GTID_PREFIX) || line.starts_with(b"BINLOG '") {
+            output.write_all(&head)?;
             head.clear();
         }
-        if head.is_empty() && !line.starts_with(GTID) {
-            to.write_all(&line)?;
+        if head.is_empty() && !line.starts_with(GTID_PREFIX) {
+            output.write_all(&line)?;
         } else {
             head.extend_from_slice(&line);
         }
-        if line == END
-            && let Some(two) = in_two(&head)
+        if line == STATEMENT_END
+            && let Some(rewritten) = split_transaction(&head)
         {
-            to.write_all(&two)?;
+            output.write_all(&rewritten)?;
             head.clear();
         }
         line.clear();
     }
-    to.write_all(&head)?;
-    to.flush()
+    output.write_all(&head)?;
+    output.flush()
 }
 
 /// Rewrites the start of such a transaction, so that the table is created first and a new
 /// transaction begins for the rows. `None` for any other transaction.
-fn in_two(head: &[u8]) -> Option<Vec<u8>> {
-    let head = head.strip_suffix(CREATED)?;
+fn split_transaction(head: &[u8]) -> Option<Vec<u8>> {
+    let head = head.strip_suffix(CREATE_END)?;
     let begin = head.windows(BEGIN.len()).position(|window| window == BEGIN)?;
-    let gtid =
-        String::from_utf8_lossy(head.strip_prefix(GTID)?.split(|byte| *byte == b'\'').next()?);
+    let gtid = String::from_utf8_lossy(
+        head.strip_prefix(GTID_PREFIX)?.split(|byte| *byte == b'\'').next()?,
+    );
     let before =
         format!("SET @mainstay_has = GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)/*!*/;\n");
     let after = format!(

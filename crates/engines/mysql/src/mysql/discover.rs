@@ -6,26 +6,26 @@ use std::path::{Path, PathBuf};
 
 pub(super) const MYSQL: Server = Server {
     program: "mysqld",
-    has_backup: |base| plugins(base).is_some(),
+    has_backup: |base| plugin_dir(base).is_some(),
     version: parse_version,
     oldest: [8, 4, 0],
 };
 
-pub(super) const CLONE: &str = "mysql_clone.so";
+pub(super) const CLONE_PLUGIN: &str = "mysql_clone.so";
 
 /// Finds an installation's plugin directory, in the layouts of Debian, Red Hat and mysql.com.
-pub(crate) fn plugins(base: &Path) -> Option<PathBuf> {
-    with(CLONE, base, ["lib/mysql/plugin", "lib64/mysql/plugin", "lib/plugin"])
+pub(crate) fn plugin_dir(base: &Path) -> Option<PathBuf> {
+    find_dir_with(CLONE_PLUGIN, base, ["lib/mysql/plugin", "lib64/mysql/plugin", "lib/plugin"])
 }
 
 /// Finds the directory with an installation's error messages and character sets.
-pub(super) fn share(base: &Path) -> Option<PathBuf> {
-    with("charsets", base, ["share/mysql", "share/mysql-8.4", "share"])
+pub(super) fn share_dir(base: &Path) -> Option<PathBuf> {
+    find_dir_with("charsets", base, ["share/mysql", "share/mysql-8.4", "share"])
 }
 
 /// Returns the first of `dirs` below `base` that contains `name`.
-fn with(name: &str, base: &Path, places: [&str; 3]) -> Option<PathBuf> {
-    places.iter().map(|place| base.join(place)).find(|dir| host_files::exists(dir.join(name)))
+fn find_dir_with(name: &str, base: &Path, dirs: [&str; 3]) -> Option<PathBuf> {
+    dirs.iter().map(|dir| base.join(dir)).find(|dir| host_files::exists(dir.join(name)))
 }
 
 /// Turns `mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))` into `9.7.4`. Returns `None` for

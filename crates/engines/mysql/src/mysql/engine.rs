@@ -5,7 +5,7 @@ use super::{
     MySql, NAME,
     accounts::ensure_all,
     capture, config, discover, group, login_cache, parameters, replicate, role, shutdown,
-    status::{source, status},
+    status::{replica_status, source_address},
 };
 use crate::{
     MariaDb, config as shared,
@@ -13,8 +13,8 @@ use crate::{
     defaults,
     dialect::{OTHER_PARAMETERS, TLS_URL, UNVERIFIED_TLS_URL, WIRE},
     event_owners,
-    parameters::all,
-    role::knows,
+    parameters::describe,
+    role::has_password,
     sizing, text_settings,
 };
 use async_trait::async_trait;
@@ -88,10 +88,10 @@ impl Engine for MySql {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        shutdown::call_off(node).await?;
-        event_owners::started(node).await?;
-        role::started(node).await?;
-        group::started(node).await?;
+        shutdown::cancel(node).await?;
+        event_owners::after_start(node).await?;
+        role::after_start(node).await?;
+        group::after_start(node).await?;
         defaults::try_to_ensure(node).await;
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Engine for MySql {
 #[async_trait]
 impl SettingsManager for MySql {
     fn parameters(&self, _version: &str) -> Vec<Parameter> {
-        all(parameters::rows())
+        describe(parameters::rows())
     }
 
     fn resource_needs(
@@ -139,11 +139,11 @@ impl SettingsManager for MySql {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        sizing::needs(&parameters::LOG, &all(parameters::rows()), settings)
+        sizing::resource_needs(&parameters::REDO_LOG, &describe(parameters::rows()), settings)
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
-        sizing::recommended(&parameters::LOG, &all(parameters::rows()), share)
+        sizing::recommended(&parameters::REDO_LOG, &describe(parameters::rows()), share)
     }
 
     fn validate(&self, settings: &BTreeMap<String, String>) -> Result<()> {
@@ -155,7 +155,7 @@ impl SettingsManager for MySql {
     }
 
     async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        shared::settings(node).await
+        shared::current_settings(node).await
     }
 }
 
@@ -220,15 +220,15 @@ impl AccountManager for MySql {
         let mut session = admin(node).await?;
         if node.exposure == Exposure::Served
             && node.plan.peers.is_none()
-            && let Some(status) = status(&mut session).await?
+            && let Some(status) = replica_status(&mut session).await?
         {
             let password = &node.plan.accounts.replication;
             let Some((address, port)) =
-                source(&status).filter(|_| !knows(&node.paths.data, password))
+                source_address(&status).filter(|_| !has_password(&node.paths.data, password))
             else {
                 return Ok(());
             };
-            return role::log_in_anew(node, &mut session, address, port).await;
+            return role::update_replication_password(node, &mut session, address, port).await;
         }
         ensure_all(node, &mut session).await?;
         login_cache::fill(node).await;

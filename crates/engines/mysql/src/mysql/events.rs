@@ -1,22 +1,22 @@
 //! Parses a MySQL binary log: its transactions, and the GTID set of all earlier logs, with which
 //! the file begins.
 
-use crate::binlog::walk::{Event, START, long, walk};
+use crate::binlog::walk::{Event, FIRST_EVENT_OFFSET, read_u64, walk};
 use mainstay_drivers::Result;
 use mainstay_model::{Error, Time};
 use std::{io, path::Path};
 
 /// The type of the event with the GTID set of all earlier logs.
-pub(super) const PREVIOUS: u8 = 35;
+pub(super) const PREVIOUS_GTIDS: u8 = 35;
 /// The type of the event that begins a transaction. A tagged GTID, which only administrators can
 /// assign, has another type.
 pub(super) const GTID: u8 = 33;
 /// This bit of the immediate commit time says that the original commit time follows.
-const ELSEWHERE: u64 = 1 << 55;
+const HAS_ORIGINAL_TIME: u64 = 1 << 55;
 
 pub(super) struct Transaction {
     /// The offset in the file.
-    pub at: u64,
+    pub offset: u64,
     /// The commit time on the server where the transaction originated.
     pub committed: Time,
     pub server: [u8; 16],
@@ -25,7 +25,7 @@ pub(super) struct Transaction {
 
 impl Transaction {
     pub fn gtid(&self) -> String {
-        format!("{}:{}", uuid(&self.server), self.number)
+        format!("{}:{}", format_uuid(&self.server), self.number)
     }
 }
 
@@ -40,43 +40,43 @@ pub(super) struct Events {
 /// Reads the events between two offsets.
 pub(super) fn read(log: &Path, from: u64, to: u64) -> Result<Events> {
     let mut events = Events::default();
-    let noted = walk(log, (from, to), &[GTID, PREVIOUS], |event| {
+    let walked = walk(log, (from, to), &[GTID, PREVIOUS_GTIDS], |event| {
         match event.kind {
-            PREVIOUS => events.before = Some(set(event.body)?),
-            GTID => events.transactions.extend(transaction(&event)),
+            PREVIOUS_GTIDS => events.before = Some(decode_gtid_set(event.body)?),
+            GTID => events.transactions.extend(parse_transaction(&event)),
             _ => {}
         }
         Ok(true)
     });
-    noted.map(|()| events).map_err(unread(log))
+    walked.map(|()| events).map_err(read_error(log))
 }
 
 /// Returns the GTID set of all logs before this one.
-pub(super) fn before(log: &Path) -> Result<String> {
+pub(super) fn previous_gtids(log: &Path) -> Result<String> {
     let mut before = None;
-    let noted = walk(log, (START, u64::MAX), &[PREVIOUS], |event| {
-        if event.kind == PREVIOUS {
-            before = Some(set(event.body)?);
+    let walked = walk(log, (FIRST_EVENT_OFFSET, u64::MAX), &[PREVIOUS_GTIDS], |event| {
+        if event.kind == PREVIOUS_GTIDS {
+            before = Some(decode_gtid_set(event.body)?);
         }
         Ok(before.is_none())
     });
-    noted.map(|()| before.unwrap_or_default()).map_err(unread(log))
+    walked.map(|()| before.unwrap_or_default()).map_err(read_error(log))
 }
 
-fn unread(log: &Path) -> impl Fn(io::Error) -> Error {
+fn read_error(log: &Path) -> impl Fn(io::Error) -> Error {
     move |e| Error::from(e).context(format!("reading the binary log {}", log.display()))
 }
 
 /// Parses a GTID event: flags, the server's UUID, the number, two logical timestamps, and the
 /// commit time as 7 bytes of microseconds.
-fn transaction(event: &Event<'_>) -> Option<Transaction> {
-    let time = |at: usize| {
+fn parse_transaction(event: &Event<'_>) -> Option<Transaction> {
+    let time = |offset: usize| {
         let mut bytes = [0; 8];
-        bytes[..7].copy_from_slice(event.body.get(at..at + 7)?);
+        bytes[..7].copy_from_slice(event.body.get(offset..offset + 7)?);
         Some(u64::from_le_bytes(bytes))
     };
     let committed = match time(42)? {
-        here if here & ELSEWHERE == 0 => here,
+        immediate if immediate & HAS_ORIGINAL_TIME == 0 => immediate,
         _ => time(49)?,
     };
     let committed = match i64::try_from(committed) {
@@ -85,41 +85,41 @@ fn transaction(event: &Event<'_>) -> Option<Transaction> {
         _ => Time(0).plus_seconds(event.second.into()),
     };
     Some(Transaction {
-        at: event.at,
+        offset: event.offset,
         committed,
         server: *event.body.get(1..17)?.first_chunk()?,
-        number: long(event.body.get(17..25)?),
+        number: read_u64(event.body.get(17..25)?),
     })
 }
 
 /// Decodes a binary GTID set into the server's notation: `UUID:1-5:7-7,…`.
-pub(super) fn set(bytes: &[u8]) -> io::Result<String> {
-    let cut = || {
+pub(super) fn decode_gtid_set(bytes: &[u8]) -> io::Result<String> {
+    let truncated = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
             "the set of earlier transactions is not readable",
         )
     };
-    let number = |at: usize| bytes.get(at..at + 8).map(long);
-    let servers = number(0).filter(|count| *count < 1 << 32).ok_or_else(cut)?;
-    let mut at = 8;
-    let mut all = vec![];
+    let number = |offset: usize| bytes.get(offset..offset + 8).map(read_u64);
+    let servers = number(0).filter(|count| *count < 1 << 32).ok_or_else(truncated)?;
+    let mut offset = 8;
+    let mut members = vec![];
     for _ in 0..servers {
-        let mut one = uuid(bytes.get(at..at + 16).ok_or_else(cut)?);
-        let ranges = number(at + 16).ok_or_else(cut)?;
-        at += 24;
+        let mut member = format_uuid(bytes.get(offset..offset + 16).ok_or_else(truncated)?);
+        let ranges = number(offset + 16).ok_or_else(truncated)?;
+        offset += 24;
         for _ in 0..ranges {
-            let (from, end) = number(at).zip(number(at + 8)).ok_or_else(cut)?;
-            one += &format!(":{from}-{}", end.saturating_sub(1));
-            at += 16;
+            let (from, end) = number(offset).zip(number(offset + 8)).ok_or_else(truncated)?;
+            member += &format!(":{from}-{}", end.saturating_sub(1));
+            offset += 16;
         }
-        all.push(one);
+        members.push(member);
     }
-    Ok(all.join(","))
+    Ok(members.join(","))
 }
 
 /// Formats 16 bytes as a UUID.
-pub(super) fn uuid(bytes: &[u8]) -> String {
+pub(super) fn format_uuid(bytes: &[u8]) -> String {
     let digits = hex::encode(bytes);
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
@@ -128,7 +128,7 @@ pub(super) fn uuid(bytes: &[u8]) -> String {
 #[cfg(test)]
 pub(super) mod written {
     use super::*;
-    use crate::binlog::walk::written as event;
+    use crate::binlog::walk::encode_event as event;
 
     pub fn numbers(numbers: &[u64]) -> Vec<u8> {
         numbers.iter().flat_map(|n| n.to_le_bytes()).collect()
@@ -142,7 +142,7 @@ pub(super) mod written {
         let mut all = [
             b"\xfebin".to_vec(),
             event(15, 0, 1, &[7; 80]),
-            event(PREVIOUS, 0, 1, &[set, vec![0; 4]].concat()),
+            event(PREVIOUS_GTIDS, 0, 1, &[set, vec![0; 4]].concat()),
         ]
         .concat();
         for number in before + 1..=before + count {
@@ -167,29 +167,30 @@ mod tests {
         let path = dir.path().join("binlog.000001");
         let bytes = log(0xab, 4, 3);
         std::fs::write(&path, &bytes).unwrap();
-        let found = read(&path, START, bytes.len() as u64).unwrap();
+        let found = read(&path, FIRST_EVENT_OFFSET, bytes.len() as u64).unwrap();
         let server = "abababab-abab-abab-abab-abababababab";
         assert_eq!(
-            (before(&path).unwrap(), found.before.unwrap()),
+            (previous_gtids(&path).unwrap(), found.before.unwrap()),
             (format!("{server}:1-4"), format!("{server}:1-4"))
         );
         let seen: Vec<_> = found.transactions.iter().map(|t| (t.gtid(), t.committed)).collect();
         assert_eq!(seen, [5, 6, 7].map(|n| (format!("{server}:{n}"), Time(0).plus_seconds(n))));
-        let rest = read(&path, found.transactions[1].at, bytes.len() as u64 - 1).unwrap();
+        let rest = read(&path, found.transactions[1].offset, bytes.len() as u64 - 1).unwrap();
         assert_eq!(
             (rest.before, rest.transactions.len()),
             (None, 2),
             "a crash has cut the last event off, but not its beginning"
         );
-        assert!(set(&[1, 0, 0]).is_err());
+        assert!(decode_gtid_set(&[1, 0, 0]).is_err());
     }
 
     #[test]
     fn a_transaction_of_another_server_was_committed_there() {
         let time = |micros: u64| micros.to_le_bytes()[..7].to_vec();
-        let body = [vec![0; 42], time(9_000_000 | ELSEWHERE), time(3_000_000), vec![0; 8]].concat();
-        let event = |body| Event { at: 4, second: 5, kind: GTID, server: 1, body };
-        assert_eq!(transaction(&event(&body)).unwrap().committed, Time(0).plus_seconds(3));
-        assert_eq!(transaction(&event(&[0; 60])).unwrap().committed, Time(0).plus_seconds(5));
+        let body = [vec![0; 42], time(9_000_000 | HAS_ORIGINAL_TIME), time(3_000_000), vec![0; 8]]
+            .concat();
+        let event = |body| Event { offset: 4, second: 5, kind: GTID, server: 1, body };
+        assert_eq!(parse_transaction(&event(&body)).unwrap().committed, Time(0).plus_seconds(3));
+        assert_eq!(parse_transaction(&event(&[0; 60])).unwrap().committed, Time(0).plus_seconds(5));
     }
 }

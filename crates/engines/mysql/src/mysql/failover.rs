@@ -2,14 +2,14 @@
 
 use super::{
     MySql, disk_state, gtid, login_cache,
-    role::{follow_later, refuse_other_history, replica_of, take},
-    status::status,
+    role::{assume, follow_later, refuse_errant_transactions, replica_of},
+    status::replica_status,
 };
 use crate::{
     MariaDb,
-    connect::{Named, Session, admin, admin_if_running, literal},
+    connect::{NamedRow, Session, admin, admin_if_running, literal},
     events,
-    failover::{LOOK_EVERY, STILL, refuse_writes},
+    failover::{APPLY_STALL_TIMEOUT, POLL_INTERVAL, refuse_writes},
     role::{Role, is_replica},
 };
 use async_trait::async_trait;
@@ -23,17 +23,18 @@ use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::time::Duration;
 
 /// Selects the scheduled events that MySQL disabled on a replica.
-pub(crate) const ASLEEP: &str =
+pub(crate) const DISABLED_ON_REPLICA: &str =
     "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, COLLATION_CONNECTION FROM information_schema.EVENTS
  WHERE STATUS IN ('REPLICA_SIDE_DISABLED', 'SLAVESIDE_DISABLED')";
 
 /// Selects the server's UUID and its executed GTID set.
-pub(super) const HELD: &str = "SELECT @@server_uuid AS server, @@GLOBAL.gtid_executed AS held";
+pub(super) const SELECT_EXECUTED: &str =
+    "SELECT @@server_uuid AS server, @@GLOBAL.gtid_executed AS held";
 
 #[async_trait]
 impl FailoverControl for MySql {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        position(&mut admin(node).await?).await
+        current_position(&mut admin(node).await?).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
@@ -41,22 +42,22 @@ impl FailoverControl for MySql {
     }
 
     fn missing_bytes(&self, end: &WalEnd, replica: &WalPosition) -> u64 {
-        disk_state::lacks(end, replica)
+        disk_state::missing_bytes(end, replica)
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin(node).await?;
-        if status(&mut session).await?.is_some() {
-            let sentence = format!(
+        if replica_status(&mut session).await?.is_some() {
+            let message = format!(
                 "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
+            return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
         refuse_writes(node, &mut session).await?;
         // The position is read after writes have stopped, so that it includes every acknowledged
         // write.
-        Ok(WritesStopped { position: position(&mut session).await?, stopped: false })
+        Ok(WritesStopped { position: current_position(&mut session).await?, stopped: false })
     }
 
     async fn resume_writes(&self, node: &Node) -> Result<()> {
@@ -69,35 +70,35 @@ impl FailoverControl for MySql {
         wanted: &WalPosition,
         timeout: Duration,
     ) -> Result<()> {
-        let mut wait = Wait::new(timeout, LOOK_EVERY);
+        let mut wait = Wait::new(timeout, POLL_INTERVAL);
         let mut session = admin(node).await?;
-        let lacking = format!(
+        let query = format!(
             "SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed) AS lacking, @@GLOBAL.gtid_executed AS held",
             literal(&wanted.text)
         );
         loop {
-            let found = session.named("reading its position", &lacking).await?.unwrap_or_default();
-            let text = |key: &str| found.get(key).map(String::as_str).unwrap_or_default();
-            let missing = gtid::missing(text("lacking"), text("held"), wanted);
+            let row = session.named_row("reading its position", &query).await?.unwrap_or_default();
+            let field = |key: &str| row.get(key).map(String::as_str).unwrap_or_default();
+            let missing = gtid::missing_bytes(field("lacking"), field("held"), wanted);
             if missing == 0 {
                 return Ok(());
             }
-            if status(&mut session).await?.is_none() {
-                let sentence = format!(
+            if replica_status(&mut session).await?.is_none() {
+                let message = format!(
                     "{} does not have the writes up to {} and does not follow any more",
                     node.plan.name, wanted.text
                 );
                 return Err(Error::conflict(
                     ErrorCode::OtherHistory,
-                    format!("{sentence}; rebuild it"),
+                    format!("{message}; rebuild it"),
                 ));
             }
             if !wait.tick().await {
-                let sentence = format!(
+                let message = format!(
                     "{} is still missing about {missing} bytes up to {}",
                     node.plan.name, wanted.text
                 );
-                return Err(Error::timed_out(format!("{sentence} after {timeout:?}"))
+                return Err(Error::timed_out(format!("{message} after {timeout:?}"))
                     .with_code(ErrorCode::ReplicaBehind));
             }
         }
@@ -105,19 +106,20 @@ impl FailoverControl for MySql {
 
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
         let mut session = admin(node).await?;
-        let is_primary =
-            status(&mut session).await?.is_none() && is_replica(&node.paths.data) == Some(false);
-        if is_primary && session.one("reading its role", "SELECT @@GLOBAL.read_only").await? == "0"
+        let is_primary = replica_status(&mut session).await?.is_none()
+            && is_replica(&node.paths.data) == Some(false);
+        if is_primary
+            && session.scalar("reading its role", "SELECT @@GLOBAL.read_only").await? == "0"
         {
-            return events::wake_all(&mut session, ASLEEP).await;
+            return events::enable_selected(&mut session, DISABLED_ON_REPLICA).await;
         }
         session.run("stopping replication", "STOP REPLICA IO_THREAD").await?;
-        apply_all(node, &mut session).await?;
+        apply_relay_log(node, &mut session).await?;
         session.run("stopping replication", "STOP REPLICA").await?;
-        take(node, &mut session, "becoming primary", &Role::Primary).await?;
+        assume(node, &mut session, "becoming primary", &Role::Primary).await?;
         // The last changes that it applied may have altered an account.
         login_cache::fill(node).await;
-        events::wake_all(&mut session, ASLEEP).await
+        events::enable_selected(&mut session, DISABLED_ON_REPLICA).await
     }
 
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
@@ -130,54 +132,55 @@ impl FailoverControl for MySql {
         // a primary again.
         follow_later(node, &node.paths.data, &role).await?;
         session.run("stopping replication", "STOP REPLICA").await?;
-        refuse_other_history(node, &mut session, upstream.address, upstream.port).await?;
-        take(node, &mut session, "following its primary", &role).await
+        refuse_errant_transactions(node, &mut session, upstream.address, upstream.port).await?;
+        assume(node, &mut session, "following its primary", &role).await
     }
 }
 
-pub(super) async fn position(session: &mut Session) -> Result<WalPosition> {
-    let following = status(session).await?;
-    let held = session.named("reading its position", HELD).await?.unwrap_or_default();
-    Ok(position_of(&held, following.as_ref()))
+pub(super) async fn current_position(session: &mut Session) -> Result<WalPosition> {
+    let replica_row = replica_status(session).await?;
+    let executed =
+        session.named_row("reading its position", SELECT_EXECUTED).await?.unwrap_or_default();
+    Ok(parse_position(&executed, replica_row.as_ref()))
 }
 
 /// Builds the position from a row of [`SELECT_EXECUTED`]. A replica that has not reached its
 /// primary yet does not know the primary's UUID, so its position compares with no other.
-pub(super) fn position_of(held: &Named, following: Option<&Named>) -> WalPosition {
-    let text = |from: &Named, key: &str| from.get(key).cloned().unwrap_or_default();
-    let primary =
-        following.map_or_else(|| text(held, "server"), |status| text(status, "Master_UUID"));
-    gtid::position(&text(held, "held"), &primary)
+pub(super) fn parse_position(executed: &NamedRow, replica_row: Option<&NamedRow>) -> WalPosition {
+    let field = |row: &NamedRow, key: &str| row.get(key).cloned().unwrap_or_default();
+    let primary = replica_row
+        .map_or_else(|| field(executed, "server"), |status| field(status, "Master_UUID"));
+    gtid::position(&field(executed, "held"), &primary)
 }
 
 /// Waits until the replica has applied its relay log.
-async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
-    let mut last = None;
-    let mut wait = Wait::new(STILL, LOOK_EVERY);
-    while let Some(status) = status(session).await? {
-        let text = |key: &str| status.get(key).cloned().unwrap_or_default();
-        let lacking = format!(
+async fn apply_relay_log(node: &Node, session: &mut Session) -> Result<()> {
+    let mut last_unapplied = None;
+    let mut wait = Wait::new(APPLY_STALL_TIMEOUT, POLL_INTERVAL);
+    while let Some(status) = replica_status(session).await? {
+        let field = |key: &str| status.get(key).cloned().unwrap_or_default();
+        let query = format!(
             "SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)",
-            literal(&text("Retrieved_Gtid_Set"))
+            literal(&field("Retrieved_Gtid_Set"))
         );
-        let lacking = session.one("reading its position", &lacking).await?;
-        if lacking.is_empty() {
+        let unapplied = session.scalar("reading its position", &query).await?;
+        if unapplied.is_empty() {
             break;
         }
-        if last.as_ref() != Some(&lacking) {
-            last = Some(lacking);
+        if last_unapplied.as_ref() != Some(&unapplied) {
+            last_unapplied = Some(unapplied);
             wait.reset();
         }
-        if text("Slave_SQL_Running") != "Yes" || !wait.tick().await {
-            let why = text("Last_SQL_Error");
-            let sentence = format!(
-                "{} has received changes that it does not apply{}{why}",
+        if field("Slave_SQL_Running") != "Yes" || !wait.tick().await {
+            let reason = field("Last_SQL_Error");
+            let message = format!(
+                "{} has received changes that it does not apply{}{reason}",
                 node.plan.name,
-                if why.is_empty() { "" } else { ": " }
+                if reason.is_empty() { "" } else { ": " }
             );
             return Err(Error::conflict(
                 ErrorCode::ReplicaIncomplete,
-                format!("{sentence}; choose another replica"),
+                format!("{message}; choose another replica"),
             ));
         }
     }
@@ -186,25 +189,26 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::status::renamed;
-    use super::super::status::source;
+    use super::super::status::source_address;
+    use super::super::status::with_mariadb_names;
     use super::*;
 
     #[test]
     fn replication_is_read_under_shared_names() {
-        let said = [
+        let columns = [
             ("Replica_IO_Running", "Yes"),
             ("Source_Host", "127.64.0.1"),
             ("Source_Port", "3306"),
             ("Source_UUID", "a"),
         ];
-        let status = renamed(said.map(|(k, v)| (k.to_string(), v.to_string())).into());
+        let status =
+            with_mariadb_names(columns.map(|(k, v)| (k.to_string(), v.to_string())).into());
         assert_eq!(status["Slave_IO_Running"], "Yes");
-        assert_eq!(source(&status), Some(("127.64.0.1".parse().unwrap(), 3306)));
-        let held: Named = [("server", "b"), ("held", "a:1-3,b:1")]
+        assert_eq!(source_address(&status), Some(("127.64.0.1".parse().unwrap(), 3306)));
+        let executed: NamedRow = [("server", "b"), ("held", "a:1-3,b:1")]
             .map(|(k, v)| (k.to_string(), v.to_string()))
             .into();
-        assert_eq!(position_of(&held, Some(&status)).history, "gtid/a:1");
-        assert_eq!(position_of(&held, None).history, "gtid/b:3");
+        assert_eq!(parse_position(&executed, Some(&status)).history, "gtid/a:1");
+        assert_eq!(parse_position(&executed, None).history, "gtid/b:3");
     }
 }

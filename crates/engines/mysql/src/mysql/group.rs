@@ -11,17 +11,17 @@
 
 use super::{
     MySql, config,
-    discover::plugins,
-    group_config::{PLUGIN, addresses, group_name, is_member},
+    discover::plugin_dir,
+    group_config::{PLUGIN, addresses_file, group_name, is_member},
     group_log,
-    gtid::{self, transactions},
+    gtid::{self, count_transactions},
     replicate::join_group,
 };
 use crate::{
-    config::written,
-    connect::{Named, Session, admin, by_name, peer},
+    config::render,
+    connect::{NamedRow, Session, admin, by_name, peer},
     event_owners,
-    parameters::Line,
+    parameters::ConfigLine,
     tools::base_dir,
 };
 use async_trait::async_trait;
@@ -43,13 +43,14 @@ const PORT: u16 = 33061;
 const SHARED_PORTS: (u16, u16) = (20_000, 10_000);
 
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
-    addresses: |id, at| candidates(id, at.ip()).take(1).collect(),
+    addresses: |id, at| candidate_addresses(id, at.ip()).take(1).collect(),
     require_auth: false,
 };
 
 const MEMBERS: &str = "SELECT MEMBER_ID = @@server_uuid AS own, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
  FROM performance_schema.replication_group_members";
-const HELD: &str = "SELECT @@GLOBAL.gtid_executed AS held, @@GLOBAL.read_only AS refuses";
+const SELECT_EXECUTED: &str =
+    "SELECT @@GLOBAL.gtid_executed AS held, @@GLOBAL.read_only AS refuses";
 
 #[async_trait]
 impl MultiPrimary for MySql {
@@ -77,24 +78,24 @@ impl MultiPrimary for MySql {
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        const DOING: &str = "looking for the other nodes";
+        const ACTION: &str = "looking for the other nodes";
         let mut session = admin(node).await?;
-        let held = session.named(DOING, HELD).await?.unwrap_or_default();
-        let members: Vec<Named> = session
+        let executed = session.named_row(ACTION, SELECT_EXECUTED).await?.unwrap_or_default();
+        let members: Vec<NamedRow> = session
             .try_rows(MEMBERS)
             .await
             .map(|rows| rows.iter().map(by_name).collect())
             .unwrap_or_default();
-        let is_online = stands(&members);
-        let others = connected(node, &members);
-        let serves = is_online && held.get("refuses").is_some_and(|value| value == "0");
+        let is_online = has_quorum(&members);
+        let others = online_peers(node, &members);
+        let serves = is_online && executed.get("refuses").is_some_and(|value| value == "0");
         let detail = (!serves).then(|| {
             "it is not connected to a majority of the nodes, or is still catching up".into()
         });
         Ok(QuorumStatus {
             serves,
             others,
-            position: held.get("held").map(|set| position_of(node, transactions(set))),
+            position: executed.get("held").map(|set| group_position(node, count_transactions(set))),
             detail,
         })
     }
@@ -110,42 +111,43 @@ impl ClusterBootstrap for MySql {
 
     async fn last_position(&self, node: &Node) -> Result<WalPosition> {
         let data = node.paths.data.clone();
-        let count = tokio::task::spawn_blocking(move || group_log::transactions(&data))
+        let count = tokio::task::spawn_blocking(move || group_log::count_transactions(&data))
             .await
             .map_err(Error::internal)?;
-        count.map(|count| position_of(node, count)).map_err(|e| unreadable(node, e))
+        count.map(|count| group_position(node, count)).map_err(|e| read_error(node, e))
     }
 }
 
 /// Whether this node is online, and a majority of the members is online or recovering.
-fn stands(members: &[Named]) -> bool {
-    let has =
-        |member: &Named, key: &str, value: &str| member.get(key).is_some_and(|said| said == value);
-    let works =
-        |member: &&Named| has(member, "state", "ONLINE") || has(member, "state", "RECOVERING");
-    let own =
+fn has_quorum(members: &[NamedRow]) -> bool {
+    let has = |member: &NamedRow, key: &str, value: &str| {
+        member.get(key).is_some_and(|actual| actual == value)
+    };
+    let is_active =
+        |member: &&NamedRow| has(member, "state", "ONLINE") || has(member, "state", "RECOVERING");
+    let is_online =
         members.iter().any(|member| has(member, "own", "1") && has(member, "state", "ONLINE"));
-    own && members.iter().filter(works).count() * 2 > members.len()
+    is_online && members.iter().filter(is_active).count() * 2 > members.len()
 }
 
 /// Returns the names of the other nodes that are online.
-fn connected(node: &Node, members: &[Named]) -> Vec<String> {
-    let at = |member: &Named| {
+fn online_peers(node: &Node, members: &[NamedRow]) -> Vec<String> {
+    let address = |member: &NamedRow| {
         Some((member.get("host")?.parse().ok()?, member.get("port")?.parse().ok()?))
     };
-    let works: Vec<_> = members
+    let online: Vec<_> = members
         .iter()
-        .filter(|m| m.get("state").is_some_and(|state| state == "ONLINE"))
-        .filter_map(at)
+        .filter(|member| member.get("state").is_some_and(|state| state == "ONLINE"))
+        .filter_map(address)
         .collect();
     let peers = node.plan.peers.iter().flatten();
     peers
-        .filter(|peer| works.contains(&(peer.address, peer.port)))
+        .filter(|peer| online.contains(&(peer.address, peer.port)))
         .map(|peer| peer.name.clone())
         .collect()
 }
 
-fn position_of(node: &Node, count: u64) -> WalPosition {
+fn group_position(node: &Node, count: u64) -> WalPosition {
     let history = format!("group/{}", group_name(&node.plan.cluster));
     WalPosition::from_transactions(history, format!("{count} transactions"), count)
 }
@@ -154,10 +156,14 @@ fn position_of(node: &Node, count: u64) -> WalPosition {
 pub(super) async fn position(node: &Node, session: &mut Session) -> Result<WalPosition> {
     match node.plan.peers {
         Some(_) => {
-            let set = session.one("reading its position", "SELECT @@GLOBAL.gtid_executed").await?;
-            Ok(WalPosition { text: gtid::written(&set), ..position_of(node, transactions(&set)) })
+            let set =
+                session.scalar("reading its position", "SELECT @@GLOBAL.gtid_executed").await?;
+            Ok(WalPosition {
+                text: gtid::compact(&set),
+                ..group_position(node, count_transactions(&set))
+            })
         }
-        None => super::failover::position(session).await,
+        None => super::failover::current_position(session).await,
     }
 }
 
@@ -168,47 +174,47 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     {
         return Ok(());
     }
-    if !plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(PLUGIN))) {
+    if !plugin_dir(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(PLUGIN))) {
         return Err(Error::failed(
             ErrorCode::ToolMissing,
             format!("multi-primary mode needs the plugin {PLUGIN}, which this installation lacks"),
         ));
     }
-    let own = own_address(node)?;
+    let local_address = choose_address(node)?;
     let mut seeds = vec![];
     for other in node.plan.peers.iter().flatten() {
         // A node that does not answer cannot serve as a seed either.
         let Ok(mut session) = peer(node, other).await else { continue };
-        let Ok(theirs) = session
-            .one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address")
+        let Ok(peer_address) = session
+            .scalar("asking for its address", "SELECT @@GLOBAL.group_replication_local_address")
             .await
         else {
             continue;
         };
         if node.plan.remote_nodes.contains_key(&other.node)
-            && candidates(&other.node, other.address).next() != theirs.parse().ok()
+            && candidate_addresses(&other.node, other.address).next() != peer_address.parse().ok()
         {
-            let sentence = format!(
+            let message = format!(
                 "the usual group port of {} was in use at its start, so other hosts cannot reach it; restart it",
                 other.name
             );
-            return Err(Error::conflict(ErrorCode::NoPort, sentence));
+            return Err(Error::conflict(ErrorCode::NoPort, message));
         }
-        seeds.push(theirs);
+        seeds.push(peer_address);
     }
-    let mut lines: Vec<Line> = vec![
-        ("group_replication_local_address", own.to_string()),
+    let mut lines: Vec<ConfigLine> = vec![
+        ("group_replication_local_address", local_address.to_string()),
         ("group_replication_group_seeds", seeds.join(",")),
     ];
-    if own.ip().is_loopback() {
+    if local_address.ip().is_loopback() {
         lines.push(("group_replication_ip_allowlist", "127.0.0.1/32".into()));
     }
     node.put_dir(&node.paths.run).await?;
-    node.put_files(vec![private_file(addresses(node), written(&lines))]).await
+    node.put_files(vec![private_file(addresses_file(node), render(&lines))]).await
 }
 
 /// The addresses that a node may have in its group, the preferred one first.
-fn candidates(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> {
+fn candidate_addresses(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> {
     let (first, count) = SHARED_PORTS;
     let begin = crc32c::crc32c(id.as_str().as_bytes()) % u32::from(count);
     let shared = (0..100).map(move |n| {
@@ -218,56 +224,61 @@ fn candidates(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> 
 }
 
 /// Chooses a free group address. With nodes on other hosts, only the preferred one will do.
-fn own_address(node: &Node) -> Result<SocketAddr> {
-    let is_free = |at: &SocketAddr| {
-        !at.ip().is_loopback() || TcpListener::bind((Ipv4Addr::UNSPECIFIED, at.port())).is_ok()
+fn choose_address(node: &Node) -> Result<SocketAddr> {
+    let is_free = |address: &SocketAddr| {
+        !address.ip().is_loopback()
+            || TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).is_ok()
     };
-    let tried: Vec<_> = candidates(&node.plan.id, node.plan.address)
+    let candidates: Vec<_> = candidate_addresses(&node.plan.id, node.plan.address)
         .take(if node.plan.remote_nodes.is_empty() { usize::MAX } else { 1 })
         .collect();
-    let taken = format!(
+    let message = format!(
         "{} needs the port {} for its group, but another program has it",
         node.plan.name,
-        tried[0].port()
+        candidates[0].port()
     );
-    tried.into_iter().find(is_free).ok_or_else(|| Error::unavailable(ErrorCode::NoPort, taken))
+    candidates
+        .into_iter()
+        .find(is_free)
+        .ok_or_else(|| Error::unavailable(ErrorCode::NoPort, message))
 }
 
 /// Turns off bootstrapping after a start, so that the server never begins a second group. Also
 /// saves the number of unlogged transactions, which `group_log` needs once the server has stopped.
-pub(super) async fn started(node: &Node) -> Result<()> {
+pub(super) async fn after_start(node: &Node) -> Result<()> {
     if !is_member(node) {
         return Ok(());
     }
     let mut session = admin(node).await?;
     session.run("joining its group", "SET GLOBAL group_replication_bootstrap_group = OFF").await?;
-    let copied = copied(node, &mut session).await?;
-    let note = private_file(node.paths.data.join(group_log::COPIED), format!("{copied}\n"));
-    node.put_files(vec![note]).await
+    let unlogged = count_unlogged(node, &mut session).await?;
+    let count_file =
+        private_file(node.paths.data.join(group_log::UNLOGGED_COUNT_FILE), format!("{unlogged}\n"));
+    node.put_files(vec![count_file]).await
 }
 
 /// Counts the transactions that were never in this server's binary log: `gtid_purged` without those
 /// whose logs were deleted.
-async fn copied(node: &Node, session: &mut Session) -> Result<u64> {
+async fn count_unlogged(node: &Node, session: &mut Session) -> Result<u64> {
     loop {
-        let deleted = deleted(node).await?;
-        let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
+        let deleted = count_deleted(node).await?;
+        let purged = session.scalar("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
         // If a log was deleted in between, both numbers are read again.
-        if deleted == self::deleted(node).await? {
-            return Ok(transactions(&purged).saturating_sub(deleted));
+        if deleted == self::count_deleted(node).await? {
+            return Ok(count_transactions(&purged).saturating_sub(deleted));
         }
     }
 }
 
-async fn deleted(node: &Node) -> Result<u64> {
+async fn count_deleted(node: &Node) -> Result<u64> {
     let data = node.paths.data.clone();
-    let count = tokio::task::spawn_blocking(move || group_log::deleted(&data))
+    let count = tokio::task::spawn_blocking(move || group_log::count_deleted(&data))
         .await
         .map_err(Error::internal)?;
-    count.map_err(|e| unreadable(node, e))
+    count.map_err(|e| read_error(node, e))
 }
 
-fn unreadable(node: &Node, e: std::io::Error) -> Error {
+fn read_error(node: &Node, e: std::io::Error) -> Error {
     Error::from(e).context(format!("reading the binary log of {}", node.plan.name))
 }
 
@@ -276,7 +287,7 @@ mod tests {
     use super::*;
     use mainstay_model::ClusterId;
 
-    fn member(own: &str, state: &str) -> Named {
+    fn member(own: &str, state: &str) -> NamedRow {
         [("own", own), ("state", state)].map(|(k, v)| (k.to_string(), v.to_string())).into()
     }
 
@@ -288,7 +299,7 @@ mod tests {
                 .enumerate()
                 .map(|(n, state)| member(if n == 0 { "1" } else { "0" }, state))
                 .collect();
-            stands(&members)
+            has_quorum(&members)
         };
         assert!(with(&["ONLINE"]));
         assert!(with(&["ONLINE", "ONLINE", "UNREACHABLE"]));

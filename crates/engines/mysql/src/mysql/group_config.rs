@@ -1,9 +1,9 @@
 //! The group replication settings in a node's configuration file.
 
-use super::events::uuid;
-use crate::{connect::literal, names::REPLICATION, parameters::Line};
+use super::events::format_uuid;
+use crate::{connect::literal, names::REPLICATION, parameters::ConfigLine};
 use mainstay_drivers::engine::{Exposure, Node};
-use mainstay_engine_support::arg as text;
+use mainstay_engine_support::arg;
 use mainstay_model::ClusterId;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ pub(super) const PLUGIN: &str = "group_replication.so";
 
 /// Returns a UUID that is always the same for a cluster, and differs from every server's.
 pub(super) fn group_name(cluster: &ClusterId) -> String {
-    uuid(&Sha256::digest(cluster.as_str().as_bytes())[..16])
+    format_uuid(&Sha256::digest(cluster.as_str().as_bytes())[..16])
 }
 
 pub(super) fn is_member(node: &Node) -> bool {
@@ -20,13 +20,13 @@ pub(super) fn is_member(node: &Node) -> bool {
 }
 
 /// The option file with the group's addresses, which is written before each start.
-pub(super) fn addresses(node: &Node) -> PathBuf {
+pub(super) fn addresses_file(node: &Node) -> PathBuf {
     node.paths.run.join("group.cnf")
 }
 
 /// Returns the group's options. They must follow the chosen settings, because they override some of
 /// those.
-pub(super) fn lines(node: &Node) -> Vec<Line> {
+pub(super) fn lines(node: &Node) -> Vec<ConfigLine> {
     if !is_member(node) {
         return vec![];
     }
@@ -46,12 +46,16 @@ pub(super) fn lines(node: &Node) -> Vec<Line> {
     ]
 }
 
-pub(super) fn include(node: &Node) -> String {
-    if is_member(node) { format!("!include {}\n", text(&addresses(node))) } else { String::new() }
+pub(super) fn include_directive(node: &Node) -> String {
+    if is_member(node) {
+        format!("!include {}\n", arg(&addresses_file(node)))
+    } else {
+        String::new()
+    }
 }
 
 /// Returns the statement that sets the credentials for distributed recovery.
-pub(super) fn login(node: &Node) -> String {
+pub(super) fn recovery_login(node: &Node) -> String {
     let user = literal(REPLICATION);
     let password = literal(node.plan.accounts.replication.reveal());
     format!(

@@ -6,10 +6,10 @@
 //! server runs.
 
 use super::{
-    events::{self, PREVIOUS, set},
+    events::{self, PREVIOUS_GTIDS, decode_gtid_set},
     gtid,
 };
-use crate::binlog::walk::{START, walk};
+use crate::binlog::walk::{FIRST_EVENT_OFFSET, walk};
 use mainstay_drivers::files;
 use std::{
     io,
@@ -17,45 +17,45 @@ use std::{
 };
 
 /// The file with the number of transactions that were never in this server's binary log.
-pub(super) const COPIED: &str = "mainstay-copied.txt";
+pub(super) const UNLOGGED_COUNT_FILE: &str = "mainstay-copied.txt";
 /// The length of the checksum at the end of each event.
-const CHECKSUM: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 
 const QUERY: u8 = 2;
 /// The event types that begin a transaction, without and with a tag.
-const GTID: [u8; 2] = [events::GTID, 42];
+const GTID_EVENTS: [u8; 2] = [events::GTID, 42];
 /// The event types that end a transaction: a commit, an XA prepare, and a compressed transaction.
-const END: [u8; 3] = [16, 38, 40];
+const END_EVENTS: [u8; 3] = [16, 38, 40];
 
 /// Counts all transactions of a stopped server.
-pub(super) fn transactions(data: &Path) -> io::Result<u64> {
-    let noted = files::read_to_string(data.join(COPIED))
+pub(super) fn count_transactions(data: &Path) -> io::Result<u64> {
+    let saved = files::read_to_string(data.join(UNLOGGED_COUNT_FILE))
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
-    let copied = noted.ok_or_else(|| {
+    let unlogged = saved.ok_or_else(|| {
         invalid("it is not noted how many transactions the server was copied with")
     })?;
-    let last = log(data, index(data)?.lines().next_back())?;
-    Ok(copied + count(&last, CountScope::All)?)
+    let last = log_path(data, read_index(data)?.lines().next_back())?;
+    Ok(unlogged + count_in_log(&last, CountScope::All)?)
 }
 
 /// Counts the transactions in the binary logs that the server has deleted.
-pub(super) fn deleted(data: &Path) -> io::Result<u64> {
-    let first = log(data, index(data)?.lines().next())?;
-    count(&first, CountScope::Before)
+pub(super) fn count_deleted(data: &Path) -> io::Result<u64> {
+    let first = log_path(data, read_index(data)?.lines().next())?;
+    count_in_log(&first, CountScope::Before)
 }
 
-fn index(data: &Path) -> io::Result<String> {
+fn read_index(data: &Path) -> io::Result<String> {
     files::read_to_string(data.join("binlog.index"))
 }
 
-fn log(data: &Path, name: Option<&str>) -> io::Result<PathBuf> {
+fn log_path(data: &Path, name: Option<&str>) -> io::Result<PathBuf> {
     let name = name.ok_or_else(|| invalid("the server has no binary log"))?;
     Ok(data.join(name.trim_start_matches("./")))
 }
 
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Whether only the transactions before a log are counted, or also those in it.
@@ -66,37 +66,42 @@ enum CountScope {
 }
 
 /// Counts complete transactions. A crash may leave a partial one, which the server rolls back.
-fn count(log: &Path, part: CountScope) -> io::Result<u64> {
-    let mut all = 0;
+fn count_in_log(log: &Path, scope: CountScope) -> io::Result<u64> {
+    let mut total = 0;
     let mut is_open = false;
-    walk(log, (START, files::metadata(log)?.len()), &[QUERY, PREVIOUS], |event| {
-        let body = &event.body[..event.body.len().saturating_sub(CHECKSUM)];
-        let has_ended = match event.kind {
-            QUERY => !body.ends_with(b"BEGIN"),
-            kind => END.contains(&kind),
-        };
-        if event.kind == PREVIOUS {
-            all += gtid::transactions(&set(body)?);
-            return Ok(part == CountScope::All);
-        }
-        if is_open && has_ended {
-            all += 1;
-            is_open = false;
-        }
-        is_open |= GTID.contains(&event.kind);
-        Ok(true)
-    })?;
-    Ok(all)
+    walk(
+        log,
+        (FIRST_EVENT_OFFSET, files::metadata(log)?.len()),
+        &[QUERY, PREVIOUS_GTIDS],
+        |event| {
+            let body = &event.body[..event.body.len().saturating_sub(CHECKSUM_BYTES)];
+            let has_ended = match event.kind {
+                QUERY => !body.ends_with(b"BEGIN"),
+                kind => END_EVENTS.contains(&kind),
+            };
+            if event.kind == PREVIOUS_GTIDS {
+                total += gtid::count_transactions(&decode_gtid_set(body)?);
+                return Ok(scope == CountScope::All);
+            }
+            if is_open && has_ended {
+                total += 1;
+                is_open = false;
+            }
+            is_open |= GTID_EVENTS.contains(&event.kind);
+            Ok(true)
+        },
+    )?;
+    Ok(total)
 }
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "tests own their files")]
 mod tests {
     use super::{super::events::written::numbers, *};
-    use crate::binlog::walk::written;
+    use crate::binlog::walk::encode_event;
 
     fn event(kind: u8, body: &[u8]) -> Vec<u8> {
-        written(kind, 0, 0, &[body, &[0; CHECKSUM]].concat())
+        encode_event(kind, 0, 0, &[body, &[0; CHECKSUM_BYTES]].concat())
     }
 
     fn log(events: &[Vec<u8>]) -> Vec<u8> {
@@ -107,7 +112,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("binlog.000001");
         std::fs::write(&path, log(events)).unwrap();
-        count(&path, CountScope::All).unwrap()
+        count_in_log(&path, CountScope::All).unwrap()
     }
 
     /// Otherwise a recently cloned node would count as older than one that has been down for long.
@@ -117,26 +122,29 @@ mod tests {
         let write =
             |name: &str, content: &[u8]| std::fs::write(dir.path().join(name), content).unwrap();
         let earlier = |to: u64| {
-            event(PREVIOUS, &[numbers(&[1]), vec![7; 16], numbers(&[1, 901, to + 1])].concat())
+            event(
+                PREVIOUS_GTIDS,
+                &[numbers(&[1]), vec![7; 16], numbers(&[1, 901, to + 1])].concat(),
+            )
         };
         let one_more = [event(33, b"gtid"), event(QUERY, b"DROP TABLE t")];
         write("binlog.000002", &log(&[&[earlier(903)][..], &one_more].concat()));
         write("binlog.000003", &log(&[&[earlier(904)][..], &one_more].concat()));
         write("binlog.index", b"./binlog.000002\n./binlog.000003\n");
-        assert_eq!(deleted(dir.path()).unwrap(), 3);
+        assert_eq!(count_deleted(dir.path()).unwrap(), 3);
         assert!(
-            transactions(dir.path()).unwrap_err().to_string().contains("not noted"),
+            count_transactions(dir.path()).unwrap_err().to_string().contains("not noted"),
             "nobody guesses"
         );
-        write(COPIED, b"900\n");
-        assert_eq!(transactions(dir.path()).unwrap(), 905);
+        write(UNLOGGED_COUNT_FILE, b"900\n");
+        assert_eq!(count_transactions(dir.path()).unwrap(), 905);
     }
 
     #[test]
     fn what_was_committed_counts() {
         // One server with 1 to 7 and 10.
         let earlier = [numbers(&[1]), vec![7; 16], numbers(&[2, 1, 8, 10, 11])].concat();
-        let mut log = vec![event(15, b"format"), event(PREVIOUS, &earlier)];
+        let mut log = vec![event(15, b"format"), event(PREVIOUS_GTIDS, &earlier)];
         assert_eq!(counted(&log), 8);
         log.extend([event(33, b"gtid"), event(QUERY, b"...BEGIN"), event(30, b"rows")]);
         assert_eq!(counted(&log), 8, "it was not committed");

@@ -8,45 +8,46 @@
 use mainstay_model::node::{TRANSACTION_BYTES, WalPosition};
 
 /// Counts the transactions in a set: all of them, and those of `server`.
-fn count(set: &str, server: &str) -> (u64, u64) {
-    let mut all = 0;
-    let mut own = 0;
+fn count_by_origin(set: &str, server: &str) -> (u64, u64) {
+    let mut total = 0;
+    let mut of_server = 0;
     for member in set.split(',') {
         let mut parts = member.trim().split(':');
         let uuid = parts.next().unwrap_or_default();
         // Between the numbers there may be tags, which begin with a letter.
-        let transactions: u64 = parts.filter_map(numbers).sum();
-        all += transactions;
-        own += if uuid.eq_ignore_ascii_case(server) { transactions } else { 0 };
+        let transactions: u64 = parts.filter_map(interval_length).sum();
+        total += transactions;
+        of_server += if uuid.eq_ignore_ascii_case(server) { transactions } else { 0 };
     }
-    (all, own)
+    (total, of_server)
 }
 
 /// Counts the transactions in a set.
-pub(crate) fn transactions(set: &str) -> u64 {
-    count(set, "").0
+pub(crate) fn count_transactions(set: &str) -> u64 {
+    count_by_origin(set, "").0
 }
 
 /// Returns the highest number among one server's untagged transactions in a set.
-pub(super) fn highest(set: &str, server: &str) -> u64 {
-    let own = set
+pub(super) fn highest_number(set: &str, server: &str) -> u64 {
+    let members = set
         .split(',')
         .filter_map(|member| member.trim().split_once(':'))
         .filter(|(uuid, _)| uuid.eq_ignore_ascii_case(server));
-    own.flat_map(|(_, ranges)| {
-        ranges.split([':', '-']).map_while(|number| number.parse::<u64>().ok())
-    })
-    .max()
-    .unwrap_or(0)
+    members
+        .flat_map(|(_, ranges)| {
+            ranges.split([':', '-']).map_while(|number| number.parse::<u64>().ok())
+        })
+        .max()
+        .unwrap_or(0)
 }
 
 /// Removes the line breaks that servers put into a set.
-pub(super) fn written(set: &str) -> String {
+pub(super) fn compact(set: &str) -> String {
     set.split_whitespace().collect()
 }
 
 /// Returns the length of an interval such as `7` or `7-9`.
-fn numbers(text: &str) -> Option<u64> {
+fn interval_length(text: &str) -> Option<u64> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let first = first.parse::<u64>().ok()?;
     let last = last.parse::<u64>().ok()?;
@@ -55,27 +56,31 @@ fn numbers(text: &str) -> Option<u64> {
 
 /// The first part of a history, which a promotion keeps. As for all engines, the second part
 /// changes.
-const SYSTEM: &str = "gtid";
+const HISTORY_PREFIX: &str = "gtid";
 
 /// Returns the position of a server that has this set, while `primary` accepts the writes.
 pub(super) fn position(set: &str, primary: &str) -> WalPosition {
-    let (all, own) = count(set, primary);
-    WalPosition::from_transactions(format!("{SYSTEM}/{primary}:{}", all - own), written(set), all)
+    let (total, of_primary) = count_by_origin(set, primary);
+    WalPosition::from_transactions(
+        format!("{HISTORY_PREFIX}/{primary}:{}", total - of_primary),
+        compact(set),
+        total,
+    )
 }
 
 /// Returns the position in the archive after the GTID `last`, which is the `number`th transaction
 /// of all.
-pub(super) fn place(last: String, number: u64) -> WalPosition {
+pub(super) fn archive_position(last: String, number: u64) -> WalPosition {
     let server = last.split(':').next().unwrap_or_default();
-    WalPosition::from_transactions(format!("{SYSTEM}/{server}"), last, number)
+    WalPosition::from_transactions(format!("{HISTORY_PREFIX}/{server}"), last, number)
 }
 
 /// Returns how many bytes a server is behind `wanted`, from the set that it lacks and the set that
 /// it has executed.
-pub(super) fn missing(lacking: &str, held: &str, wanted: &WalPosition) -> u64 {
-    let lacking = count(lacking, "").0;
-    let held = count(held, "").0;
-    (lacking * TRANSACTION_BYTES).max(wanted.bytes.saturating_sub(held * TRANSACTION_BYTES))
+pub(super) fn missing_bytes(lacking: &str, executed: &str, wanted: &WalPosition) -> u64 {
+    let lacking = count_by_origin(lacking, "").0;
+    let executed = count_by_origin(executed, "").0;
+    (lacking * TRANSACTION_BYTES).max(wanted.bytes.saturating_sub(executed * TRANSACTION_BYTES))
 }
 
 #[cfg(test)]
@@ -86,7 +91,12 @@ mod tests {
     fn the_highest_number_is_that_of_one_server() {
         let set = "a-1:1-5:9-12:tag:1-99,\nb-2:40,a-1:13";
         assert_eq!(
-            [highest(set, "a-1"), highest(set, "B-2"), highest(set, "c"), highest("", "")],
+            [
+                highest_number(set, "a-1"),
+                highest_number(set, "B-2"),
+                highest_number(set, "c"),
+                highest_number("", "")
+            ],
             [13, 40, 0, 0]
         );
     }
@@ -96,8 +106,8 @@ mod tests {
 
     #[test]
     fn sets_are_counted() {
-        assert_eq!(count("", A), (0, 0));
-        assert_eq!(count(&format!("{A}:1-5:7:9-10,\n{B}:1-3:tag:1-2"), A), (13, 8));
+        assert_eq!(count_by_origin("", A), (0, 0));
+        assert_eq!(count_by_origin(&format!("{A}:1-5:7:9-10,\n{B}:1-3:tag:1-2"), A), (13, 8));
     }
 
     #[test]
@@ -124,13 +134,13 @@ mod tests {
     #[test]
     fn what_is_missing_is_what_a_set_lacks() {
         let wanted = position(&format!("{A}:1-7"), A);
-        assert_eq!(missing("", &format!("{A}:1-7,{B}:1"), &wanted), 0);
+        assert_eq!(missing_bytes("", &format!("{A}:1-7,{B}:1"), &wanted), 0);
         assert_eq!(
-            missing(&format!("{A}:6-7"), &format!("{A}:1-5,{B}:1-9"), &wanted),
+            missing_bytes(&format!("{A}:6-7"), &format!("{A}:1-5,{B}:1-9"), &wanted),
             2 * TRANSACTION_BYTES
         );
         assert_eq!(
-            missing(
+            missing_bytes(
                 "",
                 &format!("{A}:1-7"),
                 &WalPosition { bytes: wanted.bytes + 5, ..wanted.clone() }

@@ -6,7 +6,7 @@
 //! is empty after a start and loses an account when that is altered. One login over TLS fills it.
 
 use crate::{
-    connect::{Session, TOO_MANY_CONNECTIONS, admin, login_at, reading, server_error},
+    connect::{Session, TOO_MANY_CONNECTIONS, admin, node_login_options, server_error, sql_error},
     dialect::{Vendor, dialect},
     names::socket,
 };
@@ -126,8 +126,8 @@ fn client_logins(node: &Node) -> Vec<(&str, &Secret)> {
 
 /// Logs in and disconnects. The session runs no statement, so the query statistics do not show it.
 async fn log_in(node: &Node, user: &str, password: &Secret) -> Result<()> {
-    let login = login_at(node, user, password).socket(socket(node)).set_names(false);
-    let failed = |e: sqlx::Error| reading(&node.plan.name, "logging in as a database user", &e);
+    let login = node_login_options(node, user, password).socket(socket(node)).set_names(false);
+    let failed = |e: sqlx::Error| sql_error(&node.plan.name, "logging in as a database user", &e);
     match login.connect().await {
         Ok(connection) => {
             // The server may hang up before TLS is shut down, which changes nothing in its cache.

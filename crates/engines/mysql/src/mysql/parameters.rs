@@ -4,16 +4,16 @@ use crate::{
     parameters::{
         GB, KB, MB, ON_OFF, YEAR, binary_log_expiry, bytes, count, seconds, sql_mode, time_zone,
     },
-    sizing::Log,
+    sizing::RedoLog,
 };
 use mainstay_engine_support::Row;
 use mainstay_model::engine::{ParameterKind, ParameterUnit};
 
-pub(super) const LOG: Log =
-    Log { name: "innodb_redo_log_capacity", why: "for many changes at a time" };
+pub(super) const REDO_LOG: RedoLog =
+    RedoLog { name: "innodb_redo_log_capacity", reason: "for many changes at a time" };
 
 pub(crate) fn rows() -> Vec<Row> {
-    [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
+    [memory(), sessions(), monitoring(), text_and_search()].into_iter().flatten().collect()
 }
 
 fn memory() -> Vec<Row> {
@@ -158,7 +158,7 @@ fn sessions() -> Vec<Row> {
     ]
 }
 
-fn watching() -> Vec<Row> {
+fn monitoring() -> Vec<Row> {
     let decimal = ParameterKind::Decimal { min: 0.0, max: YEAR as f64 };
     vec![
         Row("slow_query_log", ON_OFF, "off", false, "Log slow statements"),
@@ -181,7 +181,7 @@ fn watching() -> Vec<Row> {
     ]
 }
 
-fn searching() -> Vec<Row> {
+fn text_and_search() -> Vec<Row> {
     vec![
         Row(
             "group_concat_max_len",

@@ -9,18 +9,20 @@
 
 use super::{
     MySql,
-    accounts::administrator,
+    accounts::admin_statements,
     binary_log,
     events::{self, Events, Transaction},
-    gtid::{place, transactions, written},
+    gtid::{archive_position, compact, count_transactions},
 };
 use crate::{
     MariaDb,
     binlog::{
-        self, Logs,
-        replay::{DOING, laid, logs, lost, missing, replayed},
+        self, ServerLogs,
+        replay::{
+            ACTION, diverged_backup_error, list_logs, missing_log_error, staging_dir, success_check,
+        },
         spool::{Format, Span},
-        walk::START,
+        walk::FIRST_EVENT_OFFSET,
     },
     connect::{Session, admin, literal},
     defaults,
@@ -38,7 +40,7 @@ use std::path::{Path, PathBuf};
 
 /// The name prefix of the files with the GTID sets that primaries have in no binary log, one set on
 /// each line. Each primary has its own file, because a spool may start anew with another primary.
-const UNLOGGED: &str = "unlogged";
+const UNLOGGED_PREFIX: &str = "unlogged";
 
 #[async_trait]
 impl WalArchiver for MySql {
@@ -53,10 +55,11 @@ impl WalArchiver for MySql {
 
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
         let mut session = admin(node).await?;
-        if let Some(position) = binlog::reached(spool)? {
+        if let Some(position) = binlog::spooled_position(spool)? {
             // `gtid_owned` is read first, because a transaction may commit between the two queries.
-            let owned =
-                written(&session.one("reading its position", "SELECT @@GLOBAL.gtid_owned").await?);
+            let owned = compact(
+                &session.scalar("reading its position", "SELECT @@GLOBAL.gtid_owned").await?,
+            );
             let lacking =
                 subtract(&mut session, &literal(&position.text), "@@GLOBAL.gtid_executed").await?;
             if is_owned(&owned, &lacking) {
@@ -69,21 +72,21 @@ impl WalArchiver for MySql {
                 return Ok(binlog::other_history(position));
             }
         }
-        let logs = Logs::of(&mut session).await?;
-        let unlogged = unlogged(node, &mut session, &logs).await?;
+        let logs = ServerLogs::list(&mut session).await?;
+        let unlogged = unlogged_gtids(node, &mut session, &logs).await?;
         // The common file is the one that earlier versions read.
-        [format!("{UNLOGGED}-{}", node.plan.id), UNLOGGED.into()]
+        [format!("{UNLOGGED_PREFIX}-{}", node.plan.id), UNLOGGED_PREFIX.into()]
             .iter()
-            .try_for_each(|name| note(spool, name, &unlogged))?;
-        binlog::take_over(node, spool, logs, Unlogged(transactions(&unlogged))).await
+            .try_for_each(|name| record_unlogged(spool, name, &unlogged))?;
+        binlog::spool_new_logs(node, spool, logs, MySqlFormat(count_transactions(&unlogged))).await
     }
 
     fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
-        let mut pieces = MariaDb.list_segments(spool, from, to)?;
+        let mut segments = MariaDb.list_segments(spool, from, to)?;
         for name in unlogged_files(spool) {
             let path = spool.join(&name);
             let size = files::metadata(&path)?.len();
-            pieces.push(WalSegment {
+            segments.push(WalSegment {
                 name,
                 path,
                 completed: None,
@@ -92,7 +95,7 @@ impl WalArchiver for MySql {
                 size,
             });
         }
-        Ok(pieces)
+        Ok(segments)
     }
 
     async fn resume_archiving(
@@ -122,9 +125,9 @@ impl WalArchiver for MySql {
 
 /// Returns the GTIDs of `set` that are not in `other`. Both are SQL expressions.
 async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<String> {
-    Ok(written(
+    Ok(compact(
         &session
-            .one("comparing transactions", &format!("SELECT GTID_SUBTRACT({set}, {other})"))
+            .scalar("comparing transactions", &format!("SELECT GTID_SUBTRACT({set}, {other})"))
             .await?,
     ))
 }
@@ -134,30 +137,30 @@ async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<Strin
 /// `UUID:NUMBER#SESSION:NUMBER#SESSION`, directly followed by the next UUID.
 fn is_owned(owned: &str, gtid: &str) -> bool {
     let Some((server, number)) = gtid.split_once(':') else { return false };
-    owned.split(server).skip(1).any(|theirs| theirs.contains(&format!(":{number}#")))
+    owned.split(server).skip(1).any(|numbers| numbers.contains(&format!(":{number}#")))
 }
 
 /// Returns the GTID set that came with the server's initial data. That is `gtid_purged` without the
 /// transactions of deleted logs, whose set is at the start of the oldest remaining log.
-async fn unlogged(node: &Node, session: &mut Session, logs: &Logs) -> Result<String> {
+async fn unlogged_gtids(node: &Node, session: &mut Session, logs: &ServerLogs) -> Result<String> {
     let Some(first) = logs.sources.first() else { return Ok(String::new()) };
     // `gtid_purged` is read first. If the server deletes the log in between, opening it fails, so
     // the result is never wrong.
-    let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
-    let deleted = events::before(&node.paths.data.join(&first.file))?;
+    let purged = session.scalar("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
+    let deleted = events::previous_gtids(&node.paths.data.join(&first.file))?;
     subtract(session, &literal(&purged), &literal(&deleted)).await
 }
 
 /// Adds a set to the file atomically. The sets of earlier primaries stay, as their logs do.
-fn note(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
+fn record_unlogged(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
     let path = spool.join(name);
-    let fresh = spool.join("unlogged.new");
+    let temporary = spool.join("unlogged.new");
     let known = files::read_to_string(&path).unwrap_or_default();
     if unlogged.is_empty() || known.lines().any(|set| set == unlogged) {
         return Ok(());
     }
-    files::write(&fresh, format!("{known}{unlogged}\n"))?;
-    Ok(files::rename(&fresh, &path)?)
+    files::write(&temporary, format!("{known}{unlogged}\n"))?;
+    Ok(files::rename(&temporary, &path)?)
 }
 
 fn unlogged_files(dir: &Path) -> Vec<String> {
@@ -166,11 +169,11 @@ fn unlogged_files(dir: &Path) -> Vec<String> {
         .flatten()
         .flatten()
         .filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter(|name| name.starts_with(UNLOGGED) && !name.ends_with(".new")).collect()
+    names.filter(|name| name.starts_with(UNLOGGED_PREFIX) && !name.ends_with(".new")).collect()
 }
 
 /// Returns the union of the unlogged sets that are recorded in `dir`.
-fn noted(dir: &Path) -> String {
+fn recorded_unlogged(dir: &Path) -> String {
     let texts: Vec<String> = unlogged_files(dir)
         .iter()
         .filter_map(|name| files::read_to_string(dir.join(name)).ok())
@@ -179,16 +182,20 @@ fn noted(dir: &Path) -> String {
 }
 
 /// Reads MySQL's binary logs. It holds the number of transactions that are in no log of the server.
-struct Unlogged(u64);
+struct MySqlFormat(u64);
 
-impl Format for Unlogged {
+impl Format for MySqlFormat {
     fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span> {
-        let Events { before: set, transactions: new } = events::read(log, from, to)?;
-        let Some(first) = before.or_else(|| Some(self.0 + transactions(set.as_deref()?))) else {
+        let Events { before: set, transactions: found } = events::read(log, from, to)?;
+        let Some(first) = before.or_else(|| Some(self.0 + count_transactions(set.as_deref()?)))
+        else {
             return Ok(Span { from: None, last: None });
         };
-        let last = new.last().map(Transaction::gtid).or(set);
-        Ok(Span { from: Some(first), last: last.map(|text| place(text, first + new.len() as u64)) })
+        let last = found.last().map(Transaction::gtid).or(set);
+        Ok(Span {
+            from: Some(first),
+            last: last.map(|text| archive_position(text, first + found.len() as u64)),
+        })
     }
 }
 
@@ -207,44 +214,44 @@ struct GtidReplayPlan {
 }
 
 async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
-    let mut session = admin(node).await?.patient();
+    let mut session = admin(node).await?.with_long_timeout();
     defaults::try_to_ensure(node).await;
     // A group backup has its own binary logs, which come first.
     binary_log::replay(node).await?;
     // Either log may bring an old password back.
-    session.run_all(DOING, &administrator(node)).await?;
+    session.run_all(ACTION, &admin_statements(node)).await?;
     // The data is discarded if the replay fails, so commits need not be durable.
-    session.run(DOING, "SET GLOBAL innodb_flush_log_at_trx_commit = 0").await?;
-    let dir = laid(node);
-    let logs = logs(&dir)?;
+    session.run(ACTION, "SET GLOBAL innodb_flush_log_at_trx_commit = 0").await?;
+    let dir = staging_dir(node);
+    let logs = list_logs(&dir)?;
     let is_empty = logs.is_empty();
-    let plan = tokio::task::spawn_blocking(move || plan(logs, goal.until))
+    let plan = tokio::task::spawn_blocking(move || plan_replay(logs, goal.until))
         .await
         .map_err(Error::internal)??;
-    let held = written(&session.one(DOING, "SELECT @@GLOBAL.gtid_executed").await?);
+    let executed = compact(&session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?);
     if is_empty
-        || !subtract(&mut session, &literal(&plan.before), &union(&[&held, &plan.replayed]))
+        || !subtract(&mut session, &literal(&plan.before), &union(&[&executed, &plan.replayed]))
             .await?
             .is_empty()
     {
-        return Err(missing(&held));
+        return Err(missing_log_error(&executed));
     }
-    let more = subtract(
+    let diverged = subtract(
         &mut session,
-        &literal(&held),
-        &union(&[&noted(&dir), &plan.before, &plan.replayed]),
+        &literal(&executed),
+        &union(&[&recorded_unlogged(&dir), &plan.before, &plan.replayed]),
     )
     .await?;
-    if !more.is_empty() {
-        return Err(lost(&more));
+    if !diverged.is_empty() {
+        return Err(diverged_backup_error(&diverged));
     }
     binary_log::apply(node, &plan.logs, plan.stop).await?;
-    session.run_all(DOING, &administrator(node)).await?;
+    session.run_all(ACTION, &admin_statements(node)).await?;
     let lacking =
         subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
     remove_dir(&dir).await?;
     match lacking.is_empty() {
-        true => replayed(&mut session, goal, plan.last).await,
+        true => success_check(&mut session, goal, plan.last).await,
         false => Ok(Check::new(
             "replay",
             false,
@@ -259,21 +266,22 @@ fn union(sets: &[&str]) -> String {
     literal(&all.join(","))
 }
 
-fn plan(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
+fn plan_replay(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
     let mut plan = GtidReplayPlan::default();
     let mut before = vec![];
-    let mut ranges = Ranges::default();
+    let mut ranges = GtidIntervals::default();
     for log in logs {
-        let events = events::read(&log, START, files::metadata(&log)?.len())?;
+        let events = events::read(&log, FIRST_EVENT_OFFSET, files::metadata(&log)?.len())?;
         before.extend(events.before.filter(|set| !set.is_empty()));
-        let later = events.transactions.iter().position(|t| t.committed > until);
+        let later =
+            events.transactions.iter().position(|transaction| transaction.committed > until);
         let replayed = &events.transactions[..later.unwrap_or(events.transactions.len())];
         if let Some(last) = replayed.last() {
             for transaction in replayed {
                 ranges.add(transaction);
             }
             plan.last = Some((last.gtid(), last.committed));
-            plan.stop = later.map(|index| events.transactions[index].at);
+            plan.stop = later.map(|index| events.transactions[index].offset);
             plan.logs.push(log);
         }
         if later.is_some() {
@@ -281,30 +289,32 @@ fn plan(logs: Vec<PathBuf>, until: Time) -> Result<GtidReplayPlan> {
         }
     }
     plan.before = before.join(",");
-    plan.replayed = ranges.written();
+    plan.replayed = ranges.to_gtid_set();
     Ok(plan)
 }
 
 /// Collects GTIDs as intervals: server, first number and last number. In a log, a server's
 /// transactions mostly follow each other.
 #[derive(Default)]
-struct Ranges(Vec<([u8; 16], u64, u64)>);
+struct GtidIntervals(Vec<([u8; 16], u64, u64)>);
 
-impl Ranges {
-    fn add(&mut self, t: &Transaction) {
+impl GtidIntervals {
+    fn add(&mut self, transaction: &Transaction) {
         match self.0.last_mut() {
-            Some((server, _, last)) if *server == t.server && *last + 1 == t.number => {
-                *last = t.number
+            Some((server, _, last))
+                if *server == transaction.server && *last + 1 == transaction.number =>
+            {
+                *last = transaction.number
             }
-            _ => self.0.push((t.server, t.number, t.number)),
+            _ => self.0.push((transaction.server, transaction.number, transaction.number)),
         }
     }
 
-    fn written(&self) -> String {
-        let one = |(server, first, last): &([u8; 16], u64, u64)| {
-            format!("{}:{first}-{last}", events::uuid(server))
+    fn to_gtid_set(&self) -> String {
+        let interval = |(server, first, last): &([u8; 16], u64, u64)| {
+            format!("{}:{first}-{last}", events::format_uuid(server))
         };
-        self.0.iter().map(one).collect::<Vec<_>>().join(",")
+        self.0.iter().map(interval).collect::<Vec<_>>().join(",")
     }
 }
 
@@ -323,7 +333,7 @@ mod tests {
         for (name, bytes) in [
             ("binlog.00000001", log(1, 2, 4)),
             ("binlog.00000002", log(2, 6, 3)),
-            (UNLOGGED, vec![]),
+            (UNLOGGED_PREFIX, vec![]),
         ] {
             std::fs::write(dir.path().join(name), bytes).unwrap();
         }
@@ -333,8 +343,9 @@ mod tests {
     #[test]
     fn a_replay_ends_with_the_last_transaction_before_the_moment() {
         let dir = archive();
-        let planned =
-            |micros: i64| plan(logs(dir.path()).unwrap(), Time::from_micros(micros)).unwrap();
+        let planned = |micros: i64| {
+            plan_replay(list_logs(dir.path()).unwrap(), Time::from_micros(micros)).unwrap()
+        };
         let all = planned(60_000_000);
         assert_eq!(
             (all.logs.len(), all.stop, all.last),
@@ -370,14 +381,14 @@ mod tests {
     #[test]
     fn what_no_primary_has_logged_stays_known() {
         let spool = tempfile::tempdir().unwrap();
-        assert_eq!(noted(spool.path()), "");
+        assert_eq!(recorded_unlogged(spool.path()), "");
         for set in ["", "a:1-5,b:1", "", "a:1-9", "a:1-5,b:1"] {
-            note(spool.path(), "unlogged-a", set).unwrap();
+            record_unlogged(spool.path(), "unlogged-a", set).unwrap();
         }
-        assert_eq!(noted(spool.path()), "a:1-5,b:1,a:1-9");
-        note(spool.path(), UNLOGGED, "c:1").unwrap();
-        assert!(noted(spool.path()).contains("c:1"));
-        assert!(noted(spool.path()).contains("a:1-9"));
+        assert_eq!(recorded_unlogged(spool.path()), "a:1-5,b:1,a:1-9");
+        record_unlogged(spool.path(), UNLOGGED_PREFIX, "c:1").unwrap();
+        assert!(recorded_unlogged(spool.path()).contains("c:1"));
+        assert!(recorded_unlogged(spool.path()).contains("a:1-9"));
     }
 
     #[test]
@@ -385,12 +396,17 @@ mod tests {
         let dir = archive();
         let path = dir.path().join("binlog.00000001");
         let size = log(1, 2, 4).len() as u64;
-        let whole = Unlogged(10).read(&path, START, size, None).unwrap();
-        assert_eq!((whole.from, whole.last), (Some(12), Some(place(format!("{A}:6"), 16))));
-        let nothing_new = Unlogged(10).read(&path, size, size, Some(16)).unwrap();
+        let whole = MySqlFormat(10).read(&path, FIRST_EVENT_OFFSET, size, None).unwrap();
+        assert_eq!(
+            (whole.from, whole.last),
+            (Some(12), Some(archive_position(format!("{A}:6"), 16)))
+        );
+        let nothing_new = MySqlFormat(10).read(&path, size, size, Some(16)).unwrap();
         assert_eq!((nothing_new.from, nothing_new.last), (Some(16), None));
         std::fs::write(&path, log(1, 2, 0)).unwrap();
-        let idle = Unlogged(0).read(&path, START, log(1, 2, 0).len() as u64, None).unwrap();
-        assert_eq!(idle.last, Some(place(format!("{A}:1-2"), 2)));
+        let idle = MySqlFormat(0)
+            .read(&path, FIRST_EVENT_OFFSET, log(1, 2, 0).len() as u64, None)
+            .unwrap();
+        assert_eq!(idle.last, Some(archive_position(format!("{A}:1-2"), 2)));
     }
 }

@@ -1,56 +1,59 @@
 //! The probe's queries for MySQL.
 
 use super::{
-    failover::{HELD, position_of},
-    status::renamed,
+    failover::{SELECT_EXECUTED, parse_position},
+    status::with_mariadb_names,
 };
 use crate::{
-    connect::{Named, Session, by_name},
-    observe::{observe, waiting},
+    connect::{NamedRow, Session, by_name},
+    observe::{observe, pending_settings},
     role::is_replica,
 };
 use mainstay_drivers::engine::{Exposure, Node};
 use mainstay_model::{Time, node::NodeObservation};
 
-const CLIENTS: &str = "SELECT COUNT(*) AS clients FROM information_schema.PROCESSLIST
+const COUNT_CLIENTS: &str = "SELECT COUNT(*) AS clients FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler')";
 
-pub(crate) async fn seen(
+pub(crate) async fn observe_replication(
     node: &Node,
     session: &mut Session,
     now: Time,
 ) -> sqlx::Result<NodeObservation> {
-    let held = session.try_rows(HELD).await?.first().map(by_name).unwrap_or_default();
-    let clients = session.try_rows(CLIENTS).await?.first().map(by_name).unwrap_or_default();
-    let following =
-        session.try_rows("SHOW REPLICA STATUS").await?.first().map(by_name).map(renamed);
-    let following = following.filter(|_| node.plan.peers.is_none());
-    let followers = session.try_rows("SHOW REPLICAS").await?;
+    let executed =
+        session.try_rows(SELECT_EXECUTED).await?.first().map(by_name).unwrap_or_default();
+    let clients = session.try_rows(COUNT_CLIENTS).await?.first().map(by_name).unwrap_or_default();
+    let replica_status =
+        session.try_rows("SHOW REPLICA STATUS").await?.first().map(by_name).map(with_mariadb_names);
+    let replica_status = replica_status.filter(|_| node.plan.peers.is_none());
+    let replica_hosts = session.try_rows("SHOW REPLICAS").await?;
     let is_served = node.exposure == Exposure::Served;
     // The role file says replica, but replication has not started: the node's GTID set was not
     // compared yet, or has diverged.
-    let is_told = is_served && is_replica(&node.paths.data) == Some(true);
-    let is_idle =
-        is_told && following.as_ref().is_none_or(|status| stopped(status) && !has_trouble(status));
+    let has_replica_role = is_served && is_replica(&node.paths.data) == Some(true);
+    let is_idle = has_replica_role
+        && replica_status
+            .as_ref()
+            .is_none_or(|status| are_threads_stopped(status) && !has_error(status));
     let mut observed = NodeObservation {
-        replicas: followers.iter().filter_map(|row| by_name(row).remove("Host")).collect(),
-        position: Some(position_of(&held, following.as_ref())),
-        ..observe(&clients, following.as_ref().filter(|_| !is_idle), is_idle, now)
+        replicas: replica_hosts.iter().filter_map(|row| by_name(row).remove("Host")).collect(),
+        position: Some(parse_position(&executed, replica_status.as_ref())),
+        ..observe(&clients, replica_status.as_ref().filter(|_| !is_idle), is_idle, now)
     };
     if is_served {
-        observed.pending_settings = waiting(node, session).await?;
+        observed.pending_settings = pending_settings(node, session).await?;
     }
     Ok(observed)
 }
 
-fn stopped(status: &Named) -> bool {
+fn are_threads_stopped(status: &NamedRow) -> bool {
     ["Slave_IO_Running", "Slave_SQL_Running"]
         .iter()
-        .all(|thread| status.get(*thread).is_some_and(|said| said == "No"))
+        .all(|thread| status.get(*thread).is_some_and(|value| value == "No"))
 }
 
-fn has_trouble(status: &Named) -> bool {
+fn has_error(status: &NamedRow) -> bool {
     ["Last_IO_Error", "Last_SQL_Error"]
         .iter()
-        .any(|error| status.get(*error).is_some_and(|why| !why.is_empty()))
+        .any(|column| status.get(*column).is_some_and(|error| !error.is_empty()))
 }

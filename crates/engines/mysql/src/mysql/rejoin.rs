@@ -17,7 +17,7 @@ use mainstay_engine_support::publish;
 use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
 use std::path::Path;
 
-const FLUSH: &str = "innodb_flush_log_at_trx_commit";
+const FLUSH_SETTING: &str = "innodb_flush_log_at_trx_commit";
 
 #[async_trait]
 impl Rewinder for MySql {
@@ -27,26 +27,31 @@ impl Rewinder for MySql {
         upstream: &ClusterPeer,
         _: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
-        if old.plan.settings.get(FLUSH).is_some_and(|value| value != "1") {
-            let sentence =
-                format!("{FLUSH} is not 1, so its tables may lack transactions of its binary log");
-            return Err(Error::conflict(ErrorCode::NotClean, sentence));
+        if old.plan.settings.get(FLUSH_SETTING).is_some_and(|value| value != "1") {
+            let message = format!(
+                "{FLUSH_SETTING} is not 1, so its tables may lack transactions of its binary log"
+            );
+            return Err(Error::conflict(ErrorCode::NotClean, message));
         }
         let end = primary_wal_end(self.read_disk_state(old).await?)?.position;
-        let held = peer(old, upstream)
+        let executed = peer(old, upstream)
             .await?
-            .one("comparing histories", "SELECT @@GLOBAL.gtid_executed")
+            .scalar("comparing histories", "SELECT @@GLOBAL.gtid_executed")
             .await?;
         require_same_end(
-            gtid::highest(&end.text, &end.history),
-            gtid::highest(&held, &end.history),
+            gtid::highest_number(&end.text, &end.history),
+            gtid::highest_number(&executed, &end.history),
             upstream,
         )?;
         // The node may also have more transactions of an earlier primary than the current primary
         // has.
         for (server, _) in end.text.split(',').filter_map(|member| member.trim().split_once(':')) {
-            let own = gtid::highest(&end.text, server);
-            require_same_end(own, gtid::highest(&held, server).min(own), upstream)?;
+            let highest = gtid::highest_number(&end.text, server);
+            require_same_end(
+                highest,
+                gtid::highest_number(&executed, server).min(highest),
+                upstream,
+            )?;
         }
         Ok(Box::new(MySql))
     }

@@ -2,16 +2,16 @@
 
 use super::{
     MySql,
-    clone::{CloneSource, clone_to, scratch},
-    config::places,
+    clone::{CloneSource, clone_to, scratch_path},
+    config::installation_lines,
     role,
-    sums::LIST,
+    sums::CHECKSUM_LIST,
 };
 use crate::{
-    config::written,
+    config::render,
     connect::peer,
     role::{file, is_replica},
-    tools::{succeeded, tool},
+    tools::{require_success, tool},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -21,7 +21,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_engine_support::{
-    arg as text, private_file, publish, remove_dir, remove_file, sibling, sync_file_system,
+    arg, private_file, publish, remove_dir, remove_file, sibling, sync_file_system,
 };
 use mainstay_model::{Error, ErrorCode};
 use std::path::{Path, PathBuf};
@@ -33,27 +33,27 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     if files::is_file(file(data)) {
         return Ok(());
     }
-    let fresh = sibling(data, ".new");
-    remove_dir(&fresh).await?;
-    for dir in [&node.paths.run, &fresh] {
+    let staging = sibling(data, ".new");
+    remove_dir(&staging).await?;
+    for dir in [&node.paths.run, &staging] {
         node.put_dir(dir).await?;
     }
     let config = node.paths.run.join("bootstrap.cnf");
-    let mut lines = places(node);
+    let mut lines = installation_lines(node);
     lines.extend([
-        ("datadir", text(&fresh)),
-        ("tmpdir", text(&node.paths.run)),
+        ("datadir", arg(&staging)),
+        ("tmpdir", arg(&node.paths.run)),
         ("skip_log_bin", "ON".into()),
     ]);
     // The files are synced together before the directory is renamed into place.
     lines.push(("innodb_flush_method", "nosync".into()));
-    node.put_files(vec![private_file(config.clone(), written(&lines))]).await?;
-    let args = vec![format!("--defaults-file={}", text(&config)), "--initialize-insecure".into()];
-    let made = node.runtime.exec(tool(node, "mysqld", args)?).await;
+    node.put_files(vec![private_file(config.clone(), render(&lines))]).await?;
+    let args = vec![format!("--defaults-file={}", arg(&config)), "--initialize-insecure".into()];
+    let initialized = node.runtime.exec(tool(node, "mysqld", args)?).await;
     remove_file(&config).await?;
-    succeeded("mysqld --initialize-insecure", node, made?)?;
-    role::first(node, &fresh).await?;
-    publish(&fresh, data).await
+    require_success("mysqld --initialize-insecure", node, initialized?)?;
+    role::write_new_primary(node, &staging).await?;
+    publish(&staging, data).await
 }
 
 pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
@@ -62,30 +62,34 @@ pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progres
     match is_replica(data) {
         Some(true) => return role::follow_later(node, data, &role).await,
         Some(false) => {
-            let sentence = format!(
+            let message = format!(
                 "{} has the data of a primary; move that data away before {} can join",
                 data.display(),
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::DataPresent, sentence));
+            return Err(Error::conflict(ErrorCode::DataPresent, message));
         }
         None => {}
     }
-    let fresh = copy(node, upstream, progress).await?;
-    role::settle(node, &fresh, &role).await?;
-    publish(&fresh, data).await
+    let staging = clone_upstream(node, upstream, progress).await?;
+    role::write_role(node, &staging, &role).await?;
+    publish(&staging, data).await
 }
 
 #[async_trait]
 impl ReplicaSeeding for MySql {
     async fn make_replica(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         let data = &node.paths.data;
-        remove_file(&data.join(LIST)).await?;
+        remove_file(&data.join(CHECKSUM_LIST)).await?;
         match node.plan.peers {
-            Some(_) => role::copied(node, data).await?,
+            Some(_) => role::write_cloned_member(node, data).await?,
             None => {
-                role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port))
-                    .await?
+                role::write_role(
+                    node,
+                    data,
+                    &role::replica_of(node, upstream.address, upstream.port),
+                )
+                .await?
             }
         }
         sync_file_system(data).await
@@ -99,47 +103,57 @@ pub(super) async fn join_group(
     member: &ClusterPeer,
     progress: &Progress,
 ) -> Result<()> {
-    let fresh = copy(node, member, progress).await?;
-    role::copied(node, &fresh).await?;
-    publish(&fresh, &node.paths.data).await
+    let staging = clone_upstream(node, member, progress).await?;
+    role::write_cloned_member(node, &staging).await?;
+    publish(&staging, &node.paths.data).await
 }
 
 /// Clones `upstream` into a directory next to the data directory, and returns that.
-async fn copy(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<PathBuf> {
-    refuse_other_host(node, upstream).await?;
+async fn clone_upstream(
+    node: &Node,
+    upstream: &ClusterPeer,
+    progress: &Progress,
+) -> Result<PathBuf> {
+    require_same_host(node, upstream).await?;
     progress.start_phase(&format!("copying the data of {}", upstream.name));
-    let fresh = sibling(&node.paths.data, ".new");
-    let of = CloneSource::Upstream(upstream.clone());
+    let staging = sibling(&node.paths.data, ".new");
+    let source = CloneSource::Upstream(upstream.clone());
     if node.isolation.sandbox.is_none() {
-        clone_to(node, &of, &fresh, progress).await?;
+        clone_to(node, &source, &staging, progress).await?;
     } else {
         // The other server writes only in its own directory, which may be on another disk.
-        let theirs = scratch(&node.paths.root.with_file_name(upstream.node.as_str()));
-        let moved = async {
-            remove_dir(&fresh).await.and(clone_to(node, &of, &theirs, progress).await)?;
-            succeeded(
+        let upstream_scratch =
+            scratch_path(&node.paths.root.with_file_name(upstream.node.as_str()));
+        let clone_and_move = async {
+            remove_dir(&staging)
+                .await
+                .and(clone_to(node, &source, &upstream_scratch, progress).await)?;
+            require_success(
                 "mv",
                 node,
                 node.runtime
-                    .exec(node.tool_command("/bin/mv", ["-T", "--", &text(&theirs), &text(&fresh)]))
+                    .exec(node.tool_command(
+                        "/bin/mv",
+                        ["-T", "--", &arg(&upstream_scratch), &arg(&staging)],
+                    ))
                     .await?,
             )
         };
-        moved.await.and(remove_dir(&theirs).await)?;
+        clone_and_move.await.and(remove_dir(&upstream_scratch).await)?;
     }
-    node.put_dir(&fresh).await.map(|()| fresh)
+    node.put_dir(&staging).await.map(|()| staging)
 }
 
 /// Fails unless both nodes are on one host, because the primary writes the clone itself.
-async fn refuse_other_host(node: &Node, upstream: &ClusterPeer) -> Result<()> {
+async fn require_same_host(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     let source =
-        peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
+        peer(node, upstream).await?.scalar("looking for its data", "SELECT @@datadir").await?;
     if files::is_file(file(Path::new(&source))) {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`",
         upstream.name
     );
-    Err(Error::conflict(ErrorCode::OtherHost, sentence))
+    Err(Error::conflict(ErrorCode::OtherHost, message))
 }

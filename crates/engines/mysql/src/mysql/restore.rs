@@ -3,20 +3,20 @@
 
 use super::{
     MySql,
-    accounts::administrator,
-    binary_log::{DIRECTORY, replay},
-    capture::{capture, restored},
-    failover::ASLEEP,
+    accounts::admin_statements,
+    binary_log::{BINLOG_DIR, replay},
+    capture::{capture, restored_path},
+    failover::DISABLED_ON_REPLICA,
     role,
-    sums::{LIST, compare},
+    sums::{CHECKSUM_LIST, verify_files},
 };
 use crate::{
     config::isolated_files,
     connect::admin,
     defaults, events,
     names::{ADMIN, USER},
-    restore::{same_series, series, table_counts},
-    restore_checks::{is_alarm, read_all},
+    restore::{check_table_counts, require_same_series, series},
+    restore_checks::{check_all_tables, reports_damage},
     role::Role,
 };
 use async_trait::async_trait;
@@ -41,8 +41,8 @@ impl Backups for MySql {
         capture(node, None, progress).await
     }
 
-    async fn check_compatible(&self, node: &Node, facts: &BackupMetadata) -> Result<()> {
-        same_series(node, facts)
+    async fn check_compatible(&self, node: &Node, metadata: &BackupMetadata) -> Result<()> {
+        require_same_series(node, metadata)
     }
 
     fn delta_method(&self) -> Option<DeltaMethod> {
@@ -50,34 +50,34 @@ impl Backups for MySql {
     }
 
     fn begin_restore(&self, node: &Node) -> Option<Arc<dyn RestoreHooks>> {
-        Some(Arc::new(SummedRestore::new(node)))
+        Some(Arc::new(ChecksummedRestore::new(node)))
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        SummedRestore::new(node).prepare_restore(facts).await
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        ChecksummedRestore::new(node).prepare_restore(metadata).await
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
         let mut session = admin(node).await?;
         defaults::try_to_ensure(node).await;
         replay(node).await?;
         // The log may have changed the password of this session.
-        session.run_all("setting up its accounts", &administrator(node)).await?;
+        session.run_all("setting up its accounts", &admin_statements(node)).await?;
         // The data may have the replication settings of an earlier primary.
         session.run("forgetting replication", "RESET REPLICA ALL").await?;
         self.ensure(node).await?;
-        events::wake_all(&mut session, ASLEEP).await?;
-        let version = session.one("reading its version", "SELECT VERSION()").await?;
+        events::enable_selected(&mut session, DISABLED_ON_REPLICA).await?;
+        let version = session.scalar("reading its version", "SELECT VERSION()").await?;
         let started = Check::new(
             "started",
             true,
             format!("MySQL {version} started and its accounts are set up"),
         );
-        Ok(vec![started, table_counts(&mut session, facts).await?])
+        Ok(vec![started, check_table_counts(&mut session, metadata).await?])
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        read_all(node).await
+        check_all_tables(node).await
     }
 
     fn replica_seeding(&self, _plan: &NodePlan) -> Option<&dyn ReplicaSeeding> {
@@ -85,20 +85,20 @@ impl Backups for MySql {
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
-        is_alarm(line)
+        reports_damage(line)
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
         let data = &node.paths.data;
-        remove_dir(&data.join(DIRECTORY)).await?;
-        for file in std::iter::once(data.join(LIST)).chain(isolated_files(node)) {
+        remove_dir(&data.join(BINLOG_DIR)).await?;
+        for file in std::iter::once(data.join(CHECKSUM_LIST)).chain(isolated_files(node)) {
             remove_file(&file).await?;
         }
-        role::settle(node, data, &Role::Primary).await
+        role::write_role(node, data, &Role::Primary).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
-        restored(captured).map(Path::to_owned)
+        restored_path(captured).map(Path::to_owned)
     }
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
@@ -109,7 +109,7 @@ impl Backups for MySql {
             "runuser -u mysql -- mysqld --no-defaults --datadir=DIR/data --socket=DIR/data/restored.sock --bind-address=127.0.0.1 \
              --mysqlx=OFF --secure-file-priv=NULL"
                 .into(),
-            format!("# In a group backup, DIR/late/{DIRECTORY} has the last changes. Apply them with mysqlbinlog FILES | mysql, after"),
+            format!("# In a group backup, DIR/late/{BINLOG_DIR} has the last changes. Apply them with mysqlbinlog FILES | mysql, after"),
             "# starting the server with --gtid-mode=ON --enforce-gtid-consistency=ON as well.".into(),
             format!("# Accounts keep their old passwords; {ADMIN} is Mainstay's own. Add --skip-grant-tables to log in without one."),
             format!("# The final backup of a deleted cluster has {USER} locked. To unlock it, add --skip-grant-tables and run"),
@@ -119,29 +119,29 @@ impl Backups for MySql {
 }
 
 /// Takes the checksums of the files while they are written.
-struct SummedRestore {
+struct ChecksummedRestore {
     node: Node,
     files: WrittenFiles,
 }
 
-impl SummedRestore {
-    fn new(node: &Node) -> SummedRestore {
-        SummedRestore { node: node.clone(), files: WrittenFiles::default() }
+impl ChecksummedRestore {
+    fn new(node: &Node) -> ChecksummedRestore {
+        ChecksummedRestore { node: node.clone(), files: WrittenFiles::default() }
     }
 }
 
 #[async_trait]
-impl RestoreHooks for SummedRestore {
+impl RestoreHooks for ChecksummedRestore {
     fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         Ok(self.files.watch(path, out))
     }
 
-    async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        same_series(&self.node, facts)?;
+    async fn prepare_restore(&self, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        require_same_series(&self.node, metadata)?;
         let data = self.node.paths.data.clone();
         let files = self.files.clone();
         give_to(&self.node, &data).await?;
-        let compared = tokio::task::spawn_blocking(move || compare(&data, &files)).await;
+        let compared = tokio::task::spawn_blocking(move || verify_files(&data, &files)).await;
         Ok(vec![compared.map_err(mainstay_model::Error::internal)??])
     }
 
@@ -156,17 +156,17 @@ mod tests {
 
     #[test]
     fn captured_files_come_back_to_one_directory() {
-        for (captured, place) in [
+        for (captured, expected) in [
             ("data/shop/a.ibd", Some("shop/a.ibd")),
-            ("late/mainstay-files", Some(LIST)),
-            ("late/binary-log", Some(DIRECTORY)),
+            ("late/mainstay-files", Some(CHECKSUM_LIST)),
+            ("late/binary-log", Some(BINLOG_DIR)),
             ("data", None),
             ("late", None),
             ("mainstay.json", None),
         ] {
             assert_eq!(
                 MySql.restored_path(Path::new(captured)),
-                place.map(PathBuf::from),
+                expected.map(PathBuf::from),
                 "{captured}"
             );
         }

@@ -7,14 +7,14 @@
 //! `START REPLICA`.
 
 use super::{
-    accounts::first_statements,
+    accounts::bootstrap_statements,
     clone, group_config,
-    status::{source, status},
+    status::{replica_status, source_address},
 };
 use crate::{
     connect::{Session, admin, literal, peer_at},
     names::REPLICATION,
-    role::{FIRST, Role, is_replica, put, read},
+    role::{FIRST_START_MARKER, Role, is_replica, read, write_text},
 };
 use mainstay_drivers::{
     Result,
@@ -23,13 +23,13 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode};
 use std::{net::IpAddr, path::Path};
 
-const START: &str = "START REPLICA";
-const FORGET: &str = "RESET REPLICA ALL";
+const START_REPLICA: &str = "START REPLICA";
+const RESET_REPLICA: &str = "RESET REPLICA ALL";
 const ACCEPT_WRITES: &str = "SET GLOBAL read_only = OFF";
 
-fn statements(role: &Role<'_>) -> Vec<String> {
+fn role_statements(role: &Role<'_>) -> Vec<String> {
     match role {
-        Role::Primary => vec![FORGET.into(), ACCEPT_WRITES.into()],
+        Role::Primary => vec![RESET_REPLICA.into(), ACCEPT_WRITES.into()],
         Role::ReplicaOf { address, port, password } => vec![
             format!(
                 "CHANGE REPLICATION SOURCE TO SOURCE_HOST = {}, SOURCE_PORT = {port}, SOURCE_USER = {}, SOURCE_PASSWORD = {}, \
@@ -38,131 +38,141 @@ fn statements(role: &Role<'_>) -> Vec<String> {
                 literal(REPLICATION),
                 literal(password.reveal())
             ),
-            START.into(),
+            START_REPLICA.into(),
         ],
     }
 }
 
 /// Writes the role file. `marker` is a comment line that precedes the statements, or empty.
-async fn write(
+async fn write_file(
     node: &Node,
     data: &Path,
     role: &Role<'_>,
-    head: &str,
+    marker: &str,
     statements: &[String],
 ) -> Result<()> {
-    let head = format!("{}\n{head}", role.first_line());
+    let head = format!("{}\n{marker}", role.first_line());
     let text = match node.plan.peers {
         Some(_) => {
-            written(head, of_member(statements)) + &format!("{};\n", group_config::login(node))
+            render(head, member_statements(statements))
+                + &format!("{};\n", group_config::recovery_login(node))
         }
-        None => written(head, statements.iter()),
+        None => render(head, statements.iter()),
     };
-    put(node, data, text).await
+    write_text(node, data, text).await
 }
 
-fn written<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> String {
-    statements.fold(head, |all, s| all + s + ";\n")
+fn render<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> String {
+    statements.fold(head, |text, s| text + s + ";\n")
 }
 
 /// Leaves out the statement that allows writes, because the group does that for a member. A server
 /// that cannot join returns to its earlier state, and writes that it accepted then would be on no
 /// other node.
-fn of_member(statements: &[String]) -> impl Iterator<Item = &String> {
+fn member_statements(statements: &[String]) -> impl Iterator<Item = &String> {
     statements.iter().filter(|statement| *statement != ACCEPT_WRITES)
 }
 
 /// Writes the role file for data whose history is known to match. A group member keeps its relay
 /// log, which has the transactions that it received but has not applied.
-pub(super) async fn settle(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
-    let mut all = statements(role);
+pub(super) async fn write_role(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
+    let mut statements = role_statements(role);
     if node.plan.peers.is_some() {
-        all.retain(|statement| statement != FORGET);
+        statements.retain(|statement| statement != RESET_REPLICA);
     }
-    write(node, data, role, "", &all).await
+    write_file(node, data, role, "", &statements).await
 }
 
 /// Writes the role file for a clone of a group member. The clone lacks that member's relay log, so
 /// replication is reset.
-pub(super) async fn copied(node: &Node, data: &Path) -> Result<()> {
-    write(node, data, &Role::Primary, &format!("{FIRST}\n"), &statements(&Role::Primary)).await
+pub(super) async fn write_cloned_member(node: &Node, data: &Path) -> Result<()> {
+    write_file(
+        node,
+        data,
+        &Role::Primary,
+        &format!("{FIRST_START_MARKER}\n"),
+        &role_statements(&Role::Primary),
+    )
+    .await
 }
 
 /// Writes the role file of a new primary. It creates the accounts, which `mysqld --initialize`
 /// cannot do.
-pub(super) async fn first(node: &Node, data: &Path) -> Result<()> {
-    let mut all = first_statements(node);
-    all.extend(statements(&Role::Primary));
-    write(node, data, &Role::Primary, &format!("{FIRST}\n"), &all).await
+pub(super) async fn write_new_primary(node: &Node, data: &Path) -> Result<()> {
+    let mut statements = bootstrap_statements(node);
+    statements.extend(role_statements(&Role::Primary));
+    write_file(node, data, &Role::Primary, &format!("{FIRST_START_MARKER}\n"), &statements).await
 }
 
 /// Writes a replica's role file without `START REPLICA`, which is added once the GTID sets were
 /// compared. A file that already follows this primary stays as it is.
 pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
-    let all = statements(role);
-    let former = read(data).await.unwrap_or_default();
-    if all.iter().all(|s| former.contains(s.as_str())) {
+    let statements = role_statements(role);
+    let old_text = read(data).await.unwrap_or_default();
+    if statements.iter().all(|s| old_text.contains(s.as_str())) {
         return Ok(());
     }
-    write(node, data, role, "", &all[..all.len() - 1]).await
+    write_file(node, data, role, "", &statements[..statements.len() - 1]).await
 }
 
 /// Writes the role file and applies the role to the running server. If the server refuses, the old
 /// file is put back.
-pub(super) async fn take(
+pub(super) async fn assume(
     node: &Node,
     session: &mut Session,
-    doing: &str,
+    action: &str,
     role: &Role<'_>,
 ) -> Result<()> {
-    let former = read(&node.paths.data).await?;
-    settle(node, &node.paths.data, role).await?;
-    let done = session.run_all(doing, &statements(role)).await;
-    if done.as_ref().is_err_and(|e| !e.is_transient()) {
+    let old_text = read(&node.paths.data).await?;
+    write_role(node, &node.paths.data, role).await?;
+    let result = session.run_all(action, &role_statements(role)).await;
+    if result.as_ref().is_err_and(|e| !e.is_transient()) {
         // After a transient error the server may have the new role, so the new file stays then.
-        put(node, &node.paths.data, former).await?;
+        write_text(node, &node.paths.data, old_text).await?;
     }
-    done
+    result
 }
 
 /// Makes a replica use the current replication password. If its GTID set was not compared yet,
 /// replication still does not start.
-pub(super) async fn log_in_anew(
+pub(super) async fn update_replication_password(
     node: &Node,
     session: &mut Session,
     address: IpAddr,
     port: u16,
 ) -> Result<()> {
     let role = replica_of(node, address, port);
-    if !read(&node.paths.data).await?.contains(START) {
+    if !read(&node.paths.data).await?.contains(START_REPLICA) {
         return follow_later(node, &node.paths.data, &role).await;
     }
     session.run("stopping replication", "STOP REPLICA").await?;
-    take(node, session, "changing the login of replication", &role).await
+    assume(node, session, "changing the login of replication", &role).await
 }
 
 /// Removes the statements of the first start from the role file. A replica that has not started to
 /// replicate is compared with its primary, and then starts.
-pub(super) async fn started(node: &Node) -> Result<()> {
+pub(super) async fn after_start(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Isolated {
         return Ok(());
     }
     let data = &node.paths.data;
-    clone::remove_left_behind(node).await?;
-    let written = read(data).await?;
-    if written.contains(FIRST) {
-        return settle(node, data, &Role::Primary).await;
+    clone::remove_leftovers(node).await?;
+    let text = read(data).await?;
+    if text.contains(FIRST_START_MARKER) {
+        return write_role(node, data, &Role::Primary).await;
     }
-    if is_replica(data) != Some(true) || written.contains(START) {
+    if is_replica(data) != Some(true) || text.contains(START_REPLICA) {
         return Ok(());
     }
     let mut session = admin(node).await?;
-    let Some((address, port)) = status(&mut session).await?.as_ref().and_then(source) else {
+    let Some((address, port)) =
+        replica_status(&mut session).await?.as_ref().and_then(source_address)
+    else {
         return Ok(());
     };
-    match refuse_other_history(node, &mut session, address, port).await {
+    match refuse_errant_transactions(node, &mut session, address, port).await {
         Ok(()) => {
-            take(node, &mut session, "following its primary", &replica_of(node, address, port))
+            assume(node, &mut session, "following its primary", &replica_of(node, address, port))
                 .await
         }
         // The probe reports that the node does not replicate, and what to do.
@@ -178,24 +188,27 @@ pub(super) fn replica_of(node: &Node, address: IpAddr, port: u16) -> Role<'_> {
 }
 
 /// Fails if the node has errant transactions, which its primary lacks.
-pub(super) async fn refuse_other_history(
+pub(super) async fn refuse_errant_transactions(
     node: &Node,
     session: &mut Session,
     address: IpAddr,
     port: u16,
 ) -> Result<()> {
-    const DOING: &str = "comparing histories";
-    let own = session.one(DOING, "SELECT @@GLOBAL.gtid_executed").await?;
+    const ACTION: &str = "comparing histories";
+    let executed = session.scalar(ACTION, "SELECT @@GLOBAL.gtid_executed").await?;
     let mut primary = peer_at(node, &format!("{address}:{port}"), address, port).await?;
-    let more = primary
-        .one(DOING, &format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)", literal(&own)))
+    let errant = primary
+        .scalar(
+            ACTION,
+            &format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)", literal(&executed)),
+        )
         .await?;
-    if more.is_empty() {
+    if errant.is_empty() {
         return Ok(());
     }
-    let more: String = more.split_whitespace().collect();
-    let sentence = format!("{} has writes that its primary lacks ({more})", node.plan.name);
-    Err(Error::conflict(ErrorCode::OtherHistory, sentence))
+    let errant: String = errant.split_whitespace().collect();
+    let message = format!("{} has writes that its primary lacks ({errant})", node.plan.name);
+    Err(Error::conflict(ErrorCode::OtherHistory, message))
 }
 
 #[cfg(test)]
@@ -206,23 +219,23 @@ mod tests {
     #[test]
     fn a_replica_starts_to_follow_last() {
         let password = Secret::new("a'b");
-        let all = statements(&Role::ReplicaOf {
+        let statements = role_statements(&Role::ReplicaOf {
             address: "127.64.0.1".parse().unwrap(),
             port: 3306,
             password: &password,
         });
-        assert!(all[0].contains("SOURCE_HOST = '127.64.0.1'"));
-        assert!(all[0].contains("SOURCE_PASSWORD = 'a''b'"));
-        assert_eq!(all.last().map(String::as_str), Some(START));
-        assert!(!statements(&Role::Primary).iter().any(|s| s.contains(START)));
+        assert!(statements[0].contains("SOURCE_HOST = '127.64.0.1'"));
+        assert!(statements[0].contains("SOURCE_PASSWORD = 'a''b'"));
+        assert_eq!(statements.last().map(String::as_str), Some(START_REPLICA));
+        assert!(!role_statements(&Role::Primary).iter().any(|s| s.contains(START_REPLICA)));
     }
 
     #[test]
     fn a_node_without_its_group_accepts_no_writes() {
-        let all = statements(&Role::Primary);
-        assert!(written(String::new(), all.iter()).contains("read_only = OFF"));
+        let statements = role_statements(&Role::Primary);
+        assert!(render(String::new(), statements.iter()).contains("read_only = OFF"));
         assert_eq!(
-            written("-- primary\n".into(), of_member(&all)),
+            render("-- primary\n".into(), member_statements(&statements)),
             "-- primary\nRESET REPLICA ALL;\n"
         );
     }

@@ -13,14 +13,14 @@ pub(super) async fn prepare(node: &Node) -> Result<()> {
 }
 
 /// Turns `offline_mode` off, for a node that is started again although its stop never happened.
-pub(super) async fn call_off(node: &Node) -> Result<()> {
+pub(super) async fn cancel(node: &Node) -> Result<()> {
     set_offline(node, "letting clients in", "OFF").await
 }
 
 /// Does nothing for a group member, because group replication sets the mode itself.
-async fn set_offline(node: &Node, doing: &str, value: &str) -> Result<()> {
+async fn set_offline(node: &Node, action: &str, value: &str) -> Result<()> {
     if node.exposure == Exposure::Isolated || node.plan.peers.is_some() {
         return Ok(());
     }
-    admin(node).await?.run(doing, &format!("SET GLOBAL offline_mode = {value}")).await
+    admin(node).await?.run(action, &format!("SET GLOBAL offline_mode = {value}")).await
 }

@@ -1,17 +1,20 @@
 //! Reads `SHOW REPLICA STATUS`, with its columns renamed to MariaDB's names.
 
-use crate::connect::{Named, Session};
+use crate::connect::{NamedRow, Session};
 use mainstay_drivers::Result;
 use std::net::IpAddr;
 
 /// Returns the replica's status, or `None` on a primary. The shared code expects MariaDB's column
 /// names.
-pub(crate) async fn status(session: &mut Session) -> Result<Option<Named>> {
-    Ok(session.named("reading its replication", "SHOW REPLICA STATUS").await?.map(renamed))
+pub(crate) async fn replica_status(session: &mut Session) -> Result<Option<NamedRow>> {
+    Ok(session
+        .named_row("reading its replication", "SHOW REPLICA STATUS")
+        .await?
+        .map(with_mariadb_names))
 }
 
 /// Renames `Replica_IO_Running` to `Slave_IO_Running`, `Source_Host` to `Master_Host`, and so on.
-pub(super) fn renamed(status: Named) -> Named {
+pub(super) fn with_mariadb_names(status: NamedRow) -> NamedRow {
     status
         .into_iter()
         .map(|(name, value)| {
@@ -21,6 +24,6 @@ pub(super) fn renamed(status: Named) -> Named {
 }
 
 /// Returns the address and port of a replica's primary.
-pub(crate) fn source(status: &Named) -> Option<(IpAddr, u16)> {
+pub(crate) fn source_address(status: &NamedRow) -> Option<(IpAddr, u16)> {
     Some((status.get("Master_Host")?.parse().ok()?, status.get("Master_Port")?.parse().ok()?))
 }

@@ -15,11 +15,11 @@ use std::{
 
 /// The name of the list. No database's directory has this name, because the server encodes `-` in
 /// file names.
-pub(super) const LIST: &str = "mainstay-files";
+pub(super) const CHECKSUM_LIST: &str = "mainstay-files";
 
 /// Collects the checksums of files that several threads read.
 #[derive(Default)]
-pub(super) struct Sums {
+pub(super) struct Checksums {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -27,17 +27,17 @@ pub(super) struct Sums {
 #[derive(Default)]
 struct State {
     /// The number of files that have not been read to their end.
-    open: usize,
+    unread: usize,
     lines: Vec<String>,
     failure: Option<String>,
 }
 
-impl Sums {
+impl Checksums {
     /// Registers a file. The backup fails unless it is read to its end.
     pub fn register(self: &Arc<Self>, path: &Path) -> ChecksumTicket {
-        self.state.lock().open += 1;
+        self.state.lock().unread += 1;
         ChecksumTicket {
-            sums: self.clone(),
+            checksums: self.clone(),
             path: path.to_string_lossy().into_owned(),
             is_done: false,
         }
@@ -46,11 +46,11 @@ impl Sums {
     /// Whether all files were read. Waits up to 200 ms for that.
     pub fn is_complete(&self) -> Result<bool> {
         let mut state = self.state.lock();
-        let waiting = |state: &mut State| state.open > 0 && state.failure.is_none();
+        let waiting = |state: &mut State| state.unread > 0 && state.failure.is_none();
         self.changed.wait_while_for(&mut state, waiting, Duration::from_millis(200));
         match &state.failure {
-            Some(why) => Err(Error::failed(ErrorCode::CaptureIncomplete, why)),
-            None => Ok(state.open == 0),
+            Some(reason) => Err(Error::failed(ErrorCode::CaptureIncomplete, reason)),
+            None => Ok(state.unread == 0),
         }
     }
 
@@ -64,53 +64,53 @@ impl Sums {
 
 /// A registered file. Dropping it before its checksum is recorded fails the backup.
 pub(super) struct ChecksumTicket {
-    sums: Arc<Sums>,
+    checksums: Arc<Checksums>,
     path: String,
     is_done: bool,
 }
 
 impl ChecksumTicket {
-    fn done(&mut self, size: u64, sum: u32) {
-        let mut state = self.sums.state.lock();
-        state.lines.push(line(sum, size, &self.path));
-        state.open -= 1;
+    fn record(&mut self, size: u64, checksum: u32) {
+        let mut state = self.checksums.state.lock();
+        state.lines.push(list_line(checksum, size, &self.path));
+        state.unread -= 1;
         self.is_done = true;
-        self.sums.changed.notify_all();
+        self.checksums.changed.notify_all();
     }
 }
 
 impl Drop for ChecksumTicket {
     fn drop(&mut self) {
         if !self.is_done {
-            let mut state = self.sums.state.lock();
+            let mut state = self.checksums.state.lock();
             state.failure.get_or_insert_with(|| format!("{} was not read to its end", self.path));
-            self.sums.changed.notify_all();
+            self.checksums.changed.notify_all();
         }
     }
 }
 
-fn line(sum: u32, size: u64, path: &str) -> String {
-    format!("{sum:08x} {size} {path}")
+fn list_line(checksum: u32, size: u64, path: &str) -> String {
+    format!("{checksum:08x} {size} {path}")
 }
 
 /// Reads the first `size` bytes of a file, and computes their checksum.
 pub(super) struct Crc32Reader {
     file: io::Take<File>,
     size: u64,
-    sum: u32,
+    checksum: u32,
     ticket: ChecksumTicket,
 }
 
 impl Crc32Reader {
     pub fn new(file: File, size: u64, ticket: ChecksumTicket) -> Crc32Reader {
-        let mut reader = Crc32Reader { file: file.take(size), size, sum: 0, ticket };
-        reader.end_if_read();
+        let mut reader = Crc32Reader { file: file.take(size), size, checksum: 0, ticket };
+        reader.record_at_end();
         reader
     }
 
-    fn end_if_read(&mut self) {
+    fn record_at_end(&mut self) {
         if self.file.limit() == 0 && !self.ticket.is_done {
-            self.ticket.done(self.size, self.sum);
+            self.ticket.record(self.size, self.checksum);
         }
     }
 }
@@ -124,16 +124,16 @@ impl Read for Crc32Reader {
                 format!("{} is shorter than it was", self.ticket.path),
             ));
         }
-        self.sum = crc32c::crc32c_append(self.sum, &buf[..read]);
-        self.end_if_read();
+        self.checksum = crc32c::crc32c_append(self.checksum, &buf[..read]);
+        self.record_at_end();
         Ok(read)
     }
 }
 
 /// Checks that each listed file is below `data` with its size and checksum. A file that is not in
 /// `written` is read from disk.
-pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
-    let list = files::read_to_string(data.join(LIST)).unwrap_or_default();
+pub(super) fn verify_files(data: &Path, written: &WrittenFiles) -> Result<Check> {
+    let list = files::read_to_string(data.join(CHECKSUM_LIST)).unwrap_or_default();
     let lines: Vec<&str> = list.lines().collect();
     let Some((last, files)) =
         lines.split_last().filter(|(last, files)| **last == format!("{} files", files.len()))
@@ -147,9 +147,9 @@ pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
         let path = listed.splitn(3, ' ').nth(2).unwrap_or_default();
         match written
             .get(Path::new(path))
-            .map_or_else(|| sum_of(&data.join(path)), |file| Ok((file.crc32c, file.size)))
+            .map_or_else(|| checksum_file(&data.join(path)), |file| Ok((file.crc32c, file.size)))
         {
-            Ok((sum, size)) if line(sum, size, path) == **listed => {}
+            Ok((checksum, size)) if list_line(checksum, size, path) == **listed => {}
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 return Err(Error::from(e).context(format!("reading {path}")));
             }
@@ -163,17 +163,17 @@ pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
     Ok(Check::new("file_list", true, format!("{last} are as listed in the backup")))
 }
 
-fn sum_of(path: &Path) -> io::Result<(u32, u64)> {
+fn checksum_file(path: &Path) -> io::Result<(u32, u64)> {
     let mut file = files::open(path)?;
-    let mut piece = vec![0; 1 << 20];
-    let mut sum = 0;
+    let mut buffer = vec![0; 1 << 20];
+    let mut checksum = 0;
     let mut size = 0;
     loop {
-        let read = file.read(&mut piece)?;
+        let read = file.read(&mut buffer)?;
         if read == 0 {
-            return Ok((sum, size));
+            return Ok((checksum, size));
         }
-        sum = crc32c::crc32c_append(sum, &piece[..read]);
+        checksum = crc32c::crc32c_append(checksum, &buffer[..read]);
         size += read as u64;
     }
 }
@@ -187,7 +187,7 @@ mod tests {
     fn a_list_tells_what_became_of_files() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path();
-        let sums = Arc::new(Sums::default());
+        let checksums = Arc::new(Checksums::default());
         for (name, content) in [("b.ibd", "pages"), ("a b", ""), ("binlog", "events and more")] {
             std::fs::write(data.join(name), content).unwrap();
             let size = content.len().min(6) as u64;
@@ -195,32 +195,33 @@ mod tests {
             Crc32Reader::new(
                 File::open(data.join(name)).unwrap(),
                 size,
-                sums.register(Path::new(name)),
+                checksums.register(Path::new(name)),
             )
             .read_to_end(&mut read)
             .unwrap();
             std::fs::write(data.join(name), &read).unwrap();
         }
-        assert_eq!(sums.is_complete(), Ok(true));
-        std::fs::write(data.join(LIST), sums.list()).unwrap();
+        assert_eq!(checksums.is_complete(), Ok(true));
+        std::fs::write(data.join(CHECKSUM_LIST), checksums.list()).unwrap();
         assert_eq!(
-            compare(data, &WrittenFiles::default()).unwrap().detail,
+            verify_files(data, &WrittenFiles::default()).unwrap().detail,
             "3 files are as listed in the backup"
         );
         for damage in ["", "pageS", "pages "] {
             std::fs::write(data.join("b.ibd"), damage).unwrap();
-            assert!(compare(data, &WrittenFiles::default()).is_err(), "{damage}");
+            assert!(verify_files(data, &WrittenFiles::default()).is_err(), "{damage}");
         }
         std::fs::write(data.join("b.ibd"), "pages").unwrap();
-        assert!(compare(data, &WrittenFiles::default()).is_ok());
-        std::fs::write(data.join(LIST), sums.list().replace("3 files\n", "")).unwrap();
-        assert!(compare(data, &WrittenFiles::default()).is_err());
+        assert!(verify_files(data, &WrittenFiles::default()).is_ok());
+        std::fs::write(data.join(CHECKSUM_LIST), checksums.list().replace("3 files\n", ""))
+            .unwrap();
+        assert!(verify_files(data, &WrittenFiles::default()).is_err());
     }
 
     #[test]
     fn a_file_that_is_not_read_to_its_end_is_told() {
-        let sums = Arc::new(Sums::default());
-        drop(sums.register(Path::new("a")));
-        assert!(sums.is_complete().unwrap_err().message.starts_with("a was not read"));
+        let checksums = Arc::new(Checksums::default());
+        drop(checksums.register(Path::new("a")));
+        assert!(checksums.is_complete().unwrap_err().message.starts_with("a was not read"));
     }
 }

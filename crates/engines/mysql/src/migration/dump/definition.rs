@@ -4,7 +4,7 @@
 use super::statement::{Statement, Token};
 use std::ops::Range;
 
-const KINDS: [&str; 13] = [
+const OBJECT_KINDS: [&str; 13] = [
     "DATABASE",
     "EVENT",
     "FUNCTION",
@@ -20,18 +20,18 @@ const KINDS: [&str; 13] = [
     "VIEW",
 ];
 /// The storage engines that store rows in their own files, and that InnoDB can replace.
-pub(super) const CONVERTED: [&str; 4] = ["MyISAM", "Aria", "ARCHIVE", "CSV"];
+pub(super) const CONVERTIBLE_ENGINES: [&str; 4] = ["MyISAM", "Aria", "ARCHIVE", "CSV"];
 const SEQUENCE_FUNCTIONS: [&str; 3] = ["nextval", "lastval", "setval"];
 const BEFORE_A_TABLE: [&str; 8] =
     ["FROM", "JOIN", "STRAIGHT_JOIN", "INTO", "UPDATE", "TABLE", "VIEW", "REFERENCES"];
 
 /// Returns the index of the token that says what a statement creates, alters or drops.
-pub(super) fn kind(statement: &Statement<'_>) -> Option<usize> {
+pub(super) fn object_kind(statement: &Statement<'_>) -> Option<usize> {
     statement.token(0).is_any(&["CREATE", "ALTER", "DROP"]).then_some(())?;
     let from = definer(statement).map_or(1, |account| account.end);
     (from..)
         .find(|at| !is_before_kind(statement.token(*at)))
-        .filter(|at| statement.token(*at).is_any(&KINDS))
+        .filter(|at| statement.token(*at).is_any(&OBJECT_KINDS))
 }
 
 fn is_before_kind(token: Token<'_>) -> bool {
@@ -65,7 +65,7 @@ pub(super) fn is_simple(statement: &Statement<'_>) -> bool {
         "SET", "USE", "DROP", "GRANT", "REVOKE", "FLUSH", "CHANGE", "START", "STOP", "RESET",
         "RENAME", "COMMIT", "LOCK", "UNLOCK",
     ]) || verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"])
-        || kind(statement).is_some_and(|at| {
+        || object_kind(statement).is_some_and(|at| {
             !statement.token(at).is_any(&["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"])
         })
 }
@@ -73,7 +73,8 @@ pub(super) fn is_simple(statement: &Statement<'_>) -> bool {
 /// Returns the tokens of the account after `DEFINER =`: a name, with a host unless it is a role. An
 /// unquoted host may contain dots.
 pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
-    let head = statement.tokens.iter().take(8).take_while(|token| !token.is_any(&KINDS)).count();
+    let head =
+        statement.tokens.iter().take(8).take_while(|token| !token.is_any(&OBJECT_KINDS)).count();
     let name = (1..head).find(|at| statement.has(*at, &["DEFINER", "="]))? + 2;
     if !statement.has(name + 1, &["@"]) {
         return Some(name..name + 1);
@@ -88,27 +89,27 @@ pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
 /// Gives an enabled event the status `DISABLE ON REPLICA`, because it would change the data while
 /// that is loaded and compared. The cluster enables such events afterwards. Returns whether the
 /// event had that status already.
-pub(super) fn put_to_sleep(statement: &mut Statement<'_>, replica: &str) -> bool {
+pub(super) fn disable_event(statement: &mut Statement<'_>, replica: &str) -> bool {
     let Some(schedule) = statement.position(&["ON", "SCHEDULE"]) else { return false };
-    let is_next = |at: &usize| {
+    let is_after_schedule = |at: &usize| {
         *at > schedule && statement.token(*at).is_any(&["ENABLE", "DISABLE", "COMMENT", "DO"])
     };
-    let Some(at) = statement.outermost().into_iter().find(is_next) else { return false };
-    let asleep = format!("DISABLE ON {replica}");
-    let was_asleep = statement.has(at, &["DISABLE", "ON"]);
-    if was_asleep {
+    let Some(at) = statement.outermost().into_iter().find(is_after_schedule) else { return false };
+    let disabled = format!("DISABLE ON {replica}");
+    let was_disabled = statement.has(at, &["DISABLE", "ON"]);
+    if was_disabled {
         statement.replace(at + 2..at + 3, replica);
     } else if statement.has(at, &["ENABLE"]) {
-        statement.replace(at..at + 1, &asleep);
+        statement.replace(at..at + 1, &disabled);
     } else if !statement.has(at, &["DISABLE"]) {
-        statement.insert(at, &asleep);
+        statement.insert(at, &disabled);
     }
-    was_asleep
+    was_disabled
 }
 
 /// Converts a table to InnoDB, and removes the options that InnoDB refuses. Returns whether it had
 /// another engine.
-pub(super) fn convert(statement: &mut Statement<'_>) -> bool {
+pub(super) fn convert_to_innodb(statement: &mut Statement<'_>) -> bool {
     let mut options = statement.outermost();
     options.truncate(
         options.iter().position(|at| statement.token(*at).is("SELECT")).unwrap_or(options.len()),
@@ -123,15 +124,18 @@ pub(super) fn convert(statement: &mut Statement<'_>) -> bool {
         );
     }
     let value = |at: usize| at + 1 + usize::from(statement.has(at + 1, &["="]));
-    let is = |at: usize, name: &str, values: &[&str]| {
+    let has_option = |at: usize, name: &str, values: &[&str]| {
         statement.token(at).is(name) && statement.token(value(at)).names_any(values)
     };
-    let engines: Vec<usize> =
-        options.iter().filter(|at| is(**at, "ENGINE", &CONVERTED)).map(|at| value(*at)).collect();
+    let engines: Vec<usize> = options
+        .iter()
+        .filter(|at| has_option(**at, "ENGINE", &CONVERTIBLE_ENGINES))
+        .map(|at| value(*at))
+        .collect();
     let is_refused = |at: &usize| {
-        is(*at, "ROW_FORMAT", &["FIXED", "PAGE"])
-            || is(*at, "PAGE_CHECKSUM", &["0", "1"])
-            || is(*at, "TRANSACTIONAL", &["0", "1"])
+        has_option(*at, "ROW_FORMAT", &["FIXED", "PAGE"])
+            || has_option(*at, "PAGE_CHECKSUM", &["0", "1"])
+            || has_option(*at, "TRANSACTIONAL", &["0", "1"])
     };
     let refused: Vec<Range<usize>> =
         options.into_iter().filter(is_refused).map(|at| at..value(at) + 1).collect();

@@ -1,21 +1,21 @@
 //! Tokenizes one statement, and edits its tokens without changing any other byte.
 
-use crate::{migration::pipe::find, split::begins_comment};
+use crate::{migration::pipe::find_bytes, split::begins_comment};
 use std::ops::Range;
 
 /// How many tokens of an `INSERT` or `REPLACE` are read. They are enough to find its table.
-const OF_ROWS: usize = 8;
+const MAX_INSERT_TOKENS: usize = 8;
 
 /// A word, a quoted string or name, or one other byte.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Token<'a> {
-    pub at: usize,
+    pub offset: usize,
     pub text: &'a [u8],
 }
 
 impl Token<'_> {
     pub fn end(&self) -> usize {
-        self.at + self.text.len()
+        self.offset + self.text.len()
     }
 
     pub fn is(&self, word: &str) -> bool {
@@ -51,15 +51,15 @@ impl Token<'_> {
 /// Splits the text into tokens, and skips comments. The text between `/*!50003` and `*/` counts as
 /// code.
 pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item = Token<'_>> {
-    let mut at = 0;
+    let mut offset = 0;
     std::iter::from_fn(move || {
-        while let Some(length) = space(&text[at..]) {
-            at += length;
+        while let Some(length) = skipped_length(&text[offset..]) {
+            offset += length;
         }
-        let rest = &text[at..];
+        let rest = &text[offset..];
         let length = match *rest.first()? {
-            b'`' => quoted(rest, false),
-            b'\'' | b'"' => quoted(rest, backslash_escapes),
+            b'`' => quoted_length(rest, false),
+            b'\'' | b'"' => quoted_length(rest, backslash_escapes),
             _ => rest
                 .iter()
                 .take_while(|byte| {
@@ -68,21 +68,21 @@ pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item
                 .count()
                 .max(1),
         };
-        at += length;
-        Some(Token { at: at - length, text: &rest[..length] })
+        offset += length;
+        Some(Token { offset: offset - length, text: &rest[..length] })
     })
 }
 
 /// Returns the length of leading whitespace, of a comment, or of the start or end of an executable
 /// comment.
-fn space(rest: &[u8]) -> Option<usize> {
+fn skipped_length(rest: &[u8]) -> Option<usize> {
     match rest {
         [first, ..] if first.is_ascii_whitespace() => Some(1),
         [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r' | b'\n', ..] => {
-            Some(find(rest, "\n").unwrap_or(rest.len()))
+            Some(find_bytes(rest, "\n").unwrap_or(rest.len()))
         }
         [b'/', b'*', inner @ ..] if begins_comment(rest) => {
-            Some(find(inner, "*/").map_or(rest.len(), |end| end + 4))
+            Some(find_bytes(inner, "*/").map_or(rest.len(), |end| end + 4))
         }
         [b'/', b'*', b'!', after @ ..] | [b'/', b'*', b'M', b'!', after @ ..] => Some(
             rest.len() - after.len()
@@ -93,14 +93,14 @@ fn space(rest: &[u8]) -> Option<usize> {
     }
 }
 
-fn quoted(rest: &[u8], backslash_escapes: bool) -> usize {
-    let mut at = 1;
-    while at < rest.len() {
-        at += match rest[at] {
+fn quoted_length(rest: &[u8], backslash_escapes: bool) -> usize {
+    let mut offset = 1;
+    while offset < rest.len() {
+        offset += match rest[offset] {
             b'\\' if backslash_escapes => 2,
             byte if byte != rest[0] => 1,
-            _ if rest.get(at + 1) == Some(&rest[0]) => 2,
-            _ => return at + 1,
+            _ if rest.get(offset + 1) == Some(&rest[0]) => 2,
+            _ => return offset + 1,
         };
     }
     rest.len()
@@ -111,7 +111,7 @@ pub(super) struct Statement<'a> {
     text: &'a [u8],
     /// An `INSERT` or `REPLACE` has only its first tokens here.
     pub tokens: Vec<Token<'a>>,
-    changes: Vec<(Range<usize>, String)>,
+    edits: Vec<(Range<usize>, String)>,
 }
 
 impl<'a> Statement<'a> {
@@ -120,19 +120,19 @@ impl<'a> Statement<'a> {
             .next()
             .is_some_and(|verb| verb.is_any(&["INSERT", "REPLACE"]));
         let tokens = tokens(text, backslash_escapes)
-            .take(if has_rows { OF_ROWS } else { usize::MAX })
+            .take(if has_rows { MAX_INSERT_TOKENS } else { usize::MAX })
             .collect();
-        Statement { text, tokens, changes: vec![] }
+        Statement { text, tokens, edits: vec![] }
     }
 
     /// Returns the token at this index, or an empty one after the end.
-    pub fn token(&self, at: usize) -> Token<'a> {
-        self.tokens.get(at).copied().unwrap_or_default()
+    pub fn token(&self, index: usize) -> Token<'a> {
+        self.tokens.get(index).copied().unwrap_or_default()
     }
 
     /// Whether these words follow each other from the token at this index on.
-    pub fn has(&self, at: usize, words: &[&str]) -> bool {
-        words.iter().enumerate().all(|(n, word)| self.token(at + n).is(word))
+    pub fn has(&self, index: usize, words: &[&str]) -> bool {
+        words.iter().enumerate().all(|(n, word)| self.token(index + n).is(word))
     }
 
     pub fn position(&self, words: &[&str]) -> Option<usize> {
@@ -152,35 +152,35 @@ impl<'a> Statement<'a> {
     /// Replaces these tokens with `new`.
     pub fn replace(&mut self, tokens: Range<usize>, new: &str) {
         for (n, token) in self.tokens.iter().take(tokens.end).skip(tokens.start).enumerate() {
-            self.changes
-                .push((token.at..token.end(), if n == 0 { new.into() } else { String::new() }));
+            self.edits
+                .push((token.offset..token.end(), if n == 0 { new.into() } else { String::new() }));
         }
     }
 
     pub fn insert(&mut self, before: usize, new: &str) {
-        let at = self.token(before).at;
-        self.changes.push((at..at, format!("{new} ")));
+        let offset = self.token(before).offset;
+        self.edits.push((offset..offset, format!("{new} ")));
     }
 
     /// Writes the edited statement with as many lines as before, so that errors name the line of
     /// the file.
-    pub fn write(mut self, to: &mut impl std::io::Write) -> std::io::Result<()> {
-        self.changes.sort_by_key(|(old, _)| (old.start, old.end));
-        let mut at = 0;
-        for (old, new) in self.changes {
-            if old.start >= at {
-                to.write_all(
+    pub fn write(mut self, output: &mut impl std::io::Write) -> std::io::Result<()> {
+        self.edits.sort_by_key(|(old, _)| (old.start, old.end));
+        let mut offset = 0;
+        for (old, new) in self.edits {
+            if old.start >= offset {
+                output.write_all(
                     &[
-                        &self.text[at..old.start],
+                        &self.text[offset..old.start],
                         new.as_bytes(),
                         &line_ends(&self.text[old.clone()]),
                     ]
                     .concat(),
                 )?;
-                at = old.end;
+                offset = old.end;
             }
         }
-        to.write_all(&self.text[at..])
+        output.write_all(&self.text[offset..])
     }
 }
 

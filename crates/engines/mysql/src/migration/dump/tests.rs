@@ -4,18 +4,18 @@ use super::*;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 fn upload() -> Upload {
-    Upload { database: "app".into(), only_innodb: true, was_utf16: false, answers: None }
+    Upload { database: "app".into(), only_innodb: true, was_utf16: false, client_output: None }
 }
 
-fn through(mut dump: Dump, text: &[u8]) -> io::Result<(String, Vec<String>)> {
+fn run_filter(mut dump: DumpFilter, text: &[u8]) -> io::Result<(String, Vec<String>)> {
     let mut out = vec![];
     text.split_inclusive(|byte| *byte == b'\n').try_for_each(|line| dump.line(line, &mut out))?;
-    dump.rest(&mut out)?;
+    dump.finish(&mut out)?;
     Ok((String::from_utf8_lossy(&out).into_owned(), dump.notes))
 }
 
-fn passed(text: &str) -> io::Result<(String, Vec<String>)> {
-    through(Dump::uploaded(Vendor::MySql, upload()), text.as_bytes())
+fn filter_upload(text: &str) -> io::Result<(String, Vec<String>)> {
+    run_filter(DumpFilter::uploaded(Vendor::MySql, upload()), text.as_bytes())
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn what_only_looks_like_a_statement_stays_as_it_is() {
         "SET FOREIGN_KEY_CHECKS = 0; SET FOREIGN_KEY_CHECKS = 1;",
         "CREATE DATABASE a; USE a; RENAME TABLE t TO app.t; CREATE DATABASE IF NOT EXISTS app;",
     ] {
-        assert_eq!(passed(text).unwrap(), (text.into(), vec![]));
+        assert_eq!(filter_upload(text).unwrap(), (text.into(), vec![]));
     }
 }
 
@@ -102,7 +102,7 @@ fn each_change_has_a_note() {
         ("DO 1\n", "DO 1\n;", "no delimiter"),
         ("SET FOREIGN_KEY_CHECKS = 0;", "SET FOREIGN_KEY_CHECKS = 0;", "cut off"),
     ] {
-        let (out, notes) = passed(given).unwrap();
+        let (out, notes) = filter_upload(given).unwrap();
         assert_eq!(out, wanted);
         assert!(matches!(notes.as_slice(), [one] if one.contains(note)), "{given}: {notes:?}");
     }
@@ -111,7 +111,7 @@ fn each_change_has_a_note() {
 #[test]
 fn events_sleep_while_the_dump_is_loaded() {
     for state in ["", "ENABLE ", "DISABLE ON SLAVE "] {
-        let (out, _) = passed(&format!(
+        let (out, _) = filter_upload(&format!(
             "/*!50106 CREATE*/ /*!50106 EVENT e ON SCHEDULE EVERY 1 DAY {state}DO DO 1 */;"
         ))
         .unwrap();
@@ -126,7 +126,7 @@ fn events_sleep_while_the_dump_is_loaded() {
 fn a_copy_of_a_source_keeps_its_bytes() {
     let text = "CREATE DATABASE app;\r\nUSE app;\r\nDO 'a\r\nb' /* c */;\r\n";
     assert_eq!(
-        through(Dump::new(Vendor::MySql, true), text.as_bytes()).unwrap(),
+        run_filter(DumpFilter::new(Vendor::MySql, true), text.as_bytes()).unwrap(),
         (text.into(), vec![])
     );
 }
@@ -147,8 +147,8 @@ fn an_unfinished_dump_is_refused_until_it_has_its_end() {
         ("INSERT INTO t VALUES ('a;\n", "');"),
         ("DO 1; /* a\n", "*/"),
     ] {
-        assert!(passed(begin).unwrap_err().to_string().contains("not complete"), "{begin}");
-        passed(&format!("{begin}{end}")).unwrap();
+        assert!(filter_upload(begin).unwrap_err().to_string().contains("not complete"), "{begin}");
+        filter_upload(&format!("{begin}{end}")).unwrap();
     }
 }
 
@@ -168,11 +168,11 @@ fn what_cannot_be_loaded_is_refused_with_its_cause() {
             "not complete",
         ),
     ] {
-        assert!(passed(text).unwrap_err().to_string().contains(cause), "{text}");
+        assert!(filter_upload(text).unwrap_err().to_string().contains(cause), "{text}");
     }
     let decoded = |text: &str| {
-        through(
-            Dump::uploaded(Vendor::MySql, Upload { was_utf16: true, ..upload() }),
+        run_filter(
+            DumpFilter::uploaded(Vendor::MySql, Upload { was_utf16: true, ..upload() }),
             text.as_bytes(),
         )
     };
@@ -194,7 +194,7 @@ fn any_text_keeps_its_lines_and_changes_only_with_a_note() {
             .map(|_| parts[random.random_range(0..parts.len())])
             .chain(["\n;\n"])
             .collect();
-        let Ok((out, notes)) = passed(&text) else { continue };
+        let Ok((out, notes)) = filter_upload(&text) else { continue };
         assert_eq!(out.matches('\n').count(), text.matches('\n').count(), "{text}");
         assert!(out == text || !notes.is_empty(), "{text}");
         loaded += 1;

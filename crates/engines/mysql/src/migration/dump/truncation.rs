@@ -11,14 +11,14 @@ pub(super) struct TruncationCheck {
     /// The tool whose closing comment has not come yet.
     tool: Option<Tool>,
     /// The first variable in which the dump saved a setting, until that is restored.
-    saved: Option<String>,
+    saved_variable: Option<String>,
     has_locks: bool,
     /// Whether foreign key checks are off. Some tools turn them on again with their last statement.
     /// Others never do, so this causes only a warning.
     is_without_key_checks: bool,
     /// Whether an explicit transaction is open. Only `COMMIT` or `ROLLBACK` counts as its end,
     /// because exports have DDL inside it.
-    is_begun: bool,
+    is_in_transaction: bool,
     is_without_autocommit: bool,
     has_uncommitted_rows: bool,
 }
@@ -26,7 +26,7 @@ pub(super) struct TruncationCheck {
 #[derive(Clone, Copy, PartialEq)]
 enum Tool {
     /// `mysqldump` or `mariadb-dump`.
-    Own,
+    MySqlDump,
     Adminer,
 }
 
@@ -40,14 +40,14 @@ impl TruncationCheck {
                 .nth(2)
                 .is_some_and(|version| version.starts_with(|c: char| c.is_ascii_digit()))
             {
-                self.missing_comment()?;
-                self.tool = Some(Tool::Own);
+                self.require_closing_comment()?;
+                self.tool = Some(Tool::MySqlDump);
             }
         } else if text.starts_with("Adminer ") && text.ends_with(" dump") {
             self.tool = Some(Tool::Adminer);
         } else if text.starts_with(COMPLETED) {
             self.tool = None;
-            self.saved = None;
+            self.saved_variable = None;
             self.has_locks = false;
             self.is_without_key_checks = false;
         } else if self.tool == Some(Tool::Adminer)
@@ -64,10 +64,10 @@ impl TruncationCheck {
         let next = statement.token(1);
         self.has_statements |= !verb.text.is_empty();
         if statement.has(0, &["START", "TRANSACTION"]) || verb.is("BEGIN") && !next.is("NOT") {
-            self.is_begun = true;
+            self.is_in_transaction = true;
             self.has_uncommitted_rows = false;
         } else if verb.is_any(&["COMMIT", "ROLLBACK"]) && statement.position(&["TO"]).is_none() {
-            self.is_begun = false;
+            self.is_in_transaction = false;
             self.has_uncommitted_rows = false;
         } else if verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
             self.has_uncommitted_rows |= self.is_without_autocommit;
@@ -85,14 +85,17 @@ impl TruncationCheck {
     /// Reads one assignment of a `SET`.
     pub fn set(&mut self, name: &str, value: &[Token<'_>]) {
         let last = value.last().copied().unwrap_or_default();
-        if self.saved.as_ref().is_some_and(|saved| value.iter().any(|token| token.is(&saved[1..])))
+        if self
+            .saved_variable
+            .as_ref()
+            .is_some_and(|saved| value.iter().any(|token| token.is(&saved[1..])))
         {
-            self.saved = None;
-        } else if self.saved.is_none()
+            self.saved_variable = None;
+        } else if self.saved_variable.is_none()
             && name.starts_with("@old_")
             && matches!(value, [a, b, ..] if a.is("@") && b.is("@"))
         {
-            self.saved = Some(name.into());
+            self.saved_variable = Some(name.into());
         }
         let is_off = last.names_any(&["0", "OFF", "FALSE"]);
         if name == "autocommit" {
@@ -103,46 +106,50 @@ impl TruncationCheck {
         }
     }
 
-    fn missing_comment(&self) -> Result<(), String> {
+    fn require_closing_comment(&self) -> Result<(), String> {
         match self.tool {
-            Some(Tool::Own) => Err(cut(&format!("its last line, \"-- {COMPLETED}\", is missing"))),
-            Some(Tool::Adminer) => Err(cut("its last line, a comment with the date, is missing")),
+            Some(Tool::MySqlDump) => {
+                Err(missing_end_error(&format!("its last line, \"-- {COMPLETED}\", is missing")))
+            }
+            Some(Tool::Adminer) => {
+                Err(missing_end_error("its last line, a comment with the date, is missing"))
+            }
             None => Ok(()),
         }
     }
 
     /// Returns a warning for a sign of truncation that some complete dumps have too.
-    pub fn doubt(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         self.is_without_key_checks.then(|| "the dump does not turn FOREIGN_KEY_CHECKS on again; make sure that it is not cut off".into())
     }
 
     /// Fails if the dump, which has ended, is empty or truncated.
-    pub fn judge(&self) -> Result<(), String> {
-        self.missing_comment()?;
+    pub fn check_complete(&self) -> Result<(), String> {
+        self.require_closing_comment()?;
         if !self.has_statements {
             return Err("it has no statements; the command that made it has probably failed, so run it again".into());
         }
-        if self.is_begun || self.has_uncommitted_rows {
-            return Err(incomplete("it ends in a transaction, without COMMIT", "COMMIT;"));
+        if self.is_in_transaction || self.has_uncommitted_rows {
+            return Err(incomplete_error("it ends in a transaction, without COMMIT", "COMMIT;"));
         }
         if self.has_locks {
-            return Err(cut("it ends before UNLOCK TABLES"));
+            return Err(missing_end_error("it ends before UNLOCK TABLES"));
         }
-        let restores = |name: &String| {
-            Err(cut(&format!(
+        let not_restored = |name: &String| {
+            Err(missing_end_error(&format!(
                 "it ends before it restores the setting that it saved in {}",
                 name.to_uppercase()
             )))
         };
-        self.saved.as_ref().map_or(Ok(()), restores)
+        self.saved_variable.as_ref().map_or(Ok(()), not_restored)
     }
 }
 
-fn cut(sign: &str) -> String {
-    incomplete(sign, &format!("-- {COMPLETED}"))
+fn missing_end_error(sign: &str) -> String {
+    incomplete_error(sign, &format!("-- {COMPLETED}"))
 }
 
-pub(super) fn incomplete(sign: &str, end: &str) -> String {
+pub(super) fn incomplete_error(sign: &str, end: &str) -> String {
     format!(
         "it is not complete: {sign}. Dump or copy it again. Only a script that you wrote or shortened yourself may just lack the line \"{end}\" at its end"
     )
