@@ -82,9 +82,8 @@ async fn update_replication_password(
     host: &str,
     port: &str,
 ) -> Result<()> {
-    let (Ok(address), Ok(port)) = (host.parse::<IpAddr>(), port.parse::<u16>()) else {
-        return Ok(());
-    };
+    let Ok(address) = host.parse::<IpAddr>() else { return Ok(()) };
+    let Ok(port) = port.parse::<u16>() else { return Ok(()) };
     if role::has_password(&node.paths.data, &node.plan.accounts.replication) {
         return Ok(());
     }

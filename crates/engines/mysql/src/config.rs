@@ -47,6 +47,7 @@ pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     vec![main_file(&node), admin_init_file(&node), socket(&node)]
 }
 
+/// Describes how to run the node's server, with the files that it needs.
 pub(super) fn service(node: &Node) -> ServiceSpec {
     let is_served = node.exposure == Exposure::Served;
     ServiceSpec {
@@ -67,12 +68,14 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     }
 }
 
+/// Returns the option file, and for an isolated instance also its `init_file`.
 pub(super) fn files(node: &Node) -> Vec<FileSpec> {
     let mut files = vec![private_file(main_file(node), configuration(node))];
     if node.exposure == Exposure::Isolated {
         // Whatever the accounts in a backup are, Mainstay can log in.
-        let text =
-            admin_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+        let text = admin_statements(node)
+            .into_iter()
+            .fold(String::new(), |script, statement| script + &statement + ";\n");
         files.push(private_file(admin_init_file(node), text));
     }
     files
@@ -92,7 +95,7 @@ fn configuration(node: &Node) -> String {
 /// Returns the text of an option file with these lines in `[mysqld]`.
 pub(super) fn render(lines: &[ConfigLine]) -> String {
     let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n[mysqld]\n";
-    lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} = {value}\n"))
+    lines.iter().fold(head.to_string(), |text, (name, value)| format!("{text}{name} = {value}\n"))
 }
 
 fn common_lines(node: &Node) -> Vec<ConfigLine> {

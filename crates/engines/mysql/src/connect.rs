@@ -176,6 +176,7 @@ async fn open_session(
     Ok(session)
 }
 
+/// Connects and logs in, with a timeout.
 pub(super) async fn open(login: MySqlConnectOptions) -> sqlx::Result<Connection> {
     // A server on this machine is reachable, so it can only be slow.
     let limit = if login.get_socket().is_some() {

@@ -21,10 +21,12 @@ SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES
 
 pub(super) type Counts = BTreeMap<String, u64>;
 
+/// Counts the tables of each user database.
 pub(super) async fn tables(session: &mut Session) -> Result<Counts> {
     read_counts(session, TABLE_COUNTS).await
 }
 
+/// Reads the estimated number of rows of each InnoDB table.
 pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
     read_counts(session, ROW_ESTIMATES).await
 }

@@ -88,11 +88,11 @@ async fn ensure(node: &Node) -> Result<()> {
 async fn allow_xa_recover(node: &Node, session: &mut Session) -> Result<()> {
     const ACTION: &str = "allowing XA RECOVER";
     let user = literal(&node.plan.accounts.user.user);
-    let lacking = format!(
+    let lacks_privilege_query = format!(
         "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
             (SELECT 1 FROM mysql.global_grants g WHERE g.USER = {user} AND g.HOST = '%' AND g.PRIV = 'XA_RECOVER_ADMIN')"
     );
-    if session.scalar(ACTION, &lacking).await? == "1" {
+    if session.scalar(ACTION, &lacks_privilege_query).await? == "1" {
         session.run(ACTION, &format!("GRANT XA_RECOVER_ADMIN ON *.* TO {user}@'%'")).await?;
     }
     Ok(())
@@ -112,11 +112,11 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
             ("SHOW_ROUTINE ON *.*", "mysql.global_grants g WHERE g.PRIV = 'SHOW_ROUTINE'")
         }
     };
-    let lacking = format!(
+    let lacks_privilege_query = format!(
         "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
             (SELECT 1 FROM {granted} AND g.User = {user} AND g.Host = '%')"
     );
-    if session.scalar(ACTION, &lacking).await? == "1" {
+    if session.scalar(ACTION, &lacks_privilege_query).await? == "1" {
         session.run(ACTION, &format!("GRANT {privilege} TO {user}@'%'")).await?;
     }
     Ok(())

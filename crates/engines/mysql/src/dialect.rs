@@ -1,5 +1,5 @@
-//! What MariaDB and MySQL have in common for clients, and where they differ for the code that
-//! serves both.
+//! The wire protocol that MariaDB and MySQL share, and the differences that the code for both must
+//! handle.
 
 use mainstay_drivers::engine::{Node, WireProtocol};
 use mainstay_engine_support::Row;
@@ -114,6 +114,7 @@ const MYSQL: Dialect = Dialect {
     only_innodb: true,
 };
 
+/// Returns the dialect of the node's engine.
 pub(super) fn dialect(node: &Node) -> &'static Dialect {
     if node.plan.engine == crate::mysql::NAME { &MYSQL } else { &MARIADB }
 }

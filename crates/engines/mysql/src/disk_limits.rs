@@ -15,7 +15,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorCode};
 
-/// Only whole files can be deleted, so they are small on a small disk.
+/// Only whole binary logs can be deleted, so this size is lowered on a small disk.
 const MAX_BINLOG_SIZE: &str = "max_binlog_size";
 const MIN_BINLOG_BYTES: u64 = 16 << 20;
 

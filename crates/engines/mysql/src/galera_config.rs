@@ -42,6 +42,7 @@ pub(super) fn provider_library(node: &Node) -> Result<PathBuf> {
     })
 }
 
+/// Returns the options that make the node a member of a Galera cluster with `peers`.
 pub(super) fn lines(node: &Node, peers: &[ClusterPeer]) -> Vec<ConfigLine> {
     let endpoint = |address: IpAddr, port: u16| SocketAddr::new(address, port).to_string();
     let own_address = node.plan.address;

@@ -41,8 +41,9 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     );
     // A starting server deletes all temporary tables in its `tmpdir`, even those of another server.
     let lines = format!("{lines}tmpdir = {}\n", arg(&node.paths.run));
-    let statements =
-        bootstrap_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+    let statements = bootstrap_statements(node)
+        .into_iter()
+        .fold(String::new(), |script, statement| script + &statement + ";\n");
     node.put_dir(&node.paths.run).await?;
     node.put_files(vec![
         private_file(config.clone(), lines),
@@ -80,6 +81,7 @@ fn is_complete(data: &Path) -> bool {
     files::is_file(role::file(data))
 }
 
+/// Makes the node a replica of `upstream`, from a new copy unless it already has a replica's data.
 pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
     let role = Role::ReplicaOf {
@@ -143,8 +145,8 @@ async fn copy_primary(node: &Node, upstream: &ClusterPeer, staging: &Path) -> Re
         ("user", REPLICATION.to_string()),
         ("password", node.plan.accounts.replication.reveal().into()),
     ];
-    let lines = lines.iter().fold("[client]\nskip-ssl\n".to_string(), |all, (name, value)| {
-        format!("{all}{name} = {}\n", quote_option(value))
+    let lines = lines.iter().fold("[client]\nskip-ssl\n".to_string(), |text, (name, value)| {
+        format!("{text}{name} = {}\n", quote_option(value))
     });
     node.put_files(vec![private_file(login.clone(), lines)]).await?;
     let mut args = vec![

@@ -31,6 +31,7 @@ pub(super) enum Role<'a> {
     ReplicaOf { address: IpAddr, port: u16, password: &'a Secret },
 }
 
+/// The path of the role file in a data directory.
 pub(super) fn file(data: &Path) -> PathBuf {
     data.join("mainstay-role.sql")
 }
@@ -82,7 +83,9 @@ impl Role<'_> {
 /// Writes the role file in `data`, and returns the statements that give a running server the role.
 pub(super) async fn write(node: &Node, data: &Path, role: &Role<'_>) -> Result<Vec<String>> {
     let statements = role.statements();
-    let text = statements.iter().fold(format!("{}\n", role.first_line()), |all, s| all + s + ";\n");
+    let text = statements
+        .iter()
+        .fold(format!("{}\n", role.first_line()), |script, statement| script + statement + ";\n");
     write_text(node, data, text).await?;
     Ok(statements)
 }

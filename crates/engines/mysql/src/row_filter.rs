@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 
 /// No value has more characters, since no packet is larger.
-const MAX_VALUE_CHARS: usize = 1 << 30;
+const FULL_LENGTH: usize = 1 << 30;
 
 impl SqlColumn for Column {
     fn name(&self) -> &str {
@@ -49,7 +49,7 @@ impl SqlColumn for Column {
 }
 
 fn as_text(column: &Column) -> String {
-    format!("CONVERT({} USING utf8mb4)", column.prefix_expression(MAX_VALUE_CHARS))
+    format!("CONVERT({} USING utf8mb4)", column.prefix_expression(FULL_LENGTH))
 }
 
 /// Checks that the value is a number, and returns it unquoted. The server might compare a quoted

@@ -71,9 +71,10 @@ pub(super) fn recommended(
         .into_iter()
         .filter(|(name, value, _)| defaults.iter().any(|p| p.name == *name && p.default != *value));
     let monitoring = monitoring.map(|(name, value, reason)| (name, value.into(), reason.into()));
-    let all =
+    let settings =
         chosen.map(|(name, bytes, reason)| (name, format_size(bytes), reason)).chain(monitoring);
-    all.map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
+    settings
+        .map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
         .collect()
 }
 

@@ -117,7 +117,10 @@ pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -
             "--skip-log-bin".into(),
         ],
     )?;
-    command.stdin = statements.iter().fold(String::new(), |all, s| all + s + ";\n").into_bytes();
+    command.stdin = statements
+        .iter()
+        .fold(String::new(), |script, statement| script + statement + ";\n")
+        .into_bytes();
     require_success("mariadbd", node, node.runtime.exec(command).await?).map(drop)
 }
 

@@ -15,6 +15,7 @@ use sqlx_mysql::MySqlRow;
 const ACTION: &str = "reading the open transactions";
 const AGE_SECONDS: &str = "TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())";
 
+/// Lists the prepared XA transactions, each with the statement that rolls it back.
 pub(super) async fn prepared(
     session: &mut Session,
     node: &Node,
@@ -71,6 +72,7 @@ fn format_xid(global: &[u8], branch: &[u8], format: &str) -> String {
     }
 }
 
+/// Returns the client session with the oldest transaction, if that counts as slow.
 pub(super) async fn longest(session: &mut Session) -> Result<Option<SlowSession>> {
     slowest(session, AGE_SECONDS).await
 }

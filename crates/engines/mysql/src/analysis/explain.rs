@@ -1,4 +1,4 @@
-//! Has the server plan a statement, as the cluster's user and in a read-only transaction. The
+//! Runs `EXPLAIN` for a statement, as the cluster's user and in a read-only transaction. The
 //! planner evaluates constant subqueries and calls their functions, so both are needed even though
 //! `EXPLAIN` does not run the statement.
 

@@ -34,6 +34,7 @@ fn escape_strings(json: &str) -> String {
     Vec::from_iter(json.lines().map(|text| line(text).unwrap_or_else(|| text.into()))).join("\n")
 }
 
+/// Returns a step that only combines its inputs.
 fn group(operation: &str, inputs: Vec<PlanTree>) -> PlanTree {
     PlanTree { operation: operation.into(), inputs, ..PlanTree::default() }
 }

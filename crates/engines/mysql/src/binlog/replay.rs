@@ -94,6 +94,8 @@ struct BinlogReplayPlan {
     last_time: Option<Time>,
 }
 
+/// Replays the staged logs up to the target, and checks that the server has reached the last
+/// planned transaction.
 pub(super) async fn run(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let mut session = admin(node).await?.with_long_timeout();
     let base = backup_gtid(node, &mut session).await?;

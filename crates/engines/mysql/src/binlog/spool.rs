@@ -80,7 +80,7 @@ pub(crate) trait Format {
 
 #[derive(Debug, PartialEq)]
 pub(super) enum SpoolProgress {
-    /// The spool has the logs up to `to`. `is_all` says whether that is the node's last
+    /// The spool has the logs up to `to`. `is_complete` says whether that is the node's last
     /// transaction.
     Copied { to: WalPosition, is_complete: bool },
     /// The node's logs lack the transactions that follow the spool's last one.
@@ -304,13 +304,13 @@ mod tests {
         let server = Server::new();
         let spool = spool.path();
         let old = server.write("binlog.000001", &log(&[], &gtids(7, 1..=3)));
-        let begun = log(&gtids(7, 3..=3), &gtids(7, 4..=4));
+        let partial = log(&gtids(7, 3..=3), &gtids(7, 4..=4));
         assert_eq!(
-            server.spooled(spool, &[old.clone(), server.write("binlog.000002", &begun)]),
+            server.spooled(spool, &[old.clone(), server.write("binlog.000002", &partial)]),
             up(7, 4)
         );
         // An interrupted call left something behind.
-        std::fs::write(spool.join("binlog.00000001"), [&begun[..], b"half a trans"].concat())
+        std::fs::write(spool.join("binlog.00000001"), [&partial[..], b"half a trans"].concat())
             .unwrap();
         let whole = log(&gtids(7, 3..=3), &gtids(7, 4..=6));
         let sources = [
@@ -349,7 +349,7 @@ mod tests {
         assert_eq!(new.spooled(spool, &[copied_at_3, promoted, later.clone()]), up(9, 9));
         let span = |n: u32, from, to| (log_name(n), from, to);
         assert_eq!(spans(spool), [span(1, 0, 5), span(2, 4, 8), span(3, 8, 9)]);
-        // It was away for so long that the server has deleted what comes next.
+        // Mainstay was stopped for so long that the server has deleted the next logs.
         let much_later = new.write("binlog.000009", &log(&gtids(9, 30..=30), &gtids(9, 31..=31)));
         assert_eq!(new.spooled(spool, &[much_later]), SpoolProgress::Gap);
     }

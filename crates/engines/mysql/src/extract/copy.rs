@@ -63,6 +63,8 @@ struct TableCopier<'a> {
     progress: &'a Progress,
 }
 
+/// Copies the requested tables under staging names. `final_names::publish` gives them their final
+/// names later.
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
@@ -219,18 +221,14 @@ impl TableCopier<'_> {
                 .await?
                 .get(name)
         {
-            refuse_inexact(
-                name,
-                columns,
-                read_exact_columns(
-                    &mut self.cluster,
-                    self.target,
-                    &self.target_database,
-                    Some(&table.staging),
-                )
-                .await?
-                .get(&table.staging),
-            )?;
+            let copied = read_exact_columns(
+                &mut self.cluster,
+                self.target,
+                &self.target_database,
+                Some(&table.staging),
+            )
+            .await?;
+            refuse_inexact(name, columns, copied.get(&table.staging))?;
         }
         if !original.has_rows() {
             left_out.push(format!(
@@ -292,23 +290,20 @@ impl TableCopier<'_> {
             left_out.extend(lost.map(|object| format!("{object}: only the replaced table had it")));
         }
         original.0.retain(|object, _| !DEFERRED_KINDS.contains(&object.kind));
-        left_out.extend(
-            original.differences_in(
-                &Catalog::read(
-                    &mut self.cluster,
-                    self.target,
-                    &self.target_database,
-                    Some([&table.staging, name]),
-                )
-                .await?,
-            ),
-        );
+        let copied = Catalog::read(
+            &mut self.cluster,
+            self.target,
+            &self.target_database,
+            Some([&table.staging, name]),
+        )
+        .await?;
+        left_out.extend(original.differences_in(&copied));
         Ok(left_out)
     }
 
-    /// Returns the statement that creates the copy. It is read from a table made with `CREATE TABLE
-    /// … LIKE`, which has no foreign keys and has its own constraint names. Those must be unique in
-    /// a database.
+    /// Returns the statement that creates the copy. It is read from a template table that is
+    /// created `LIKE` the original. That one has no foreign keys, and has its own constraint names,
+    /// which must be unique in a database.
     async fn create_statement(&mut self, table: &TableNames, original: &str) -> Result<String> {
         let template = qualified_name(&self.source_database, &table.staging);
         let drop = format!("DROP TABLE IF EXISTS {template}");
@@ -329,18 +324,21 @@ impl TableCopier<'_> {
         table: &TableNames,
         tables: &[TableNames],
     ) -> Result<Vec<String>> {
-        let taken = format!(
+        let names_query = format!(
             "SELECT CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {}",
             literal(&self.target_database)
         );
-        let taken: Vec<String> =
-            self.cluster.rows(ACTION, &taken).await?.into_iter().flatten().flatten().collect();
-        let mut keys = vec![];
-        for row in self
-            .backup
-            .rows(ACTION, &foreign_keys_query(&self.source_database, &table.original))
+        let taken: Vec<String> = self
+            .cluster
+            .rows(ACTION, &names_query)
             .await?
-        {
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
+        let mut keys = vec![];
+        let query = foreign_keys_query(&self.source_database, &table.original);
+        for row in self.backup.rows(ACTION, &query).await? {
             let row: Vec<String> = row.into_iter().map(Option::unwrap_or_default).collect();
             let [name, columns, schema, referenced, referenced_columns, update, delete] =
                 row.as_slice()
@@ -388,12 +386,18 @@ impl TableCopier<'_> {
     /// Creates the table's triggers for the cluster's user, whoever their definer was. Returns a
     /// message for each that is left out.
     async fn add_triggers(&mut self, table: &TableNames) -> Result<Vec<String>> {
-        let taken = format!(
+        let names_query = format!(
             "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
             literal(&self.target_database)
         );
-        let taken: Vec<String> =
-            self.cluster.rows(ACTION, &taken).await?.into_iter().flatten().flatten().collect();
+        let taken: Vec<String> = self
+            .cluster
+            .rows(ACTION, &names_query)
+            .await?
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
         let mut left_out = vec![];
         for trigger in
             read_triggers(&mut self.backup, &self.source_database, &table.original).await?

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 const ACTION: &str = "setting the counters";
 
+/// Reads the next `AUTO_INCREMENT` value of a table, if it has such a column.
 pub(super) async fn read(
     session: &mut Session,
     database: &str,
@@ -54,9 +55,8 @@ pub(crate) async fn raise_all(
     [originals, copies]: [&BTreeMap<String, Table>; 2],
 ) -> Result<()> {
     for (name, original) in originals {
-        let (Some(copy), table) = (copies.get(name), qualified_name(database, name)) else {
-            continue;
-        };
+        let Some(copy) = copies.get(name) else { continue };
+        let table = qualified_name(database, name);
         if copy.counter < original.counter {
             raise(cluster, database, name, original.counter).await?;
         }
@@ -67,12 +67,9 @@ pub(crate) async fn raise_all(
             .rows(ACTION, &format!("SELECT next_not_cached_value, cycle_count FROM {table}"))
             .await?
             .concat();
-        if let [next, round] = state
-            .iter()
-            .flatten()
-            .filter_map(|number| number.parse::<i128>().ok())
-            .collect::<Vec<_>>()[..]
-        {
+        let numbers: Vec<i128> =
+            state.iter().flatten().filter_map(|number| number.parse().ok()).collect();
+        if let [next, round] = numbers[..] {
             // `SETVAL` never moves a sequence back.
             cluster.run(ACTION, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
         }

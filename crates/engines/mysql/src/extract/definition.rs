@@ -346,7 +346,7 @@ fn trigger_parts(statement: &str) -> Option<(&str, &str)> {
     let is_word = |at: usize, word: &str| {
         let is_spelled = bytes
             .get(at..at + word.len())
-            .is_some_and(|some| some.eq_ignore_ascii_case(word.as_bytes()));
+            .is_some_and(|candidate| candidate.eq_ignore_ascii_case(word.as_bytes()));
         is_spelled && !is_name_part(at.wrapping_sub(1)) && !is_name_part(at + word.len())
     };
     let find = |from: usize, word: &str| {

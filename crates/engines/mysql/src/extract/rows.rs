@@ -16,8 +16,8 @@ use std::{borrow::Cow, collections::BTreeSet};
 /// The approximate size of one `INSERT` statement.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-/// Makes a value that does not fit an error. Invalid dates, and rows that are older than a check
-/// constraint, are still copied unchanged.
+/// Makes the server refuse a value that does not fit its column. Invalid dates, and rows that are
+/// older than a check constraint, are still copied unchanged.
 const STRICT_MODE: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES' \
                       /*M! , check_constraint_checks = 0 */";
 
@@ -30,6 +30,7 @@ const SPATIAL_TYPES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
 /// characters that Unicode lacks.
 const ROUND_TRIP_CHARSETS: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
 
+/// A table's column, with the SQL expressions that read its values.
 pub(crate) struct Column {
     pub name: String,
     /// The `DATA_TYPE` in lower case, such as `varchar`.
@@ -194,12 +195,11 @@ impl RowWriter<'_> {
             .await?
             .parse()
             .unwrap_or(BATCH_BYTES);
-        let mut rows = source
-            .stream(select_query(
-                columns.iter().map(Column::exact_expression),
-                &qualified_name(database, table),
-            ))
-            .map_err(self.read_error)?;
+        let query = select_query(
+            columns.iter().map(Column::exact_expression),
+            &qualified_name(database, table),
+        );
+        let mut rows = source.stream(query).map_err(self.read_error)?;
         let mut statement = prefix.clone();
         let mut empty_enums = 0;
         while let Some(row) = rows.try_next().await.map_err(self.read_error)? {
@@ -275,13 +275,9 @@ impl RowWriter<'_> {
     /// Builds an error from the warnings of the last statement, which name the changed columns.
     async fn changed_value_error(&mut self) -> Result<Error> {
         let mut warnings = BTreeSet::new();
-        for warning in self
-            .session
-            .rows(ACTION, "SHOW WARNINGS")
-            .await?
-            .into_iter()
-            .filter_map(|row| row.into_iter().nth(2)?)
-        {
+        let rows = self.session.rows(ACTION, "SHOW WARNINGS").await?;
+        // The columns are the level, the code and the message.
+        for warning in rows.into_iter().filter_map(|row| row.into_iter().nth(2)?) {
             // The number of the row at the end means nothing outside the statement.
             warnings.insert(
                 warning

@@ -186,12 +186,12 @@ impl Grants {
     /// otherwise grants on the database count too.
     fn lacking(&self, privileges: &[&'static str], on_server: bool) -> Vec<&'static str> {
         let gives = |line: &str, privilege: &str| {
-            let (given, rest) = line.strip_prefix("GRANT ")?.split_once(" ON ")?;
+            let (granted_list, rest) = line.strip_prefix("GRANT ")?.split_once(" ON ")?;
             let scope = rest.split_once(".* TO ")?.0;
             let name = scope.trim_matches('`').replace("``", "`").replace('\\', "");
             let covers = name == self.database
                 || name.strip_suffix('%').is_some_and(|start| self.database.starts_with(start));
-            let is_given = given
+            let is_given = granted_list
                 .split(',')
                 .any(|granted| [privilege, "ALL PRIVILEGES"].contains(&granted.trim()));
             Some(is_given && (scope == "*" || covers && !on_server))

@@ -7,7 +7,7 @@
 
 mod databases;
 mod definition;
-mod pieces;
+mod fragments;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -16,7 +16,7 @@ mod truncation;
 use super::pipe::{Filter, find_bytes};
 use crate::{dialect::Vendor, split::Splitter};
 use databases::{Databases, StatementAction};
-use pieces::DumpFragment;
+use fragments::DumpFragment;
 use statement::{Statement, line_ends, tokens};
 use std::{
     collections::BTreeSet,
@@ -272,19 +272,19 @@ impl DumpFilter {
             };
             let is_taken_out = statement.has(value.start, &["REPLACE"]);
             self.splitter.backslash_escapes = is_taken_out || !value.clone().any(has_mode);
-            let given = statement.token(value.start);
-            let modes = given.value();
-            let (removed, kept): (Vec<&str>, Vec<&str>) = modes.split(',').partition(|mode| {
+            let token = statement.token(value.start);
+            let modes = token.value();
+            let (removed, remaining): (Vec<&str>, Vec<&str>) = modes.split(',').partition(|mode| {
                 REMOVED_MODES.iter().any(|removed| mode.trim().eq_ignore_ascii_case(removed))
             });
-            if self.vendor == Vendor::MySql && given.is_text() && !removed.is_empty() {
+            if self.vendor == Vendor::MySql && token.is_text() && !removed.is_empty() {
                 self.pending_notes.add(&format!(
                     "the SQL mode {} is left out, as MySQL no longer has it",
                     removed.join(",")
                 ));
                 statement.replace(
                     value.start..value.start + 1,
-                    &format!("'{}'", kept.join(",").replace(['\'', '\n'], "")),
+                    &format!("'{}'", remaining.join(",").replace(['\'', '\n'], "")),
                 );
             }
         }
@@ -347,7 +347,7 @@ impl Filter for DumpFilter {
             if !self.splitter.is_in_statement() {
                 self.pending_notes.line = self.line;
             }
-            match pieces::next_fragment(&mut self.splitter, &mut rest)
+            match fragments::next_fragment(&mut self.splitter, &mut rest)
                 .map_err(|reason| self.error_at_line(reason))?
             {
                 Some(DumpFragment::Statement(text)) => self.filter_statements(&text, output)?,

@@ -8,10 +8,10 @@
 
 use super::{
     binary_log::{self, BINLOG_DIR},
+    checksums::{CHECKSUM_LIST, Checksums, Crc32Reader},
     clone::{CloneSource, clone_to, remove_leftovers, scratch_path},
     group::position,
     status::replica_status,
-    sums::{CHECKSUM_LIST, Checksums, Crc32Reader},
 };
 use crate::{
     connect::{Session, admin},
@@ -49,6 +49,7 @@ pub(super) fn restored_path(captured: &Path) -> Option<&Path> {
     (inside != Path::new("")).then_some(inside)
 }
 
+/// Clones the node into a scratch directory, and returns the clone as a source for a storage.
 pub(super) async fn capture(
     node: &Node,
     gate: Option<Arc<dyn CaptureGate>>,
@@ -261,7 +262,7 @@ impl Capture {
     fn entry(&self, item: CloneEntry) -> Result<SourceEntry> {
         let CloneEntry { source, path, metadata, size, is_scratch } = item;
         let mode = metadata.mode() & 0o7777;
-        let mtime = modified(&metadata);
+        let mtime = modification_time(&metadata);
         if metadata.is_dir() {
             return Ok(SourceEntry { path, mode, mtime, kind: SourceEntryKind::Dir });
         }
@@ -299,7 +300,8 @@ impl Capture {
     /// now, and adds the binary logs up to that point.
     fn late_entries(&mut self) -> Result<Vec<CloneEntry>> {
         let mut items = vec![CloneEntry::read(self.node.paths.root.clone(), LATE_DIR.into())?];
-        let (Some(gate), Some(first)) = (&self.gate, &self.first_log) else { return Ok(items) };
+        let Some(gate) = &self.gate else { return Ok(items) };
+        let Some(first) = &self.first_log else { return Ok(items) };
         gate.wait_until_open()?;
         let as_of = now();
         let node = &self.node;
@@ -341,7 +343,7 @@ impl Capture {
     }
 }
 
-fn modified(metadata: &Metadata) -> Time {
+fn modification_time(metadata: &Metadata) -> Time {
     Time::from_micros(
         metadata.mtime().saturating_mul(1_000_000).saturating_add(metadata.mtime_nsec() / 1000),
     )

@@ -21,7 +21,7 @@ use std::{
 };
 use tokio::{runtime::Handle, time::sleep};
 
-/// The server's errors while another clone is running.
+/// The server's errors while DDL or another clone is running.
 const BUSY_ERRORS: [u16; 2] = [3633, 3634];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The space that a clone needs for logs, in addition to its tables.
@@ -107,7 +107,7 @@ pub(super) async fn clone_to(
     require_only_innodb(&mut session).await
 }
 
-/// Runs the statement, and retries it while the server is busy with another clone.
+/// Runs the statement, and retries it while the server is busy.
 async fn run_clone(
     node: &Node,
     source: &CloneSource,

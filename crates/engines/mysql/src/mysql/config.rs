@@ -23,6 +23,7 @@ use std::time::Duration;
 
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
 
+/// Describes how to run the node's server, with the files that it needs.
 pub(super) fn service(node: &Node) -> ServiceSpec {
     let is_served = node.exposure == Exposure::Served;
     ServiceSpec {
@@ -44,6 +45,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     }
 }
 
+/// Returns the option file, and for an isolated instance also its `init_file`.
 pub(super) fn files(node: &Node) -> Vec<FileSpec> {
     let mut lines = common_lines(node);
     let mut files = vec![];
@@ -52,8 +54,9 @@ pub(super) fn files(node: &Node) -> Vec<FileSpec> {
         Exposure::Isolated => {
             lines.extend(isolated_lines(node));
             // Whatever the accounts in a backup are, Mainstay can log in.
-            let text =
-                admin_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+            let text = admin_statements(node)
+                .into_iter()
+                .fold(String::new(), |script, statement| script + &statement + ";\n");
             files.push(private_file(admin_init_file(node), text));
         }
     }

@@ -33,7 +33,7 @@ pub(super) fn count_transactions(data: &Path) -> io::Result<u64> {
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
     let unlogged = saved.ok_or_else(|| {
-        invalid("it is not noted how many transactions the server was copied with")
+        invalid_data("it is not noted how many transactions the server was copied with")
     })?;
     let last = log_path(data, read_index(data)?.lines().next_back())?;
     Ok(unlogged + count_in_log(&last, CountScope::All)?)
@@ -50,11 +50,11 @@ fn read_index(data: &Path) -> io::Result<String> {
 }
 
 fn log_path(data: &Path, name: Option<&str>) -> io::Result<PathBuf> {
-    let name = name.ok_or_else(|| invalid("the server has no binary log"))?;
+    let name = name.ok_or_else(|| invalid_data("the server has no binary log"))?;
     Ok(data.join(name.trim_start_matches("./")))
 }
 
-fn invalid(message: &str) -> io::Error {
+fn invalid_data(message: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn what_was_committed_counts() {
-        // One server with 1 to 7 and 10.
+        // The set has one server, with the numbers 1 to 7 and 10.
         let earlier = [numbers(&[1]), vec![7; 16], numbers(&[2, 1, 8, 10, 11])].concat();
         let mut log = vec![event(15, b"format"), event(PREVIOUS_GTIDS, &earlier)];
         assert_eq!(counted(&log), 8);

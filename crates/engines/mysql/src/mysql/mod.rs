@@ -13,6 +13,7 @@
 pub(super) mod accounts;
 mod binary_log;
 mod capture;
+mod checksums;
 mod clone;
 mod config;
 mod create_select;
@@ -36,7 +37,6 @@ mod restore;
 mod role;
 mod shutdown;
 mod status;
-mod sums;
 
 pub(crate) const NAME: &str = "mysql";
 

@@ -213,6 +213,8 @@ struct GtidReplayPlan {
     replayed: String,
 }
 
+/// Replays the staged logs up to the target. Fails if the archive has a gap, or if the backup has
+/// transactions that the archive's history lacks.
 async fn replay(node: &Node, goal: ReplayTarget) -> Result<Check> {
     let mut session = admin(node).await?.with_long_timeout();
     defaults::try_to_ensure(node).await;

@@ -2,10 +2,10 @@
 
 use super::{
     MySql,
+    checksums::CHECKSUM_LIST,
     clone::{CloneSource, clone_to, scratch_path},
     config::installation_lines,
     role,
-    sums::CHECKSUM_LIST,
 };
 use crate::{
     config::render,
@@ -56,6 +56,7 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     publish(&staging, data).await
 }
 
+/// Makes the node a replica of `upstream`, from a clone unless it already has a replica's data.
 pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
     let role = role::replica_of(node, upstream.address, upstream.port);

@@ -6,9 +6,9 @@ use super::{
     accounts::admin_statements,
     binary_log::{BINLOG_DIR, replay},
     capture::{capture, restored_path},
+    checksums::{CHECKSUM_LIST, verify_files},
     failover::DISABLED_ON_REPLICA,
     role,
-    sums::{CHECKSUM_LIST, verify_files},
 };
 use crate::{
     config::isolated_files,

@@ -63,7 +63,7 @@ async fn write_file(
 }
 
 fn render<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> String {
-    statements.fold(head, |text, s| text + s + ";\n")
+    statements.fold(head, |text, statement| text + statement + ";\n")
 }
 
 /// Leaves out the statement that allows writes, because the group does that for a member. A server

@@ -57,7 +57,7 @@ impl Checksums {
     /// Returns a line for each file, and a last line with their number.
     pub fn list(&self) -> String {
         let lines = self.state.lock().lines.clone();
-        lines.iter().fold(String::new(), |all, line| all + line + "\n")
+        lines.iter().fold(String::new(), |text, line| text + line + "\n")
             + &format!("{} files\n", lines.len())
     }
 }
