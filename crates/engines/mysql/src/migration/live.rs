@@ -147,10 +147,13 @@ impl<'a> Follower<'a> {
     async fn record_applied_ddl(&mut self) -> Result<()> {
         let Some(before) = self.recorded_position(BEFORE_DDL_ROW).await? else { return Ok(()) };
         let database = &self.source.database;
+        let Some(ranges) = log_ranges(&mut self.cluster_session, Some(before), None).await? else {
+            let message = "the cluster has deleted the binary logs that show which changes of \
+                           the schema it has applied; start the migration again";
+            return Err(Error::failed(ErrorCode::SourceLogGone, message));
+        };
         let mut unrecorded = 0;
-        for (begin, end) in
-            log_ranges(&mut self.cluster_session, Some(before), None).await?.unwrap_or_default()
-        {
+        for (begin, end) in ranges {
             let count = |event: Event| {
                 unrecorded = if event.kind == "Table_map" {
                     0
