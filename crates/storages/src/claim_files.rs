@@ -16,82 +16,84 @@ use std::{
     path::Path,
 };
 
-pub(crate) const DIRECTORY: &str = "mainstay-claims";
+pub(crate) const CLAIMS_DIRECTORY: &str = "mainstay-claims";
 const CONTENT: &[u8] = b"The name of this file tells a Mainstay that was replaced not to change this storage. Do not delete it.\n";
 
 impl OpenStorages {
     pub(crate) async fn list_claim_files(&self, spec: &StorageSpec) -> Result<Vec<String>> {
-        self.is_here(spec)?;
+        self.ensure_on_this_host(spec)?;
         if let Some(root) = spec.place.directory() {
-            let dir = root.join(DIRECTORY);
-            return self.pool.run(PoolLane::Ask, move |_| list_directory(&dir)).await;
+            let dir = root.join(CLAIMS_DIRECTORY);
+            return self.pool.run(PoolLane::Quick, move |_| list_directory(&dir)).await;
         }
         match &spec.place {
-            StorageLocation::S3(place) => {
-                let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
+            StorageLocation::S3(location) => {
+                let s3 = S3::new(self.s3_client(spec, location)?, CLAIMS_DIRECTORY);
                 let list = move |_| {
-                    let objects = s3.client.wait(s3.below(&s3.prefix))?;
+                    let objects = s3.client.wait(s3.list_objects(&s3.prefix))?;
                     Ok(objects
                         .iter()
                         .filter_map(|object| object.key.strip_prefix(&s3.prefix))
                         .map(String::from)
                         .collect())
                 };
-                self.pool.run(PoolLane::Ask, list).await
+                self.pool.run(PoolLane::Quick, list).await
             }
-            StorageLocation::Sftp(place) => {
-                let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
+            StorageLocation::Sftp(location) => {
+                let sftp = Sftp::new(self.sftp_client(spec, location)?, CLAIMS_DIRECTORY);
                 let files = self
                     .pool
-                    .run(PoolLane::Ask, move |_| sftp.link.wait(sftp.entries(&sftp.root)))
+                    .run(PoolLane::Quick, move |_| sftp.client.wait(sftp.list_dir(&sftp.root)))
                     .await?;
                 Ok(files.into_iter().flatten().map(|file| file.filename).collect())
             }
-            StorageLocation::Borg(place) => self.borg(&spec.place)?.list_claims(spec, place).await,
+            StorageLocation::Borg(location) => {
+                self.borg(&spec.place)?.list_claims(spec, location).await
+            }
             StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(vec![]),
         }
     }
 
     /// Borg's locks do not expire, so it must know if this Mainstay has replaced another one.
     /// `is_written` if the storage has the claim.
-    pub(crate) fn note_own_claim(
+    pub(crate) fn record_own_claim(
         &self,
         spec: &StorageSpec,
         claim: &LeadershipClaim,
         is_written: bool,
     ) {
-        if let (StorageLocation::Borg(place), Some(borg)) = (&spec.place, &self.borg)
+        if let (StorageLocation::Borg(location), Some(borg)) = (&spec.place, &self.borg)
             && !claim.is_original()
         {
-            borg.note_takeover(place, claim.at, is_written);
+            borg.record_takeover(location, claim.at, is_written);
         }
     }
 
     pub(crate) async fn add_claim_file(&self, spec: &StorageSpec, name: String) -> Result<()> {
         if let Some(root) = spec.place.directory().map(Path::to_owned) {
-            return self.pool.run(PoolLane::Ask, move |_| add_to_directory(&root, &name)).await;
+            return self.pool.run(PoolLane::Quick, move |_| add_to_directory(&root, &name)).await;
         }
         let content = [Bytes::from_static(CONTENT)];
         match &spec.place {
-            StorageLocation::S3(place) => {
-                let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
+            StorageLocation::S3(location) => {
+                let s3 = S3::new(self.s3_client(spec, location)?, CLAIMS_DIRECTORY);
                 let key = format!("{}{name}", s3.prefix);
                 self.pool
-                    .run(PoolLane::Ask, move |_| {
+                    .run(PoolLane::Quick, move |_| {
                         s3.client.wait(s3.put(&key, &content, None)).map(drop)
                     })
                     .await
             }
-            StorageLocation::Sftp(place) => {
-                let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
+            StorageLocation::Sftp(location) => {
+                let sftp = Sftp::new(self.sftp_client(spec, location)?, CLAIMS_DIRECTORY);
                 let add = move |_| {
-                    sftp.link.wait(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
-                    sftp.link.wait(sftp.put(&format!("{}/{name}", sftp.root), &content)).map(drop)
+                    sftp.client.wait(sftp.make_dirs(&format!("{}/tmp", sftp.root)))?;
+                    sftp.client.wait(sftp.put(&format!("{}/{name}", sftp.root), &content)).map(drop)
                 };
-                self.pool.run(PoolLane::Ask, add).await
+                self.pool.run(PoolLane::Quick, add).await
             }
-            StorageLocation::Borg(place) => {
-                self.borg(&spec.place)?.add_claim(spec, place, &name).await
+            StorageLocation::Borg(location) => {
+                self.borg(&spec.place)?.add_claim(spec, location, &name).await
             }
             StorageLocation::Local { .. } | StorageLocation::Reflink { .. } => Ok(()),
         }
@@ -104,7 +106,7 @@ fn list_directory(dir: &Path) -> Result<Vec<String>> {
     });
     match names {
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(vec![]),
-        names => names.map_err(|e| local::trouble("listing", dir, e)),
+        names => names.map_err(|e| local::io_error("listing", dir, e)),
     }
 }
 
@@ -114,7 +116,7 @@ fn add_to_directory(root: &Path, name: &str) -> Result<()> {
     if !root.is_dir() {
         return Ok(());
     }
-    let dir = root.join(DIRECTORY);
+    let dir = root.join(CLAIMS_DIRECTORY);
     if dir.is_symlink() {
         return Err(Error::forbidden(format!(
             "{} is not a directory; move it away",
@@ -129,7 +131,7 @@ fn add_to_directory(root: &Path, name: &str) -> Result<()> {
             file.sync_all()
         });
     match written {
-        Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(local::trouble("writing", &path, e)),
+        Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(local::io_error("writing", &path, e)),
         _ => local::sync_dir(&dir).and_then(|()| local::sync_dir(root)),
     }
 }

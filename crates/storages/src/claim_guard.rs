@@ -1,7 +1,7 @@
 //! Keeps a control plane that was replaced out of the storages. Before a repository is opened, the
 //! claims in its storage are listed.
 
-use crate::{OpenStorages, repository::unlimited};
+use crate::{OpenStorages, repository::storage_identity};
 use async_trait::async_trait;
 use mainstay_drivers::{
     claims::StorageClaims,
@@ -30,18 +30,18 @@ const VALID_FOR: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// A health check reports a storage that does not answer by itself, so it waits only briefly for
 /// the claims.
-const BEFORE_HEALTH_CHECK: Duration = Duration::from_secs(3);
+const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(3);
 
 pub struct ClaimGuard {
     inner: OpenStorages,
-    own: Mutex<Option<OwnClaim>>,
-    checks: Mutex<HashMap<StorageId, Checks>>,
+    own_claim: Mutex<Option<OwnClaim>>,
+    check_times: Mutex<HashMap<StorageId, CheckTimes>>,
     /// Held while a storage's claims are listed, so that callers share one listing.
-    listings: Mutex<HashMap<StorageId, Arc<ListingTurn>>>,
+    listings: Mutex<HashMap<StorageId, Arc<ListingLock>>>,
     replaced: Mutex<Option<ReplacementCause>>,
 }
 
-type ListingTurn = tokio::sync::Mutex<Option<FailedListing>>;
+type ListingLock = tokio::sync::Mutex<Option<FailedListing>>;
 
 /// Those who waited for it get its error, or each would wait for a timeout of its own.
 struct FailedListing {
@@ -58,7 +58,7 @@ struct OwnClaim {
 
 /// The times are those of the wall clock, which also counts a suspension of the machine.
 #[derive(Default, Clone, Copy)]
-struct Checks {
+struct CheckTimes {
     started_at: Option<SystemTime>,
     /// The start of the last listing that had no higher claim.
     passed_at: Option<SystemTime>,
@@ -78,17 +78,17 @@ impl OwnClaim {
         format!("{text}_{}", hex::encode(&signature[..16]))
     }
 
-    fn highest(&self, names: &[String]) -> Option<LeadershipClaim> {
-        let signed = |name: &String| {
+    fn highest_claim(&self, names: &[String]) -> Option<LeadershipClaim> {
+        let verified_claim = |name: &String| {
             LeadershipClaim::decode(name.rsplit_once('_')?.0)
                 .filter(|claim| self.file_name(claim) == *name)
         };
-        names.iter().filter_map(signed).max()
+        names.iter().filter_map(verified_claim).max()
     }
 }
 
 /// The storage as it is now, also if it shows its bucket as of an earlier time.
-fn present(spec: &StorageSpec) -> Result<StorageSpec> {
+fn current_view(spec: &StorageSpec) -> Result<StorageSpec> {
     Ok(StorageSpec { place: spec.place.clone().with_as_of(None)?, ..spec.clone() })
 }
 
@@ -96,19 +96,19 @@ impl ClaimGuard {
     pub fn new(inner: OpenStorages) -> ClaimGuard {
         ClaimGuard {
             inner,
-            own: Mutex::default(),
-            checks: Mutex::default(),
+            own_claim: Mutex::default(),
+            check_times: Mutex::default(),
             listings: Mutex::default(),
             replaced: Mutex::default(),
         }
     }
 
-    fn checks(&self, spec: &StorageSpec) -> Checks {
-        self.checks.lock().get(&spec.id).copied().unwrap_or_default()
+    fn check_times(&self, spec: &StorageSpec) -> CheckTimes {
+        self.check_times.lock().get(&spec.id).copied().unwrap_or_default()
     }
 
-    fn note(&self, spec: &StorageSpec, change: impl FnOnce(&mut Checks)) {
-        change(self.checks.lock().entry(spec.id.clone()).or_default());
+    fn update_check_times(&self, spec: &StorageSpec, change: impl FnOnce(&mut CheckTimes)) {
+        change(self.check_times.lock().entry(spec.id.clone()).or_default());
     }
 
     fn refuse_if_replaced(&self) -> Result<()> {
@@ -119,26 +119,27 @@ impl ClaimGuard {
     async fn admit(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
         self.refuse_if_replaced()?;
         // Nothing can be written to a bucket as of an earlier time.
-        if spec.place.as_of().is_some() || is_within(self.checks(spec).passed_at, max_age) {
+        if spec.place.as_of().is_some() || is_within(self.check_times(spec).passed_at, max_age) {
             return Ok(());
         }
         let arrived_at = Instant::now();
-        let turn = self.listings.lock().entry(spec.id.clone()).or_default().clone();
-        let mut failed = turn.lock().await;
+        let listing_lock = self.listings.lock().entry(spec.id.clone()).or_default().clone();
+        let mut failed = listing_lock.lock().await;
         self.refuse_if_replaced()?;
         // The age of a listing counts as of the arrival, or a slow one would serve nobody else.
-        if is_within(self.checks(spec).passed_at, max_age.saturating_add(arrived_at.elapsed())) {
+        if is_within(self.check_times(spec).passed_at, max_age.saturating_add(arrived_at.elapsed()))
+        {
             return Ok(());
         }
         if let Some(failed) = failed.as_ref()
             && failed.ended_at > arrived_at
-            && failed.spec == unlimited(spec)
+            && failed.spec == storage_identity(spec)
         {
             return Err(failed.error.clone());
         }
         let outcome = self.compare_claims(spec).await;
         *failed = outcome.clone().err().map(|error| FailedListing {
-            spec: unlimited(spec),
+            spec: storage_identity(spec),
             ended_at: Instant::now(),
             error,
         });
@@ -147,35 +148,37 @@ impl ClaimGuard {
 
     /// Lists the storage's claims, and adds the own one if it is the highest.
     async fn compare_claims(&self, spec: &StorageSpec) -> Result<()> {
-        let Some(own) = self.own.lock().clone() else { return Ok(()) };
+        let Some(own_claim) = self.own_claim.lock().clone() else { return Ok(()) };
         let started_at = Some(SystemTime::now());
-        self.note(spec, |checks| checks.started_at = started_at);
-        let highest = own.highest(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
-        self.inner.note_own_claim(spec, &own.claim, highest == own.claim);
-        if highest > own.claim {
+        self.update_check_times(spec, |times| times.started_at = started_at);
+        let highest =
+            own_claim.highest_claim(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
+        self.inner.record_own_claim(spec, &own_claim.claim, highest == own_claim.claim);
+        if highest > own_claim.claim {
             self.refuse_all(ReplacementCause::By {
                 claim: highest,
                 source: format!("storage {}", spec.name),
             });
-        } else if highest < own.claim {
-            self.publish(spec, &own).await;
+        } else if highest < own_claim.claim {
+            self.publish(spec, &own_claim).await;
         }
         self.refuse_if_replaced()?;
-        self.note(spec, |checks| checks.passed_at = started_at);
+        self.update_check_times(spec, |times| times.passed_at = started_at);
         Ok(())
     }
 
     /// A failure stops nothing, as a restore must work with a read-only key.
-    async fn publish(&self, spec: &StorageSpec, own: &OwnClaim) {
-        let failed_at = self.checks(spec).write_failed_at;
+    async fn publish(&self, spec: &StorageSpec, own_claim: &OwnClaim) {
+        let failed_at = self.check_times(spec).write_failed_at;
         if is_within(failed_at, RETRY_AFTER) {
             return;
         }
-        let Err(e) = self.inner.add_claim_file(spec, own.file_name(&own.claim)).await else {
-            self.inner.note_own_claim(spec, &own.claim, true);
+        let Err(e) = self.inner.add_claim_file(spec, own_claim.file_name(&own_claim.claim)).await
+        else {
+            self.inner.record_own_claim(spec, &own_claim.claim, true);
             return;
         };
-        self.note(spec, |checks| checks.write_failed_at = Some(SystemTime::now()));
+        self.update_check_times(spec, |times| times.write_failed_at = Some(SystemTime::now()));
         if failed_at.is_none() {
             let name = &spec.name;
             tracing::warn!(
@@ -189,17 +192,17 @@ impl ClaimGuard {
 #[async_trait]
 impl StorageClaims for ClaimGuard {
     fn enforce(&self, claim: LeadershipClaim, key: [u8; 32]) {
-        *self.own.lock() = Some(OwnClaim { claim, key });
-        self.checks.lock().clear();
+        *self.own_claim.lock() = Some(OwnClaim { claim, key });
+        self.check_times.lock().clear();
     }
 
     async fn highest(&self, spec: &StorageSpec) -> Result<Option<LeadershipClaim>> {
-        let names = self.inner.list_claim_files(&present(spec)?).await?;
-        Ok(self.own.lock().as_ref().and_then(|own| own.highest(&names)))
+        let names = self.inner.list_claim_files(&current_view(spec)?).await?;
+        Ok(self.own_claim.lock().as_ref().and_then(|own_claim| own_claim.highest_claim(&names)))
     }
 
     async fn refresh(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
-        if is_within(self.checks(spec).started_at, RETRY_AFTER.min(max_age)) {
+        if is_within(self.check_times(spec).started_at, RETRY_AFTER.min(max_age)) {
             return Ok(());
         }
         self.admit(spec, max_age).await
@@ -226,8 +229,8 @@ impl Storages for ClaimGuard {
 
     /// A storage that is only being added or tried is not asked for claims.
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
-        if self.checks(spec).started_at.is_some() {
-            let _ = tokio::time::timeout(BEFORE_HEALTH_CHECK, self.admit(spec, VALID_FOR)).await;
+        if self.check_times(spec).started_at.is_some() {
+            let _ = tokio::time::timeout(HEALTH_CHECK_WAIT, self.admit(spec, VALID_FOR)).await;
         }
         self.refuse_if_replaced()?;
         self.inner.check(spec).await
@@ -285,7 +288,7 @@ impl ObjectVersions for ClaimGuard {
         as_of: Time,
         progress: &Progress,
     ) -> Result<UndeleteReport> {
-        self.admit(&present(spec)?, VALID_FOR).await?;
+        self.admit(&current_view(spec)?, VALID_FOR).await?;
         self.inner.undelete(spec, as_of, progress).await
     }
 }
@@ -296,17 +299,20 @@ mod tests {
 
     #[test]
     fn only_claims_with_the_installations_signature_count() {
-        let own = OwnClaim { claim: LeadershipClaim::default(), key: [1; 32] };
-        let stranger = OwnClaim { key: [2; 32], ..own.clone() };
+        let own_claim = OwnClaim { claim: LeadershipClaim::default(), key: [1; 32] };
+        let stranger = OwnClaim { key: [2; 32], ..own_claim.clone() };
         let [low, high] = [9, 10].map(|number| LeadershipClaim::new(number, Time(5), "db-1"));
         let rows = [
             (vec![], None),
-            (vec![own.file_name(&high), own.file_name(&low)], Some(&high)),
-            (vec![own.file_name(&low), stranger.file_name(&high)], Some(&low)),
-            (vec![own.file_name(&low).replacen('9', "99", 1), high.encode(), "tmp".into()], None),
+            (vec![own_claim.file_name(&high), own_claim.file_name(&low)], Some(&high)),
+            (vec![own_claim.file_name(&low), stranger.file_name(&high)], Some(&low)),
+            (
+                vec![own_claim.file_name(&low).replacen('9', "99", 1), high.encode(), "tmp".into()],
+                None,
+            ),
         ];
         for (names, expected) in rows {
-            assert_eq!(own.highest(&names).as_ref(), expected, "{names:?}");
+            assert_eq!(own_claim.highest_claim(&names).as_ref(), expected, "{names:?}");
         }
     }
 }

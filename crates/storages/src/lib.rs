@@ -48,7 +48,7 @@ use parking_lot::Mutex;
 use pool::{Pool, PoolLane};
 use rate_limiter::RateLimiters;
 use reflink::Snapshots;
-use repository::{OpenMode, directory, handle_of, site_name, unlimited};
+use repository::{OpenMode, handle_key, repository_directory, state_key, storage_identity};
 use restic::{Clock, OpenParameters, Owner, RepoState, Restic};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -61,8 +61,11 @@ use std::{
 pub const KINDS: &[&str] = &["local", "s3", "sftp", "snapshot"];
 
 /// Of a kind that a newer Mainstay wrote down.
-fn unknown_kind(place: &StorageLocation) -> Error {
-    Error::invalid("kind", format!("this agent does not support storages of kind {}", place.kind()))
+fn unknown_kind(location: &StorageLocation) -> Error {
+    Error::invalid(
+        "kind",
+        format!("this agent does not support storages of kind {}", location.kind()),
+    )
 }
 
 /// How long what nothing refers to stays before a prune removes it: longer than any backup takes
@@ -75,33 +78,33 @@ pub struct OpenStorages {
     pool: Pool,
     keep_delete: Duration,
     limits: Limits,
-    repositories: Mutex<HashMap<String, Arc<Repository>>>,
+    repositories: Mutex<HashMap<String, Arc<SharedRepository>>>,
     /// One for each storage as it is configured: what bounds its requests must see all of them.
-    buckets: Mutex<HashMap<StorageId, (StorageSpec, Arc<s3::Client>)>>,
+    s3_clients: Mutex<HashMap<StorageId, (StorageSpec, Arc<s3::Client>)>>,
     /// The same for connections to SFTP servers.
-    links: Mutex<HashMap<StorageId, (StorageSpec, Arc<sftp::Link>)>>,
-    paces: RateLimiters,
-    uploads: Option<s3::Notes>,
+    sftp_clients: Mutex<HashMap<StorageId, (StorageSpec, Arc<sftp::SftpClient>)>>,
+    limiters: RateLimiters,
+    multipart_journals: Option<s3::MultipartJournals>,
     /// Whose locks in repositories are ours.
     owner: Owner,
     borg: Option<borg::Repositories>,
     /// Where the databases' files lie, which snapshots share blocks with.
-    nodes: Option<PathBuf>,
+    nodes_dir: Option<PathBuf>,
     scratch: Option<PathBuf>,
     state_dir: Option<PathBuf>,
     clock: Clock,
     /// A directory of another host, and that host's name.
-    elsewhere: Option<(PathBuf, String)>,
+    other_host_dir: Option<(PathBuf, String)>,
     read_only: Option<ReadOnly>,
 }
 
 /// All of this process's users of one repository, and its open handles by the hash of the key.
 #[derive(Default)]
-struct Repository {
-    site: Arc<RepoState>,
+struct SharedRepository {
+    state: Arc<RepoState>,
     /// The storages through which it was opened, with its cluster.
-    owners: Mutex<BTreeSet<(StorageId, ClusterId)>>,
-    open: tokio::sync::Mutex<HashMap<[u8; 32], Arc<Restic>>>,
+    clusters: Mutex<BTreeSet<(StorageId, ClusterId)>>,
+    handles: tokio::sync::Mutex<HashMap<[u8; 32], Arc<Restic>>>,
 }
 
 impl Default for OpenStorages {
@@ -120,21 +123,21 @@ impl OpenStorages {
     /// repositories.
     pub fn with_keep_delete(keep_delete: Duration) -> Self {
         let limits = Limits::default();
-        let (repositories, buckets, links, paces) = Default::default();
+        let (repositories, s3_clients, sftp_clients, limiters) = Default::default();
         OpenStorages {
             pool: Pool::default(),
             keep_delete,
             limits,
             repositories,
-            buckets,
-            links,
-            paces,
-            uploads: None,
-            elsewhere: None,
+            s3_clients,
+            sftp_clients,
+            limiters,
+            multipart_journals: None,
+            other_host_dir: None,
             read_only: None,
             owner: Owner::default(),
             borg: None,
-            nodes: None,
+            nodes_dir: None,
             scratch: None,
             state_dir: None,
             clock: Arc::new(|| jiff::Timestamp::now().into()),
@@ -156,8 +159,8 @@ impl OpenStorages {
     /// known too.
     pub fn with_uploads(self, dir: PathBuf) -> Self {
         OpenStorages {
-            owner: Owner::of(&dir),
-            uploads: Some(s3::Notes::new(dir.clone())),
+            owner: Owner::load(&dir),
+            multipart_journals: Some(s3::MultipartJournals::new(dir.clone())),
             state_dir: Some(dir),
             ..self
         }
@@ -184,13 +187,13 @@ impl OpenStorages {
     /// Says where the databases' files lie, so that a look at a snapshot storage tries what it is
     /// for.
     pub fn with_nodes(self, nodes: PathBuf) -> Self {
-        OpenStorages { nodes: Some(nodes), ..self }
+        OpenStorages { nodes_dir: Some(nodes), ..self }
     }
 
     /// Storages below this directory are on the host of that name, even if this host has a
     /// directory with the same path.
     pub fn with_elsewhere(self, elsewhere: Option<(PathBuf, String)>) -> Self {
-        OpenStorages { elsewhere, ..self }
+        OpenStorages { other_host_dir: elsewhere, ..self }
     }
 
     /// With `Some`, every write to a repository is refused. Call it before
@@ -199,74 +202,79 @@ impl OpenStorages {
         OpenStorages { read_only, ..self }
     }
 
-    fn is_here(&self, spec: &StorageSpec) -> Result<()> {
+    fn ensure_on_this_host(&self, spec: &StorageSpec) -> Result<()> {
         let elsewhere = self
-            .elsewhere
+            .other_host_dir
             .as_ref()
             .filter(|(dir, _)| spec.place.directory().is_some_and(|path| path.starts_with(dir)));
         elsewhere.map_or(Ok(()), |(_, host)| {
-            let why =
+            let message =
                 format!("storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach", spec.name);
-            Err(Error::unavailable(ErrorCode::StorageElsewhere, why))
+            Err(Error::unavailable(ErrorCode::StorageElsewhere, message))
         })
     }
 
     /// What is known to hold backups and has no repository at all is not there, whatever is in its
     /// place: a disk that is not mounted, most of the time. Nothing new may begin there, and
     /// nothing old is lost.
-    async fn is_meant(&self, spec: &StorageSpec) -> Result<()> {
+    async fn ensure_not_empty(&self, spec: &StorageSpec) -> Result<()> {
         let directory = spec.place.directory();
         // Behind ssh Borg lists repositories only if it was allowed to keep a list of them.
-        let is_silent = directory.is_none() && matches!(spec.place, StorageLocation::Borg(_));
+        let is_unlistable = directory.is_none() && matches!(spec.place, StorageLocation::Borg(_));
         if !spec.holds_backups
-            || is_silent
+            || is_unlistable
             || directory.is_none_or(Path::exists) && !self.discover(spec).await?.is_empty()
         {
             return Ok(());
         }
         let name = &spec.name;
-        let at =
+        let place =
             directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
-        let (at, advice) = match spec.place {
+        let (place, advice) = match spec.place {
             StorageLocation::S3(_) => (
                 "the bucket".into(),
                 "If it has versioning, `mainstay storage check` shows how to get them back",
             ),
-            _ => (at, "Mount its disk again, or restore the directory"),
+            _ => (place, "Mount its disk again, or restore the directory"),
         };
         let message = format!(
-            "{at} has none of the backups that storage {name} had. {advice}. Nothing was written \
+            "{place} has none of the backups that storage {name} had. {advice}. Nothing was written \
              there. If the backups are lost, start new ones with `mainstay storage rekey {name}`"
         );
         Err(Error::unavailable(STORAGE_EMPTY, message))
     }
 
-    async fn open_as(&self, repository: &RepositoryRef, way: OpenMode) -> Result<Arc<dyn Storage>> {
-        if let StorageLocation::Borg(place) = &repository.storage.place {
+    async fn open_with_mode(
+        &self,
+        repository: &RepositoryRef,
+        mode: OpenMode,
+    ) -> Result<Arc<dyn Storage>> {
+        if let StorageLocation::Borg(location) = &repository.storage.place {
             return self
                 .borg(&repository.storage.place)?
-                .open(repository, place, self.paces.of(&repository.storage), way)
+                .open(repository, location, self.limiters.for_storage(&repository.storage), mode)
                 .await;
         }
         if let StorageLocation::Reflink { path } = &repository.storage.place {
-            return self.snapshots(repository, path, way).await;
+            return self.open_reflink(repository, path, mode).await;
         }
         let objects = self.objects(repository)?;
-        let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
-        let key = handle_of(repository)?;
-        let mut open = shared.open.lock().await;
-        if let Some(known) = open.get(&key) {
-            if known.is_there().await? {
-                return Ok(known.clone());
+        let shared =
+            self.shared_repository(&state_key(objects.as_ref(), &repository.storage.place));
+        let key = handle_key(repository)?;
+        let mut handles = shared.handles.lock().await;
+        if let Some(cached) = handles.get(&key) {
+            if cached.still_exists().await? {
+                return Ok(cached.clone());
             }
-            open.clear();
+            handles.clear();
         }
-        shared.owners.lock().insert((repository.storage.id.clone(), repository.cluster.clone()));
-        let opening = OpenParameters {
+        shared.clusters.lock().insert((repository.storage.id.clone(), repository.cluster.clone()));
+        let parameters = OpenParameters {
             objects,
             keys: repository.keys.clone(),
             chunking: repository.chunking,
-            site: shared.site.clone(),
+            state: shared.state.clone(),
             keep_delete: self.keep_delete,
             owner: self.owner.clone(),
             timeout: self.limits.timeout,
@@ -275,28 +283,28 @@ impl OpenStorages {
             clock: self.clock.clone(),
         };
         let pool = self.pool.clone();
-        let opened = Arc::new(
-            self.pool.run(PoolLane::Ask, move |_| Restic::open(opening, way, pool)).await?,
+        let restic = Arc::new(
+            self.pool.run(PoolLane::Quick, move |_| Restic::open(parameters, mode, pool)).await?,
         );
-        open.insert(key, opened.clone());
-        Ok(opened)
+        handles.insert(key, restic.clone());
+        Ok(restic)
     }
 
-    async fn snapshots(
+    async fn open_reflink(
         &self,
         repository: &RepositoryRef,
         root: &Path,
-        way: OpenMode,
+        mode: OpenMode,
     ) -> Result<Arc<dyn Storage>> {
-        let snapshot_dir = reflink::SnapshotDirectory::new(directory(root, repository)?);
+        let snapshot_dir = reflink::SnapshotDirectory::new(repository_directory(root, repository)?);
         let pool = self.pool.clone();
         self.pool
-            .run(PoolLane::Ask, move |_| match snapshot_dir.exists() {
-                false if way != OpenMode::OrNew => {
+            .run(PoolLane::Quick, move |_| match snapshot_dir.exists() {
+                false if mode != OpenMode::CreateIfMissing => {
                     Err(Error::not_found("repository", &snapshot_dir.location()))
                 }
-                there => {
-                    if !there {
+                exists => {
+                    if !exists {
                         snapshot_dir.create()?;
                     }
                     snapshot_dir.sweep()?;
@@ -306,83 +314,93 @@ impl OpenStorages {
             .await
     }
 
-    fn borg(&self, place: &StorageLocation) -> Result<&borg::Repositories> {
-        self.borg.as_ref().ok_or_else(|| unknown_kind(place))
+    fn borg(&self, location: &StorageLocation) -> Result<&borg::Repositories> {
+        self.borg.as_ref().ok_or_else(|| unknown_kind(location))
     }
 
     /// The repository's objects in its place.
     fn objects(&self, repository: &RepositoryRef) -> Result<Arc<dyn Objects>> {
         let storage = &repository.storage;
         let objects: Arc<dyn Objects> = match &storage.place {
-            StorageLocation::Local { path } => {
-                Arc::new(LocalObjects::new(directory(path, repository)?, self.paces.of(storage)))
+            StorageLocation::Local { path } => Arc::new(LocalObjects::new(
+                repository_directory(path, repository)?,
+                self.limiters.for_storage(storage),
+            )),
+            StorageLocation::S3(location) => {
+                Arc::new(S3::new(self.s3_client(storage, location)?, &repository.relative_path()))
             }
-            StorageLocation::S3(place) => {
-                Arc::new(S3::new(self.bucket(storage, place)?, &repository.relative_path()))
-            }
-            StorageLocation::Sftp(place) => {
-                Arc::new(Sftp::new(self.link(storage, place)?, &repository.relative_path()))
-            }
+            StorageLocation::Sftp(location) => Arc::new(Sftp::new(
+                self.sftp_client(storage, location)?,
+                &repository.relative_path(),
+            )),
             other => return Err(unknown_kind(other)),
         };
         Ok(self.read_only.as_ref().map_or(objects.clone(), |read_only| read_only.wrap(objects)))
     }
 
-    fn bucket(&self, spec: &StorageSpec, place: &S3Location) -> Result<Arc<s3::Client>> {
-        let mut buckets = self.buckets.lock();
-        let pace = self.paces.of(spec);
+    fn s3_client(&self, spec: &StorageSpec, location: &S3Location) -> Result<Arc<s3::Client>> {
+        let mut clients = self.s3_clients.lock();
+        let limiter = self.limiters.for_storage(spec);
         if let Some((_, client)) =
-            buckets.get(&spec.id).filter(|(known, _)| *known == unlimited(spec))
+            clients.get(&spec.id).filter(|(identity, _)| *identity == storage_identity(spec))
         {
             return Ok(client.clone());
         }
-        let client = s3::Client::new(&spec.name, place, spec.secret.as_ref(), self.limits, pace)?;
-        let client = client.following(buckets.get(&spec.id).map(|(_, earlier)| &**earlier));
-        let client = Arc::new(client.noting(self.uploads.as_ref().map(|notes| notes.of(&spec.id))));
-        buckets.insert(spec.id.clone(), (unlimited(spec), client.clone()));
+        let client =
+            s3::Client::new(&spec.name, location, spec.secret.as_ref(), self.limits, limiter)?;
+        let client = client.replacing(clients.get(&spec.id).map(|(_, earlier)| &**earlier));
+        let client = Arc::new(client.with_journal(
+            self.multipart_journals.as_ref().map(|journals| journals.for_storage(&spec.id)),
+        ));
+        clients.insert(spec.id.clone(), (storage_identity(spec), client.clone()));
         Ok(client)
     }
 
-    fn link(&self, spec: &StorageSpec, place: &SftpLocation) -> Result<Arc<sftp::Link>> {
-        let mut links = self.links.lock();
-        let pace = self.paces.of(spec);
-        if let Some((_, link)) = links.get(&spec.id).filter(|(known, _)| *known == unlimited(spec))
+    fn sftp_client(
+        &self,
+        spec: &StorageSpec,
+        location: &SftpLocation,
+    ) -> Result<Arc<sftp::SftpClient>> {
+        let mut clients = self.sftp_clients.lock();
+        let limiter = self.limiters.for_storage(spec);
+        if let Some((_, client)) =
+            clients.get(&spec.id).filter(|(identity, _)| *identity == storage_identity(spec))
         {
-            return Ok(link.clone());
+            return Ok(client.clone());
         }
-        let link = Arc::new(sftp::Link::new(
+        let client = Arc::new(sftp::SftpClient::new(
             &spec.name,
-            place,
+            location,
             spec.secret.as_ref(),
             self.limits.timeout,
-            pace,
+            limiter,
         )?);
-        links.insert(spec.id.clone(), (unlimited(spec), link.clone()));
-        Ok(link)
+        clients.insert(spec.id.clone(), (storage_identity(spec), client.clone()));
+        Ok(client)
     }
 
-    fn shared(&self, location: &str) -> Arc<Repository> {
-        let mut all = self.repositories.lock();
-        all.entry(location.to_owned()).or_default().clone()
+    fn shared_repository(&self, location: &str) -> Arc<SharedRepository> {
+        let mut repositories = self.repositories.lock();
+        repositories.entry(location.to_owned()).or_default().clone()
     }
 }
 
 #[async_trait]
 impl Storages for OpenStorages {
     fn kinds(&self) -> Vec<&'static str> {
-        let borg = self.borg.as_ref().is_some_and(borg::Repositories::is_here);
+        let borg = self.borg.as_ref().is_some_and(borg::Repositories::is_installed);
         KINDS.iter().copied().chain(borg.then_some("borg")).collect()
     }
 
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
-        if let Err(e) = self.is_here(spec) {
+        if let Err(e) = self.ensure_on_this_host(spec) {
             return Ok(StorageReport {
                 rows: vec![Check::new("backups", false, e.message)],
                 free_bytes: None,
                 total_bytes: None,
             });
         }
-        if let Err(e) = self.is_meant(spec).await
+        if let Err(e) = self.ensure_not_empty(spec).await
             && e.code == STORAGE_EMPTY
         {
             return Ok(StorageReport {
@@ -393,76 +411,83 @@ impl Storages for OpenStorages {
         }
         match spec.place.clone() {
             StorageLocation::Local { path } => {
-                self.pool.run(PoolLane::Ask, move |_| Ok(check::check(&path))).await
+                self.pool.run(PoolLane::Quick, move |_| Ok(check::check(&path))).await
             }
-            StorageLocation::S3(place) => {
+            StorageLocation::S3(location) => {
                 // A user is waiting, so the limit is shorter than for a backup.
                 let limits = Limits { timeout: self.limits.timeout / 4, ..self.limits };
-                let pace = self.paces.of(spec);
+                let limiter = self.limiters.for_storage(spec);
                 let client =
-                    s3::Client::new(&spec.name, &place, spec.secret.as_ref(), limits, pace)?;
-                let client =
-                    Arc::new(client.noting(self.uploads.as_ref().map(|notes| notes.of(&spec.id))));
-                self.pool.run(PoolLane::Ask, move |_| Ok(S3::check(client))).await
+                    s3::Client::new(&spec.name, &location, spec.secret.as_ref(), limits, limiter)?;
+                let client = Arc::new(client.with_journal(
+                    self.multipart_journals.as_ref().map(|journals| journals.for_storage(&spec.id)),
+                ));
+                self.pool.run(PoolLane::Quick, move |_| Ok(S3::check(client))).await
             }
-            StorageLocation::Sftp(place) => {
-                let pace = self.paces.of(spec);
-                let link = Arc::new(sftp::Link::new(
+            StorageLocation::Sftp(location) => {
+                let limiter = self.limiters.for_storage(spec);
+                let client = Arc::new(sftp::SftpClient::new(
                     &spec.name,
-                    &place,
+                    &location,
                     spec.secret.as_ref(),
                     self.limits.timeout / 4,
-                    pace,
+                    limiter,
                 )?);
-                self.pool.run(PoolLane::Ask, move |_| Sftp::check(link)).await
+                self.pool.run(PoolLane::Quick, move |_| Sftp::check(client)).await
             }
-            StorageLocation::Borg(place) => self.borg(&spec.place)?.check(spec, &place).await,
+            StorageLocation::Borg(location) => self.borg(&spec.place)?.check(spec, &location).await,
             StorageLocation::Reflink { path } => {
-                let nodes = self.nodes.clone().filter(|n| n.is_dir());
+                let nodes = self.nodes_dir.clone().filter(|n| n.is_dir());
                 self.pool
-                    .run(PoolLane::Ask, move |_| Ok(reflink::check(&path, nodes.as_deref())))
+                    .run(PoolLane::Quick, move |_| Ok(reflink::check(&path, nodes.as_deref())))
                     .await
             }
         }
     }
 
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
-        self.is_here(spec)?;
+        self.ensure_on_this_host(spec)?;
         match spec.place.clone() {
             StorageLocation::Local { path } | StorageLocation::Reflink { path } => {
-                self.pool.run(PoolLane::Ask, move |_| local::repositories(&path)).await
+                self.pool.run(PoolLane::Quick, move |_| local::repositories(&path)).await
             }
-            StorageLocation::S3(place) => {
-                let client = self.bucket(spec, &place)?;
-                self.pool.run(PoolLane::Ask, move |_| S3::repositories(client)).await
+            StorageLocation::S3(location) => {
+                let client = self.s3_client(spec, &location)?;
+                self.pool.run(PoolLane::Quick, move |_| S3::repositories(client)).await
             }
-            StorageLocation::Sftp(place) => {
-                let link = self.link(spec, &place)?;
-                self.pool.run(PoolLane::Ask, move |_| Sftp::repositories(link)).await
+            StorageLocation::Sftp(location) => {
+                let client = self.sftp_client(spec, &location)?;
+                self.pool.run(PoolLane::Quick, move |_| Sftp::repositories(client)).await
             }
-            StorageLocation::Borg(place) => self.borg(&spec.place)?.discover(spec, &place).await,
+            StorageLocation::Borg(location) => {
+                self.borg(&spec.place)?.discover(spec, &location).await
+            }
         }
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let storage = &repository.storage;
-        self.is_here(storage)?;
-        let way = match create {
-            true if storage.holds_backups => OpenMode::ToWrite,
-            true => OpenMode::OrNew,
-            false => OpenMode::AsItIs,
+        self.ensure_on_this_host(storage)?;
+        let mode = match create {
+            true if storage.holds_backups => OpenMode::ForWriting,
+            true => OpenMode::CreateIfMissing,
+            false => OpenMode::Existing,
         };
-        match self.open_as(repository, way).await {
+        match self.open_with_mode(repository, mode).await {
             Err(e) if e.kind == ErrorKind::NotFound && storage.holds_backups => {
-                self.is_meant(storage).await?;
-                if create { self.open_as(repository, OpenMode::OrNew).await } else { Err(e) }
+                self.ensure_not_empty(storage).await?;
+                if create {
+                    self.open_with_mode(repository, OpenMode::CreateIfMissing).await
+                } else {
+                    Err(e)
+                }
             }
             opened => opened,
         }
     }
 
     fn traffic(&self) -> Vec<mainstay_drivers::traffic::MeterReading> {
-        self.paces.readings()
+        self.limiters.readings()
     }
 
     fn versions(&self) -> Option<&dyn mainstay_drivers::storage::ObjectVersions> {
@@ -471,48 +496,51 @@ impl Storages for OpenStorages {
 
     async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         if let Ok(objects) = self.objects(repository) {
-            let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
-            if let Some(known) = shared.open.lock().await.get(&handle_of(repository)?) {
-                return Ok(known.clone());
+            let shared =
+                self.shared_repository(&state_key(objects.as_ref(), &repository.storage.place));
+            if let Some(cached) = shared.handles.lock().await.get(&handle_key(repository)?) {
+                return Ok(cached.clone());
             }
         }
         self.open(repository, create).await
     }
 
     fn set_limits(&self, spec: &StorageSpec) {
-        self.paces.of(spec);
-        if let Some((_, client)) = self.buckets.lock().get(&spec.id) {
-            client.renew(spec);
+        self.limiters.for_storage(spec);
+        if let Some((_, client)) = self.s3_clients.lock().get(&spec.id) {
+            client.update_credentials(spec);
         }
     }
 
     fn newly_damaged(&self) -> Vec<(StorageId, ClusterId)> {
-        let all = self.repositories.lock();
-        let damaged = all.values().filter(|repository| repository.site.has_new_damage());
-        damaged.flat_map(|repository| repository.owners.lock().clone()).collect()
+        let repositories = self.repositories.lock();
+        let damaged = repositories.values().filter(|repository| repository.state.has_new_damage());
+        damaged.flat_map(|repository| repository.clusters.lock().clone()).collect()
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
-        self.is_here(&repository.storage)?;
-        if let StorageLocation::Borg(place) = &repository.storage.place {
+        self.ensure_on_this_host(&repository.storage)?;
+        if let StorageLocation::Borg(location) = &repository.storage.place {
             return self
                 .borg(&repository.storage.place)?
-                .remove(repository, place, self.paces.of(&repository.storage))
+                .remove(repository, location, self.limiters.for_storage(&repository.storage))
                 .await;
         }
         if let StorageLocation::Reflink { path } = &repository.storage.place {
-            let snapshot_dir = reflink::SnapshotDirectory::new(directory(path, repository)?);
-            return self.pool.run(PoolLane::Ask, move |_| snapshot_dir.destroy()).await;
+            let snapshot_dir =
+                reflink::SnapshotDirectory::new(repository_directory(path, repository)?);
+            return self.pool.run(PoolLane::Quick, move |_| snapshot_dir.destroy()).await;
         }
         let objects = self.objects(repository)?;
-        let shared = self.shared(&site_name(objects.as_ref(), &repository.storage.place));
-        let mut open = shared.open.lock().await;
-        let held = shared.site.alone().await;
-        let opened = std::mem::take(&mut *open);
-        shared.owners.lock().clear();
+        let shared =
+            self.shared_repository(&state_key(objects.as_ref(), &repository.storage.place));
+        let mut handles = shared.handles.lock().await;
+        let guard = shared.state.lock_exclusively().await;
+        let opened = std::mem::take(&mut *handles);
+        shared.clusters.lock().clear();
         self.pool
-            .run(PoolLane::Ask, move |_| {
-                let _held = held;
+            .run(PoolLane::Quick, move |_| {
+                let _guard = guard;
                 opened.values().for_each(|restic| restic.release_wal_lock());
                 objects.destroy()
             })

@@ -5,7 +5,7 @@ use crate::{
     KINDS,
     record::Record,
     source::{
-        CountingReader, FileTicket, PathOrderCheck, Tally, UnopenedFile, admit_label, cancelled,
+        CountingReader, FileTicket, PathOrderCheck, Tally, UnopenedFile, cancelled, validate_label,
     },
 };
 use async_trait::async_trait;
@@ -32,19 +32,19 @@ use std::{
 };
 
 /// Nothing is cut here; what builds on it may think so.
-const PIECE: u64 = 64 << 10;
+const CHUNK_BYTES: u64 = 64 << 10;
 
-type Address = (StorageId, ProjectId, ClusterId, u32);
+type RepositoryAddress = (StorageId, ProjectId, ClusterId, u32);
 
 /// See the module.
 #[derive(Default)]
 pub struct MemoryStorages {
-    repositories: Mutex<HashMap<Address, Arc<Memory>>>,
+    repositories: Mutex<HashMap<RepositoryAddress, Arc<MemoryRepository>>>,
 }
 
 /// One repository.
 #[derive(Default)]
-pub struct Memory {
+pub struct MemoryRepository {
     state: Mutex<State>,
 }
 
@@ -61,8 +61,13 @@ struct MemorySnapshot {
     entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
 }
 
-fn address(r: &RepositoryRef) -> Address {
-    (r.storage.id.clone(), r.project.clone(), r.cluster.clone(), r.storage.edition)
+fn repository_address(repository: &RepositoryRef) -> RepositoryAddress {
+    (
+        repository.storage.id.clone(),
+        repository.project.clone(),
+        repository.cluster.clone(),
+        repository.storage.edition,
+    )
 }
 
 #[async_trait]
@@ -80,18 +85,18 @@ impl Storages for MemoryStorages {
     }
 
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
-        let all = self.repositories.lock();
-        let here = all
+        let repositories = self.repositories.lock();
+        let ids = repositories
             .keys()
             .filter(|(storage, ..)| *storage == spec.id)
-            .map(|(_, p, c, e)| (p.clone(), c.clone(), *e))
+            .map(|(_, project, cluster, edition)| (project.clone(), cluster.clone(), *edition))
             .collect();
-        Ok(here)
+        Ok(ids)
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        let mut all = self.repositories.lock();
-        if let Some(found) = all.get(&address(repository)) {
+        let mut repositories = self.repositories.lock();
+        if let Some(found) = repositories.get(&repository_address(repository)) {
             return match found.state.lock().keys.contains(&repository.keys.own) {
                 true => Ok(found.clone()),
                 false => Err(Error::forbidden("the repository cannot be opened with this key")
@@ -101,14 +106,14 @@ impl Storages for MemoryStorages {
         if !create {
             return Err(Error::not_found("repository", repository.cluster.as_str()));
         }
-        let made = Arc::new(Memory::default());
-        made.state.lock().keys = all_keys(&repository.keys);
-        all.insert(address(repository), made.clone());
-        Ok(made)
+        let created = Arc::new(MemoryRepository::default());
+        created.state.lock().keys = all_keys(&repository.keys);
+        repositories.insert(repository_address(repository), created.clone());
+        Ok(created)
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
-        self.repositories.lock().remove(&address(repository));
+        self.repositories.lock().remove(&repository_address(repository));
         Ok(())
     }
 }
@@ -117,7 +122,7 @@ fn all_keys(keys: &RepositoryKeys) -> Vec<Secret> {
     std::iter::once(&keys.own).chain(&keys.recovery).cloned().collect()
 }
 
-impl Memory {
+impl MemoryRepository {
     fn find(&self, snapshot: &str) -> Result<MemorySnapshot> {
         self.state
             .lock()
@@ -127,52 +132,52 @@ impl Memory {
             .ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
-    fn known(&self, label: &SnapshotLabel) -> Option<StoredSnapshot> {
+    fn find_by_backup(&self, label: &SnapshotLabel) -> Option<StoredSnapshot> {
         self.state
             .lock()
             .snapshots
             .values()
-            .find(|k| k.record.label.backup == label.backup)
-            .map(|k| k.stored.clone())
+            .find(|snapshot| snapshot.record.label.backup == label.backup)
+            .map(|snapshot| snapshot.stored.clone())
     }
 }
 
 /// Reads the source, one file after the other.
-fn read(
+fn read_source(
     label: &SnapshotLabel,
     mut source: Box<dyn SnapshotSource>,
     base: Option<MemorySnapshot>,
     progress: &Progress,
 ) -> Result<MemorySnapshot> {
-    admit_label(label)?;
+    validate_label(label)?;
     progress.start_phase("reading");
     progress.set_total(source.expected_bytes().unwrap_or(0));
     let tally = Tally::new(progress, Arc::default());
-    let mut order = PathOrderCheck::on_a_base(base.is_some());
+    let mut order = PathOrderCheck::with_base(base.is_some());
     let mut entries = Vec::new();
     while let Some(entry) = source.next() {
         let entry = entry?;
-        order.admit(&entry)?;
-        tally.verdict()?;
+        order.check_entry(&entry)?;
+        tally.ensure_running()?;
         let mut bytes = Vec::new();
         let kind = match entry.kind {
             SourceEntryKind::Dir => SnapshotEntryKind::Dir,
             SourceEntryKind::Symlink { target } => SnapshotEntryKind::Symlink { target },
             SourceEntryKind::File { may_vanish, open, size, reuse } => {
-                let kept = reuse.reused_bytes(size.unwrap_or_default());
-                let pending = UnopenedFile {
+                let reused_bytes = reuse.reused_bytes(size.unwrap_or_default());
+                let file = UnopenedFile {
                     path: entry.path.clone(),
                     may_vanish,
                     open,
-                    kept,
+                    reused_bytes,
                     ticket: FileTicket::new(&tally),
                 };
-                let Some(mut reader) = opened(pending, &tally)? else { continue };
+                let Some(mut reader) = open_file(file, &tally)? else { continue };
                 reader
                     .read_to_end(&mut bytes)
-                    .map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))?;
+                    .map_err(|e| tally.ensure_running().err().unwrap_or_else(|| e.into()))?;
                 if reuse != BaseReuse::Nothing {
-                    bytes = woven(
+                    bytes = merge_with_base(
                         base.as_ref(),
                         &entry.path,
                         &reuse,
@@ -190,54 +195,57 @@ fn read(
             hash,
         ));
     }
-    tally.verdict()?;
+    tally.ensure_running()?;
     let facts = source.finish()?;
-    tally.verdict()?;
-    Ok(kept(label, facts, &tally, entries))
+    tally.ensure_running()?;
+    Ok(new_snapshot(label, facts, &tally, entries))
 }
 
 /// What is kept, from the base, with what is new between.
-fn woven(
+fn merge_with_base(
     base: Option<&MemorySnapshot>,
     path: &Path,
-    keep: &BaseReuse,
-    fresh: &[u8],
+    reuse: &BaseReuse,
+    new_bytes: &[u8],
     size: u64,
 ) -> Result<Vec<u8>> {
-    let lost = || {
+    let base_lost = || {
         Error::failed(
             ErrorCode::BaseLost,
             format!("{} is missing in the previous backup", path.display()),
         )
     };
-    let (_, old, _) =
-        base.and_then(|b| b.entries.iter().find(|(e, ..)| e.path == path)).ok_or_else(lost)?;
-    let mut out = old.to_vec();
-    let mut fresh = fresh;
-    let changed = if let BaseReuse::Except(changed) = keep { &changed[..] } else { &[] };
+    let (_, base_bytes, _) = base
+        .and_then(|base| base.entries.iter().find(|(entry, ..)| entry.path == path))
+        .ok_or_else(base_lost)?;
+    let mut content = base_bytes.to_vec();
+    let mut new_bytes = new_bytes;
+    let changed = if let BaseReuse::Except(changed) = reuse { &changed[..] } else { &[] };
     // Beyond the old end all is new.
-    let grown = changed.last().is_some_and(|r| r.start <= old.len() as u64 && r.end == size);
-    if old.len() as u64 != size
-        && !grown
-        && !(matches!(keep, BaseReuse::Except(_)) && size < old.len() as u64)
+    let has_grown = changed
+        .last()
+        .is_some_and(|range| range.start <= base_bytes.len() as u64 && range.end == size);
+    if base_bytes.len() as u64 != size
+        && !has_grown
+        && !(matches!(reuse, BaseReuse::Except(_)) && size < base_bytes.len() as u64)
     {
-        return Err(lost());
+        return Err(base_lost());
     }
-    out.resize(usize::try_from(size).map_err(Error::internal)?, 0);
+    content.resize(usize::try_from(size).map_err(Error::internal)?, 0);
     for range in changed {
-        let at = range.start as usize..range.end as usize;
-        let (new, rest) = fresh.split_at_checked(at.len()).ok_or_else(lost)?;
-        out.get_mut(at).ok_or_else(lost)?.copy_from_slice(new);
-        fresh = rest;
+        let target = range.start as usize..range.end as usize;
+        let (new, rest) = new_bytes.split_at_checked(target.len()).ok_or_else(base_lost)?;
+        content.get_mut(target).ok_or_else(base_lost)?.copy_from_slice(new);
+        new_bytes = rest;
     }
-    Ok(out)
+    Ok(content)
 }
 
-fn opened(pending: UnopenedFile, tally: &Tally) -> Result<Option<CountingReader>> {
-    pending.open().map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))
+fn open_file(file: UnopenedFile, tally: &Tally) -> Result<Option<CountingReader>> {
+    file.open().map_err(|e| tally.ensure_running().err().unwrap_or_else(|| e.into()))
 }
 
-fn kept(
+fn new_snapshot(
     label: &SnapshotLabel,
     facts: BackupMetadata,
     tally: &Tally,
@@ -268,36 +276,37 @@ fn kept(
 }
 
 #[async_trait]
-impl Storage for Memory {
+impl Storage for MemoryRepository {
     async fn put(
         &self,
         label: &SnapshotLabel,
         source: Box<dyn SnapshotSource>,
         progress: &Progress,
     ) -> Result<StoredSnapshot> {
-        if let Some(stored) = self.known(label) {
+        if let Some(stored) = self.find_by_backup(label) {
             return Ok(stored);
         }
         let label = label.clone();
         let progress = progress.clone();
-        let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
-        let base = source.base_snapshot().map(|id| self.find(id)).transpose().map_err(lost)?;
-        let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress))
-            .await
-            .map_err(Error::internal)??;
-        let stored = kept.stored.clone();
+        let base_lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
+        let base = source.base_snapshot().map(|id| self.find(id)).transpose().map_err(base_lost)?;
+        let snapshot =
+            tokio::task::spawn_blocking(move || read_source(&label, source, base, &progress))
+                .await
+                .map_err(Error::internal)??;
+        let stored = snapshot.stored.clone();
         Ok(self
             .state
             .lock()
             .snapshots
             .entry(stored.snapshot.clone())
-            .or_insert(kept)
+            .or_insert(snapshot)
             .stored
             .clone())
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
-        Ok(self.find(snapshot)?.entries.into_iter().map(|(e, _, _)| e).collect())
+        Ok(self.find(snapshot)?.entries.into_iter().map(|(entry, _, _)| entry).collect())
     }
 
     async fn get(
@@ -318,9 +327,9 @@ impl Storage for Memory {
                 SnapshotEntryKind::Dir => sink.create_dir(&entry)?,
                 SnapshotEntryKind::Symlink { target } => sink.create_symlink(&entry, target)?,
                 SnapshotEntryKind::File { .. } => {
-                    let mut out = sink.create_file(&entry)?;
-                    out.write(&bytes)?;
-                    out.finish()?;
+                    let mut file = sink.create_file(&entry)?;
+                    file.write(&bytes)?;
+                    file.finish()?;
                     progress.add(bytes.len() as u64);
                 }
             }
@@ -334,12 +343,12 @@ impl Storage for Memory {
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        let one = |(id, k): (&String, &MemorySnapshot)| Snapshot {
+        let to_snapshot = |(id, snapshot): (&String, &MemorySnapshot)| Snapshot {
             id: id.clone(),
-            label: k.record.label.clone(),
-            time: k.stored.verified_at,
+            label: snapshot.record.label.clone(),
+            time: snapshot.stored.verified_at,
         };
-        let mut list: Vec<_> = self.state.lock().snapshots.iter().map(one).collect();
+        let mut list: Vec<_> = self.state.lock().snapshots.iter().map(to_snapshot).collect();
         list.sort_by(|a, b| {
             (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
         });
@@ -352,13 +361,13 @@ impl Storage for Memory {
         _depth: ScrubDepth,
         _progress: &Progress,
     ) -> Result<u64> {
-        let kept = self.find(snapshot)?;
-        match kept
+        let found = self.find(snapshot)?;
+        match found
             .entries
             .iter()
             .find(|(_, bytes, hash)| Sha256::digest(bytes.as_slice()).as_slice() != hash.as_slice())
         {
-            None => Ok(kept.entries.iter().map(|(_, bytes, _)| bytes.len() as u64).sum()),
+            None => Ok(found.entries.iter().map(|(_, bytes, _)| bytes.len() as u64).sum()),
             Some((entry, ..)) => {
                 Err(Error::integrity(format!("{} changed in memory", entry.path.display())))
             }
@@ -376,7 +385,8 @@ impl Storage for Memory {
 
     async fn usage(&self) -> Result<StorageUsage> {
         let state = self.state.lock();
-        let repository_bytes = state.snapshots.values().map(|k| k.stored.added_bytes).sum();
+        let repository_bytes =
+            state.snapshots.values().map(|snapshot| snapshot.stored.added_bytes).sum();
         Ok(StorageUsage { repository_bytes, snapshots: state.snapshots.len() as u64 })
     }
 
@@ -394,7 +404,7 @@ impl Storage for Memory {
 }
 
 #[async_trait]
-impl KeyManager for Memory {
+impl KeyManager for MemoryRepository {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         self.state.lock().keys = all_keys(keys);
         Ok(())
@@ -403,7 +413,7 @@ impl KeyManager for Memory {
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let mut state = self.state.lock();
         let missing: Vec<Secret> =
-            all_keys(keys).into_iter().filter(|k| !state.keys.contains(k)).collect();
+            all_keys(keys).into_iter().filter(|key| !state.keys.contains(key)).collect();
         state.keys.extend(missing);
         Ok(())
     }
@@ -418,8 +428,8 @@ impl KeyManager for Memory {
 }
 
 #[async_trait]
-impl BaseSnapshots for Memory {
-    async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
+impl BaseSnapshots for MemoryRepository {
+    async fn load_base(&self, snapshot: &str, manifest_paths: &[&str]) -> Result<BaseSnapshot> {
         let found = self.find(snapshot)?;
         let mut base = BaseSnapshot {
             facts: found.record.facts,
@@ -428,11 +438,13 @@ impl BaseSnapshots for Memory {
         };
         for (entry, bytes, _) in found.entries {
             let SnapshotEntryKind::File { size } = entry.kind else { continue };
-            if lists.iter().any(|list| entry.path == Path::new(list)) {
+            if manifest_paths.iter().any(|path| entry.path == Path::new(path)) {
                 base.manifests.insert(entry.path.clone(), bytes.to_vec());
             }
-            base.files
-                .insert(entry.path, BaseFile { size, mtime: entry.mtime, chunk_size: Some(PIECE) });
+            base.files.insert(
+                entry.path,
+                BaseFile { size, mtime: entry.mtime, chunk_size: Some(CHUNK_BYTES) },
+            );
         }
         Ok(base)
     }

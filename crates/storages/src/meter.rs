@@ -16,16 +16,16 @@ impl Default for Meter {
 }
 
 impl Meter {
-    pub fn add(&self, more: TrafficCounters) {
+    pub fn add(&self, counters: TrafficCounters) {
         let mut total = self.total.lock();
-        *total = total.plus(more);
+        *total = total.plus(counters);
     }
 
-    pub fn sent(&self, bytes: usize) {
+    pub fn count_sent(&self, bytes: usize) {
         self.add(TrafficCounters { sent: bytes as u64, ..TrafficCounters::default() });
     }
 
-    pub fn received(&self, bytes: usize) {
+    pub fn count_received(&self, bytes: usize) {
         self.add(TrafficCounters { received: bytes as u64, ..TrafficCounters::default() });
     }
 

@@ -29,20 +29,20 @@ pub enum PoolLane {
     /// The parts of a WAL archive that restores fetch beside their backups, with small buffers.
     Wal,
     /// Work in the background: verifications, restore tests, copies.
-    Quiet,
+    Background,
     /// Small questions, never queued.
-    Ask,
+    Quick,
 }
 
 impl PoolLane {
     /// The lane for reading: it depends on whether a user is waiting.
-    pub fn reading(progress: &Progress) -> PoolLane {
-        if progress.is_background() { PoolLane::Quiet } else { PoolLane::Read }
+    pub fn for_reading(progress: &Progress) -> PoolLane {
+        if progress.is_background() { PoolLane::Background } else { PoolLane::Read }
     }
 
     /// What it runs is background work.
-    pub fn is_last(self) -> bool {
-        matches!(self, PoolLane::Write | PoolLane::Quiet)
+    pub fn is_background(self) -> bool {
+        matches!(self, PoolLane::Write | PoolLane::Background)
     }
 }
 
@@ -56,18 +56,18 @@ impl Default for Pool {
 }
 
 thread_local! {
-    static ASKING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    static IS_IN_QUICK_LANE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Whether this thread works in [`PoolLane::Ask`], whose callers do not wait for long.
-pub fn is_asking() -> bool {
-    ASKING.get()
+pub fn is_in_quick_lane() -> bool {
+    IS_IN_QUICK_LANE.get()
 }
 
 /// Tells the blocking thread that the caller is gone.
-struct Abandon(Arc<AtomicBool>);
+struct AbandonOnDrop(Arc<AtomicBool>);
 
-impl Drop for Abandon {
+impl Drop for AbandonOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
@@ -81,30 +81,32 @@ impl Pool {
         F: FnOnce(Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
         let semaphore = match lane {
-            PoolLane::Read | PoolLane::Quiet => Some(&self.reads),
+            PoolLane::Read | PoolLane::Background => Some(&self.reads),
             PoolLane::Wal => Some(&self.wal_reads),
-            PoolLane::Write | PoolLane::Ask => None,
+            PoolLane::Write | PoolLane::Quick => None,
         };
         let permit = match semaphore {
-            Some(s) => Some(s.clone().acquire_owned().await.map_err(Error::internal)?),
+            Some(semaphore) => {
+                Some(semaphore.clone().acquire_owned().await.map_err(Error::internal)?)
+            }
             None => None,
         };
-        let work = move |flag| {
-            ASKING.set(matches!(lane, PoolLane::Ask));
-            work(flag)
+        let work = move |abandoned| {
+            IS_IN_QUICK_LANE.set(matches!(lane, PoolLane::Quick));
+            work(abandoned)
         };
-        let flag = Arc::new(AtomicBool::new(false));
-        let _abandon = Abandon(flag.clone());
-        if lane.is_last() {
-            return last(move || {
+        let abandoned = Arc::new(AtomicBool::new(false));
+        let _abandon = AbandonOnDrop(abandoned.clone());
+        if lane.is_background() {
+            return run_in_background(move || {
                 let _permit = permit;
-                work(flag)
+                work(abandoned)
             })
             .await;
         }
         spawn_blocking(move || {
             let _permit = permit;
-            work(flag)
+            work(abandoned)
         })
         .await
         .map_err(panicked)?
@@ -114,16 +116,18 @@ impl Pool {
 /// On a thread of its own that leaves a processor free, with all threads it starts: reading,
 /// compressing, encrypting. The runtime's threads are used again for other work, and could not come
 /// back from there.
-async fn last<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let (tell, told) = oneshot::channel();
+async fn run_in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let (sender, receiver) = oneshot::channel();
     let runtime = Handle::current();
     std::thread::Builder::new().name("backup".into()).spawn(move || {
-        let _inside = runtime.enter();
+        let _runtime_guard = runtime.enter();
         exclude_one_cpu();
         // Fails if the caller is gone.
-        let _ = tell.send(work());
+        let _ = sender.send(work());
     })?;
-    told.await.map_err(|_| Error::internal("a storage thread ended early"))?
+    receiver.await.map_err(|_| Error::internal("a storage thread ended early"))?
 }
 
 fn panicked(e: JoinError) -> Error {

@@ -21,16 +21,16 @@ use std::{
 use tokio::time::Instant;
 
 /// What is let through at once.
-pub const PIECE: usize = 64 << 10;
+pub const PIECE_BYTES: usize = 64 << 10;
 /// How much time nothing used may be used later.
 const BURST: Duration = Duration::from_millis(100);
 /// Who waits looks so often whether the rate is another one by now.
-const LOOK: Duration = Duration::from_secs(1);
+const RATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct RateLimiter {
-    line: Mutex<LimiterState>,
-    moved: AtomicU64,
+    state: Mutex<LimiterState>,
+    transferred_bytes: AtomicU64,
     pub meter: Meter,
 }
 
@@ -44,107 +44,114 @@ pub enum TrafficClass {
 struct LimiterState {
     rate: Option<u64>,
     /// When all that was booked will be through.
-    free: Option<Instant>,
+    next_free: Option<Instant>,
     /// When the next piece may overtake.
-    express: Option<Instant>,
+    next_express: Option<Instant>,
     /// Counts the rates there were: what was booked at another one is booked anew.
-    turn: u64,
+    generation: u64,
 }
 
 impl LimiterState {
     /// Books `bytes` at `now`; when they may go.
-    fn book(&mut self, bytes: u64, now: Instant) -> Instant {
+    fn reserve(&mut self, bytes: u64, now: Instant) -> Instant {
         let Some(rate) = self.rate else { return now };
-        let begin = self.free.unwrap_or(now).max(now.checked_sub(BURST).unwrap_or(now));
-        self.free = Some(begin + Duration::from_secs_f64(bytes as f64 / rate as f64));
-        begin.max(now)
+        let start = self.next_free.unwrap_or(now).max(now.checked_sub(BURST).unwrap_or(now));
+        self.next_free = Some(start + Duration::from_secs_f64(bytes as f64 / rate as f64));
+        start.max(now)
     }
 
     /// What overtakes is booked too, so that those who come later wait for it.
-    fn book_in(&mut self, lane: TrafficClass, bytes: u64, now: Instant) -> Instant {
-        let in_turn = self.book(bytes, now);
-        let early = self.express.unwrap_or(now).max(now);
-        let Some(rate) = self.rate.filter(|_| lane == TrafficClass::Express && early < in_turn)
+    fn reserve_as(&mut self, class: TrafficClass, bytes: u64, now: Instant) -> Instant {
+        let queued_at = self.reserve(bytes, now);
+        let express_at = self.next_express.unwrap_or(now).max(now);
+        let Some(rate) =
+            self.rate.filter(|_| class == TrafficClass::Express && express_at < queued_at)
         else {
-            return in_turn;
+            return queued_at;
         };
-        self.express = Some(early + Duration::from_secs_f64(2.0 * bytes as f64 / rate as f64));
-        early
+        self.next_express =
+            Some(express_at + Duration::from_secs_f64(2.0 * bytes as f64 / rate as f64));
+        express_at
     }
 }
 
 impl RateLimiter {
     /// Bytes a second from now on.
-    pub fn set(&self, rate: Option<u64>) {
-        let mut line = self.line.lock();
-        if line.rate != rate {
-            *line = LimiterState { rate, free: None, express: None, turn: line.turn + 1 };
+    pub fn set_rate(&self, rate: Option<u64>) {
+        let mut state = self.state.lock();
+        if state.rate != rate {
+            *state = LimiterState {
+                rate,
+                next_free: None,
+                next_express: None,
+                generation: state.generation + 1,
+            };
         }
     }
 
     pub fn rate(&self) -> Option<u64> {
-        self.line.lock().rate
+        self.state.lock().rate
     }
 
     /// Bytes that were let through so far.
-    pub fn moved(&self) -> u64 {
-        self.moved.load(Ordering::Relaxed)
+    pub fn transferred_bytes(&self) -> u64 {
+        self.transferred_bytes.load(Ordering::Relaxed)
     }
 
     /// How long is still to be waited; `booked` remembers what was booked, and at which rate.
-    fn wait(
+    fn remaining_delay(
         &self,
-        lane: TrafficClass,
+        class: TrafficClass,
         bytes: usize,
-        booked: &mut Option<(Instant, u64)>,
+        reservation: &mut Option<(Instant, u64)>,
     ) -> Duration {
         let now = Instant::now();
-        let mut line = self.line.lock();
-        let turn = line.turn;
-        let (at, _) = match booked.filter(|(_, then)| *then == turn) {
-            Some(known) => known,
-            None => *booked.insert((line.book_in(lane, bytes as u64, now), turn)),
+        let mut state = self.state.lock();
+        let generation = state.generation;
+        let (at, _) = match reservation.filter(|(_, reserved_in)| *reserved_in == generation) {
+            Some(existing) => existing,
+            None => *reservation.insert((state.reserve_as(class, bytes as u64, now), generation)),
         };
-        at.saturating_duration_since(now).min(LOOK)
+        at.saturating_duration_since(now).min(RATE_CHECK_INTERVAL)
     }
 
     /// Counts bytes whose speed is limited elsewhere.
-    pub fn count(&self, bytes: usize) {
-        self.moved.fetch_add(bytes as u64, Ordering::Relaxed);
+    pub fn count_transferred(&self, bytes: usize) {
+        self.transferred_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Lets a piece through when its time has come; `alive` is called while it waits.
-    pub async fn pass(&self, bytes: usize, alive: impl Fn()) {
-        self.pass_in(TrafficClass::Bulk, bytes, alive).await;
+    pub async fn acquire(&self, bytes: usize, keep_alive: impl Fn()) {
+        self.acquire_as(TrafficClass::Bulk, bytes, keep_alive).await;
     }
 
-    pub async fn pass_in(&self, lane: TrafficClass, bytes: usize, alive: impl Fn()) {
-        let mut booked = None;
+    pub async fn acquire_as(&self, class: TrafficClass, bytes: usize, keep_alive: impl Fn()) {
+        let mut reservation = None;
         loop {
-            let wait = self.wait(lane, bytes, &mut booked);
-            if wait.is_zero() {
-                return self.count(bytes);
+            let delay = self.remaining_delay(class, bytes, &mut reservation);
+            if delay.is_zero() {
+                return self.count_transferred(bytes);
             }
-            alive();
-            tokio::time::sleep(wait).await;
+            keep_alive();
+            tokio::time::sleep(delay).await;
         }
     }
 
     /// The same on a thread that may block, for any number of bytes.
-    pub fn pass_blocking(&self, bytes: usize) {
-        let mut left = bytes;
-        while left > 0 {
-            let piece = left.min(PIECE);
-            let mut booked = None;
+    pub fn acquire_blocking(&self, bytes: usize) {
+        let mut remaining = bytes;
+        while remaining > 0 {
+            let piece = remaining.min(PIECE_BYTES);
+            let mut reservation = None;
             loop {
-                let wait = self.wait(TrafficClass::Bulk, piece, &mut booked);
-                if wait.is_zero() {
+                let delay = self.remaining_delay(TrafficClass::Bulk, piece, &mut reservation);
+                if delay.is_zero() {
                     break;
                 }
-                std::thread::sleep(wait);
+                std::thread::sleep(delay);
             }
-            self.count(piece);
-            left -= piece;
+            self.count_transferred(piece);
+            remaining -= piece;
         }
     }
 }
@@ -155,14 +162,14 @@ pub struct RateLimiters(Mutex<HashMap<StorageId, Arc<RateLimiter>>>);
 
 impl RateLimiters {
     /// The storage's, at the rate that `spec` says.
-    pub fn of(&self, spec: &StorageSpec) -> Arc<RateLimiter> {
-        let pace = self.0.lock().entry(spec.id.clone()).or_default().clone();
-        pace.set(spec.limits.bandwidth);
-        pace
+    pub fn for_storage(&self, spec: &StorageSpec) -> Arc<RateLimiter> {
+        let limiter = self.0.lock().entry(spec.id.clone()).or_default().clone();
+        limiter.set_rate(spec.limits.bandwidth);
+        limiter
     }
 
     pub fn readings(&self) -> Vec<MeterReading> {
-        self.0.lock().iter().map(|(storage, pace)| pace.meter.read(storage)).collect()
+        self.0.lock().iter().map(|(storage, limiter)| limiter.meter.read(storage)).collect()
     }
 }
 
@@ -172,29 +179,35 @@ mod tests {
 
     /// When each of the pieces of senders that send one after the other went, in seconds of a clock
     /// of its own.
-    fn sent(line: &mut LimiterState, begun: Instant, senders: &[(usize, u64)]) -> Vec<Vec<f64>> {
-        let mut went = vec![vec![]; senders.len()];
-        let mut ready = vec![begun; senders.len()];
-        while let Some(next) =
-            (0..senders.len()).filter(|n| went[*n].len() < senders[*n].0).min_by_key(|n| ready[*n])
+    fn simulate_senders(
+        state: &mut LimiterState,
+        start: Instant,
+        senders: &[(usize, u64)],
+    ) -> Vec<Vec<f64>> {
+        let mut send_times = vec![vec![]; senders.len()];
+        let mut ready = vec![start; senders.len()];
+        while let Some(next) = (0..senders.len())
+            .filter(|n| send_times[*n].len() < senders[*n].0)
+            .min_by_key(|n| ready[*n])
         {
-            ready[next] = line.book(senders[next].1, ready[next]);
-            went[next].push(ready[next].duration_since(begun).as_secs_f64());
+            ready[next] = state.reserve(senders[next].1, ready[next]);
+            send_times[next].push(ready[next].duration_since(start).as_secs_f64());
         }
-        went
+        send_times
     }
 
-    fn at(rate: u64) -> LimiterState {
+    fn state_with_rate(rate: u64) -> LimiterState {
         LimiterState { rate: Some(rate), ..LimiterState::default() }
     }
 
     #[test]
     fn several_that_share_a_storage_keep_to_its_rate_together() {
-        let went = sent(&mut at(1_000_000), Instant::now(), &[(25, 50_000); 8]);
-        let last = went.iter().flatten().copied().fold(0.0, f64::max);
+        let send_times =
+            simulate_senders(&mut state_with_rate(1_000_000), Instant::now(), &[(25, 50_000); 8]);
+        let last = send_times.iter().flatten().copied().fold(0.0, f64::max);
         assert!((9.8..=10.0).contains(&last), "ten megabytes in {last} s");
         // And none of them got ahead of the others.
-        let ends = went.iter().map(|w| w[24]);
+        let ends = send_times.iter().map(|w| w[24]);
         assert!(
             ends.clone().fold(f64::MAX, f64::min) > last - 1.0,
             "{:?}",
@@ -205,11 +218,12 @@ mod tests {
     #[test]
     fn in_no_second_more_goes_through_than_the_rate_and_a_burst() {
         let senders = [(40, 65_536), (70, 10_000), (20, 65_536)];
-        let went = sent(&mut at(500_000), Instant::now(), &senders);
-        let of = |(times, (_, bytes)): (Vec<f64>, &(usize, u64))| {
+        let send_times = simulate_senders(&mut state_with_rate(500_000), Instant::now(), &senders);
+        let with_sizes = |(times, (_, bytes)): (Vec<f64>, &(usize, u64))| {
             times.into_iter().map(|t| (t, *bytes as f64)).collect::<Vec<_>>()
         };
-        let mut pieces: Vec<(f64, f64)> = went.into_iter().zip(&senders).flat_map(of).collect();
+        let mut pieces: Vec<(f64, f64)> =
+            send_times.into_iter().zip(&senders).flat_map(with_sizes).collect();
         pieces.sort_by(|a, b| a.0.total_cmp(&b.0));
         for (n, (from, _)) in pieces.iter().enumerate() {
             let second: f64 = pieces[n..]
@@ -226,47 +240,52 @@ mod tests {
 
     #[test]
     fn small_requests_overtake_with_half_of_the_rate() {
-        let mut line = at(100_000);
+        let mut state = state_with_rate(100_000);
         let now = Instant::now();
-        line.book(1_000_000, now);
-        let mut waits = |lane| line.book_in(lane, 10_000, now).duration_since(now).as_millis();
+        state.reserve(1_000_000, now);
+        let mut delay_millis =
+            |class| state.reserve_as(class, 10_000, now).duration_since(now).as_millis();
         assert_eq!(
-            [waits(TrafficClass::Express), waits(TrafficClass::Express), waits(TrafficClass::Bulk)],
+            [
+                delay_millis(TrafficClass::Express),
+                delay_millis(TrafficClass::Express),
+                delay_millis(TrafficClass::Bulk)
+            ],
             [0, 200, 10_200]
         );
     }
 
     #[test]
     fn a_pause_is_not_made_up_for() {
-        let mut line = at(100_000);
-        let begun = Instant::now();
-        line.book(100_000, begun);
-        let later = begun + Duration::from_secs(3600);
-        let went = sent(&mut line, later, &[(10, 100_000)]);
-        assert!((8.8..=9.0).contains(&went[0][9]), "{:?}", went[0]);
+        let mut state = state_with_rate(100_000);
+        let start = Instant::now();
+        state.reserve(100_000, start);
+        let later = start + Duration::from_secs(3600);
+        let send_times = simulate_senders(&mut state, later, &[(10, 100_000)]);
+        assert!((8.8..=9.0).contains(&send_times[0][9]), "{:?}", send_times[0]);
     }
 
     #[tokio::test]
     async fn another_rate_holds_for_those_that_wait_already() {
-        let pace = Arc::new(RateLimiter::default());
-        pace.set(Some(1));
-        pace.pass(1_000_000, || {}).await;
-        let waiting = pace.clone();
-        let alive = Arc::new(AtomicU64::new(0));
-        let told = alive.clone();
+        let limiter = Arc::new(RateLimiter::default());
+        limiter.set_rate(Some(1));
+        limiter.acquire(1_000_000, || {}).await;
+        let waiting = limiter.clone();
+        let keep_alives = Arc::new(AtomicU64::new(0));
+        let counter = keep_alives.clone();
         let last = tokio::spawn(async move {
             waiting
-                .pass(7, || {
-                    told.fetch_add(1, Ordering::Relaxed);
+                .acquire(7, || {
+                    counter.fetch_add(1, Ordering::Relaxed);
                 })
                 .await
         });
-        while alive.load(Ordering::Relaxed) == 0 {
+        while keep_alives.load(Ordering::Relaxed) == 0 {
             tokio::task::yield_now().await;
         }
         assert!(!last.is_finished(), "it would wait for eleven days, and says that it is alive");
-        pace.set(None);
+        limiter.set_rate(None);
         last.await.unwrap();
-        assert_eq!(pace.moved(), 1_000_007);
+        assert_eq!(limiter.transferred_bytes(), 1_000_007);
     }
 }

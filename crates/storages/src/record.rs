@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Its name at the top of the snapshot. No source may use it.
 pub const NAME: &str = "mainstay.json";
 /// Beside it where the format of the repository cannot hold all that a source says of its files.
-pub const LIST: &str = "mainstay.files";
+pub const FILE_LIST: &str = "mainstay.files";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
@@ -47,18 +47,18 @@ pub struct ListedFile {
 }
 
 pub fn to_lines(files: &[ListedFile]) -> Result<Vec<u8>> {
-    let mut out = Vec::new();
+    let mut lines = Vec::new();
     for file in files {
-        serde_json::to_writer(&mut out, file).map_err(Error::internal)?;
-        out.push(b'\n');
+        serde_json::to_writer(&mut lines, file).map_err(Error::internal)?;
+        lines.push(b'\n');
     }
-    Ok(out)
+    Ok(lines)
 }
 
 pub fn from_lines(bytes: &[u8], snapshot: &str) -> Result<Vec<ListedFile>> {
     let parse = |line| {
         serde_json::from_slice(line).map_err(|e| {
-            Error::integrity(format!("{LIST} of snapshot {snapshot} is not readable: {e}"))
+            Error::integrity(format!("{FILE_LIST} of snapshot {snapshot} is not readable: {e}"))
         })
     };
     bytes.split(|b| *b == b'\n').filter(|l| !l.is_empty()).map(parse).collect()

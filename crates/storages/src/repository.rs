@@ -12,28 +12,29 @@ use std::{
 /// How a repository is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OpenMode {
-    AsItIs,
+    Existing,
     /// With all its keys.
-    ToWrite,
+    ForWriting,
     /// The same, and made where it is missing.
-    OrNew,
+    CreateIfMissing,
 }
 
 /// The storage as far as it is the same one at another pace, and with other repositories in it.
-pub(crate) fn unlimited(spec: &StorageSpec) -> StorageSpec {
+pub(crate) fn storage_identity(spec: &StorageSpec) -> StorageSpec {
     StorageSpec { limits: Default::default(), edition: 1, holds_backups: false, ..spec.clone() }
 }
 
 /// Identifies an open repository. With another key or other credentials, it is opened again.
-pub(crate) fn handle_of(repository: &RepositoryRef) -> Result<[u8; 32]> {
-    let storage = serde_json::to_vec(&unlimited(&repository.storage)).map_err(Error::internal)?;
-    let own = Sha256::digest(repository.keys.own.reveal());
-    Ok(Sha256::new().chain_update(own).chain_update(storage).finalize().into())
+pub(crate) fn handle_key(repository: &RepositoryRef) -> Result<[u8; 32]> {
+    let storage =
+        serde_json::to_vec(&storage_identity(&repository.storage)).map_err(Error::internal)?;
+    let key_hash = Sha256::digest(repository.keys.own.reveal());
+    Ok(Sha256::new().chain_update(key_hash).chain_update(storage).finalize().into())
 }
 
 /// `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can create
 /// one could redirect a deletion.
-pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathBuf> {
+pub(crate) fn repository_directory(root: &Path, repository: &RepositoryRef) -> Result<PathBuf> {
     let project = root.join(repository.project.as_str());
     let cluster = project.join(directory_name(&repository.cluster, repository.storage.edition));
     for path in [&project, &cluster] {
@@ -45,7 +46,7 @@ pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathB
                 )));
             }
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(local::trouble("reading", path, e));
+                return Err(local::io_error("reading", path, e));
             }
             _ => {}
         }
@@ -54,8 +55,8 @@ pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathB
 }
 
 /// What is known about a repository as it was must not be mixed with what is known about it now.
-pub(crate) fn site_name(objects: &dyn Objects, place: &StorageLocation) -> String {
-    place
+pub(crate) fn state_key(objects: &dyn Objects, location: &StorageLocation) -> String {
+    location
         .as_of()
         .map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))
 }

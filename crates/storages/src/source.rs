@@ -23,15 +23,15 @@ use std::{
 pub struct Tally {
     progress: Progress,
     abandoned: Arc<AtomicBool>,
-    first: Mutex<Option<Error>>,
-    failed: AtomicBool,
+    first_error: Mutex<Option<Error>>,
+    has_failed: AtomicBool,
     bytes: AtomicU64,
     files: AtomicU64,
     links: AtomicU64,
     vanished: AtomicU64,
-    kept: AtomicU64,
-    unread: Mutex<u64>,
-    read: Condvar,
+    reused_bytes: AtomicU64,
+    unread_files: Mutex<u64>,
+    file_done: Condvar,
 }
 
 /// How a cancelled piece of work ends.
@@ -44,39 +44,39 @@ impl Tally {
         Arc::new(Tally {
             progress: progress.clone(),
             abandoned,
-            first: Mutex::default(),
-            failed: AtomicBool::new(false),
+            first_error: Mutex::default(),
+            has_failed: AtomicBool::new(false),
             bytes: AtomicU64::new(0),
             files: AtomicU64::new(0),
             links: AtomicU64::new(0),
             vanished: AtomicU64::new(0),
-            kept: AtomicU64::new(0),
-            unread: Mutex::default(),
-            read: Condvar::new(),
+            reused_bytes: AtomicU64::new(0),
+            unread_files: Mutex::default(),
+            file_done: Condvar::new(),
         })
     }
 
     /// Keeps the first error; the later ones are mostly its echo.
     pub fn fail(&self, error: Error) {
-        self.first.lock().get_or_insert(error);
-        self.failed.store(true, Ordering::Release);
-        self.read.notify_all();
+        self.first_error.lock().get_or_insert(error);
+        self.has_failed.store(true, Ordering::Release);
+        self.file_done.notify_all();
     }
 
     /// Whether to go no further: an error, a cancellation, or a caller that is gone.
-    pub fn is_over(&self) -> bool {
-        if !self.failed.load(Ordering::Acquire)
+    pub fn is_stopped(&self) -> bool {
+        if !self.has_failed.load(Ordering::Acquire)
             && (self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire))
         {
             self.fail(cancelled());
         }
-        self.failed.load(Ordering::Acquire)
+        self.has_failed.load(Ordering::Acquire)
     }
 
-    pub fn verdict(&self) -> Result<()> {
-        match self.is_over() {
+    pub fn ensure_running(&self) -> Result<()> {
+        match self.is_stopped() {
             false => Ok(()),
-            true => Err(self.first.lock().clone().unwrap_or_else(cancelled)),
+            true => Err(self.first_error.lock().clone().unwrap_or_else(cancelled)),
         }
     }
 
@@ -90,8 +90,8 @@ impl Tally {
         self.links.load(Ordering::Acquire)
     }
     /// Bytes of files so far that were not read.
-    pub fn kept(&self) -> u64 {
-        self.kept.load(Ordering::Acquire)
+    pub fn reused_bytes(&self) -> u64 {
+        self.reused_bytes.load(Ordering::Acquire)
     }
     pub fn count_link(&self) {
         self.links.fetch_add(1, Ordering::AcqRel);
@@ -99,41 +99,41 @@ impl Tally {
 
     /// What can be said about the source once it was read.
     pub fn checks(&self) -> Vec<Check> {
-        let mut said = format!(
+        let mut detail = format!(
             "{}, {} bytes, all read completely",
             pluralize(self.files(), "file"),
             self.bytes()
         );
-        if self.kept() > 0 {
-            said = format!(
+        if self.reused_bytes() > 0 {
+            detail = format!(
                 "{}, {} bytes: {} bytes are unchanged since the previous backup and were reused, the rest was read completely",
                 pluralize(self.files(), "file"),
                 self.bytes(),
-                self.kept()
+                self.reused_bytes()
             );
         }
         let vanished = self.vanished.load(Ordering::Acquire);
         if vanished > 0 {
-            said.push_str(&format!(
+            detail.push_str(&format!(
                 "; deleted while the backup ran, which is normal for this database: {}",
                 pluralize(vanished, "file")
             ));
         }
-        vec![Check::new("source_read", true, said)]
+        vec![Check::new("source_read", true, detail)]
     }
 
     /// Waits until every file that was handed out is read and dropped; `false` when that will not
     /// happen any more.
     pub fn wait_until_read(&self) -> bool {
-        let mut unread = self.unread.lock();
+        let mut unread = self.unread_files.lock();
         while *unread > 0 {
-            if self.is_over() {
+            if self.is_stopped() {
                 return false;
             }
             let tick = Duration::from_millis(100);
-            self.read.wait_for(&mut unread, tick);
+            self.file_done.wait_for(&mut unread, tick);
         }
-        !self.is_over()
+        !self.is_stopped()
     }
 }
 
@@ -142,15 +142,15 @@ pub struct FileTicket(Arc<Tally>);
 
 impl FileTicket {
     pub fn new(tally: &Arc<Tally>) -> Self {
-        *tally.unread.lock() += 1;
+        *tally.unread_files.lock() += 1;
         FileTicket(tally.clone())
     }
 }
 
 impl Drop for FileTicket {
     fn drop(&mut self) {
-        *self.0.unread.lock() -= 1;
-        self.0.read.notify_all();
+        *self.0.unread_files.lock() -= 1;
+        self.0.file_done.notify_all();
     }
 }
 
@@ -160,7 +160,7 @@ pub struct UnopenedFile {
     pub may_vanish: bool,
     pub open: mainstay_drivers::storage::FileOpener,
     /// Bytes of it that the storage takes from the base instead.
-    pub kept: u64,
+    pub reused_bytes: u64,
     pub ticket: FileTicket,
 }
 
@@ -168,16 +168,16 @@ impl UnopenedFile {
     /// `None` for a file that was allowed to vanish and did.
     pub fn open(self) -> io::Result<Option<CountingReader>> {
         let tally = self.ticket.0.clone();
-        if tally.is_over() {
+        if tally.is_stopped() {
             return Err(io::Error::other("the backup has ended"));
         }
         match (self.open)() {
             Ok(inner) => Ok(Some(CountingReader {
                 inner,
                 path: self.path,
-                seen: 0,
-                kept: self.kept,
-                ended: false,
+                read_bytes: 0,
+                reused_bytes: self.reused_bytes,
+                has_ended: false,
                 ticket: self.ticket,
             })),
             Err(e) if self.may_vanish && e.kind() == io::ErrorKind::NotFound => {
@@ -192,10 +192,10 @@ impl UnopenedFile {
     }
 }
 
-fn unreadable(doing: &str, path: &Path, e: &io::Error) -> Error {
+fn unreadable(action: &str, path: &Path, e: &io::Error) -> Error {
     Error::failed(
         ErrorCode::SourceUnreadable,
-        format!("{doing} {} for the backup: {e}", path.display()),
+        format!("{action} {} for the backup: {e}", path.display()),
     )
     .with_internal_detail(format!("{e:?}"))
 }
@@ -205,9 +205,9 @@ fn unreadable(doing: &str, path: &Path, e: &io::Error) -> Error {
 pub struct CountingReader {
     inner: Box<dyn Read + Send>,
     path: PathBuf,
-    seen: u64,
-    kept: u64,
-    ended: bool,
+    read_bytes: u64,
+    reused_bytes: u64,
+    has_ended: bool,
     ticket: FileTicket,
 }
 
@@ -215,20 +215,20 @@ impl CountingReader {
     /// Reads the next head of a file that comes as chunks. Content that is left out counts as read,
     /// since its source has read it.
     pub fn next_chunk(&mut self) -> io::Result<Option<ChunkHeader>> {
-        let head = self.checked(ChunkHeader::read)?;
-        match head {
+        let header = self.read_checked(ChunkHeader::read)?;
+        match header {
             None => self.count_end(),
             Some(ChunkHeader { size, has_content: false, .. }) => self.count_bytes(size.into()),
             Some(_) => {}
         }
-        Ok(head)
+        Ok(header)
     }
 
-    fn checked<T>(
+    fn read_checked<T>(
         &mut self,
         read: impl FnOnce(&mut Box<dyn Read + Send>) -> io::Result<T>,
     ) -> io::Result<T> {
-        if self.ticket.0.is_over() {
+        if self.ticket.0.is_stopped() {
             return Err(io::Error::other("the backup has ended"));
         }
         read(&mut self.inner).inspect_err(|e| {
@@ -239,16 +239,16 @@ impl CountingReader {
     }
 
     fn count_bytes(&mut self, bytes: u64) {
-        self.seen += bytes;
+        self.read_bytes += bytes;
         self.ticket.0.progress.add(bytes);
     }
 
     fn count_end(&mut self) {
         let tally = &self.ticket.0;
-        if !std::mem::replace(&mut self.ended, true) {
-            tally.bytes.fetch_add(self.seen + self.kept, Ordering::AcqRel);
-            tally.kept.fetch_add(self.kept, Ordering::AcqRel);
-            tally.progress.add(self.kept);
+        if !std::mem::replace(&mut self.has_ended, true) {
+            tally.bytes.fetch_add(self.read_bytes + self.reused_bytes, Ordering::AcqRel);
+            tally.reused_bytes.fetch_add(self.reused_bytes, Ordering::AcqRel);
+            tally.progress.add(self.reused_bytes);
             tally.files.fetch_add(1, Ordering::AcqRel);
         }
     }
@@ -256,7 +256,7 @@ impl CountingReader {
 
 impl Read for CountingReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let read = self.checked(|inner| inner.read(buf))?;
+        let read = self.read_checked(|inner| inner.read(buf))?;
         match read {
             0 if !buf.is_empty() => self.count_end(),
             _ => self.count_bytes(read as u64),
@@ -268,7 +268,7 @@ impl Read for CountingReader {
 impl Drop for CountingReader {
     fn drop(&mut self) {
         let tally = &self.ticket.0;
-        if !self.ended && !tally.is_over() {
+        if !self.has_ended && !tally.is_stopped() {
             tally.fail(Error::failed(
                 ErrorCode::SourceUnread,
                 format!("{} was closed before it was read completely", self.path.display()),
@@ -278,13 +278,13 @@ impl Drop for CountingReader {
 }
 
 /// Whether it is a path a source may offer, or why not.
-pub fn plain(path: &Path) -> std::result::Result<(), &'static str> {
-    let plain = path.components().all(|c| matches!(c, Component::Normal(_)));
+pub fn validate_path(path: &Path) -> std::result::Result<(), &'static str> {
+    let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
     let clean: PathBuf = path.components().collect();
-    if path.as_os_str().is_empty() || !plain || clean.as_os_str() != path.as_os_str() {
+    if path.as_os_str().is_empty() || !is_plain || clean.as_os_str() != path.as_os_str() {
         return Err("paths must be relative, without . and ..");
     }
-    match path.starts_with(record::NAME) || path.starts_with(record::LIST) {
+    match path.starts_with(record::NAME) || path.starts_with(record::FILE_LIST) {
         true => Err("this name is reserved for Mainstay"),
         false => Ok(()),
     }
@@ -296,29 +296,29 @@ pub fn plain(path: &Path) -> std::result::Result<(), &'static str> {
 pub struct PathOrderCheck {
     last: Option<PathBuf>,
     /// Whether files may be taken over from an earlier snapshot.
-    based: bool,
+    has_base: bool,
 }
 
 impl PathOrderCheck {
-    pub fn on_a_base(based: bool) -> Self {
-        PathOrderCheck { based, ..PathOrderCheck::default() }
+    pub fn with_base(has_base: bool) -> Self {
+        PathOrderCheck { has_base, ..PathOrderCheck::default() }
     }
 
-    pub fn admit(&mut self, entry: &SourceEntry) -> Result<()> {
+    pub fn check_entry(&mut self, entry: &SourceEntry) -> Result<()> {
         let path = &entry.path;
-        let refuse = |why: &str| {
+        let refuse = |reason: &str| {
             Err(Error::failed(
                 ErrorCode::SourceInvalid,
-                format!("the source has an invalid entry \"{}\": {why}", path.display()),
+                format!("the source has an invalid entry \"{}\": {reason}", path.display()),
             ))
         };
-        if let Err(why) = plain(path) {
-            return refuse(why);
+        if let Err(reason) = validate_path(path) {
+            return refuse(reason);
         }
         if self.last.as_ref().is_some_and(|last| path <= last) {
             return refuse("entries must be sorted by path, without duplicates");
         }
-        if !self.based
+        if !self.has_base
             && !matches!(
                 &entry.kind,
                 SourceEntryKind::File { reuse: BaseReuse::Nothing, .. }
@@ -334,9 +334,9 @@ impl PathOrderCheck {
 }
 
 /// What a label must look like to be stored as tags.
-pub fn admit_label(label: &SnapshotLabel) -> Result<()> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    match !label.kind.is_empty() && label.kind.chars().all(plain) {
+pub fn validate_label(label: &SnapshotLabel) -> Result<()> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+    match !label.kind.is_empty() && label.kind.chars().all(is_allowed) {
         true => Ok(()),
         false => Err(Error::invalid(
             "kind",
@@ -369,29 +369,29 @@ mod tests {
             "mainstay.json/x",
             "mainstay.files",
         ] {
-            assert!(PathOrderCheck::default().admit(&dir(bad)).is_err(), "{bad}");
+            assert!(PathOrderCheck::default().check_entry(&dir(bad)).is_err(), "{bad}");
         }
         let mut order = PathOrderCheck::default();
         for good in ["a", "a/b", "a/b/c", "a-b", "b"] {
-            order.admit(&dir(good)).expect(good);
+            order.check_entry(&dir(good)).expect(good);
         }
-        assert!(order.admit(&dir("b")).is_err());
-        assert!(order.admit(&dir("a/z")).is_err());
+        assert!(order.check_entry(&dir("b")).is_err());
+        assert!(order.check_entry(&dir("a/z")).is_err());
     }
 
     #[test]
     fn a_reader_that_is_put_away_early_fails_the_backup() {
         let tally = Tally::new(&Progress::default(), Arc::default());
-        let pending = UnopenedFile {
+        let file = UnopenedFile {
             path: "x".into(),
             may_vanish: false,
             open: Box::new(|| Ok(Box::new(io::Cursor::new(vec![1; 10])))),
-            kept: 0,
+            reused_bytes: 0,
             ticket: FileTicket::new(&tally),
         };
-        let mut reader = pending.open().unwrap().unwrap();
+        let mut reader = file.open().unwrap().unwrap();
         reader.read_exact(&mut [0; 4]).unwrap();
         drop(reader);
-        assert_eq!(tally.verdict().unwrap_err().code, "source_unread");
+        assert_eq!(tally.ensure_running().unwrap_err().code, "source_unread");
     }
 }

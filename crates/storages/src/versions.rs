@@ -19,15 +19,15 @@ use std::sync::Arc;
 
 impl OpenStorages {
     /// For the bucket as it is now, whichever time the storage shows. `None` for other kinds.
-    fn present(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {
-        let StorageLocation::S3(place) = &spec.place else { return Ok(None) };
-        let place = S3Location { as_of: None, ..place.clone() };
+    fn current_s3_client(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {
+        let StorageLocation::S3(location) = &spec.place else { return Ok(None) };
+        let location = S3Location { as_of: None, ..location.clone() };
         Ok(Some(Arc::new(Client::new(
             &spec.name,
-            &place,
+            &location,
             spec.secret.as_ref(),
             limits,
-            self.paces.of(spec),
+            self.limiters.for_storage(spec),
         )?)))
     }
 }
@@ -40,14 +40,16 @@ impl ObjectVersions for OpenStorages {
         expected: Option<Vec<ExpectedRepository>>,
     ) -> Result<Option<Vec<ForeignDeletion>>> {
         // A user is waiting.
-        let Some(client) =
-            self.present(spec, Limits { timeout: self.limits.timeout / 4, ..self.limits })?
+        let Some(client) = self
+            .current_s3_client(spec, Limits { timeout: self.limits.timeout / 4, ..self.limits })?
         else {
             return Ok(None);
         };
         let edition = spec.edition;
         self.pool
-            .run(PoolLane::Ask, move |_| S3::find_deletions(&client, expected.as_deref(), edition))
+            .run(PoolLane::Quick, move |_| {
+                S3::find_deletions(&client, expected.as_deref(), edition)
+            })
             .await
     }
 
@@ -58,26 +60,28 @@ impl ObjectVersions for OpenStorages {
         progress: &Progress,
     ) -> Result<UndeleteReport> {
         let client = self
-            .present(spec, self.limits)?
+            .current_s3_client(spec, self.limits)?
             .ok_or_else(|| Error::invalid("storage", "only s3 keeps old versions"))?;
         let lister = client.clone();
-        let mut done = UndeleteReport::default();
-        for spot in self.pool.run(PoolLane::Ask, move |_| S3::repositories_ever(lister)).await? {
-            let objects = S3::at(client.clone(), &spot);
+        let mut report = UndeleteReport::default();
+        for repository in
+            self.pool.run(PoolLane::Quick, move |_| S3::all_repositories(lister)).await?
+        {
+            let objects = S3::for_repository(client.clone(), &repository);
             let progress = progress.clone();
             let location = objects.location();
-            let shared = self.shared(&location);
-            let held = shared.site.alone().await;
+            let shared = self.shared_repository(&location);
+            let guard = shared.state.lock_exclusively().await;
             let work = move |_| {
-                let _held = held;
+                let _guard = guard;
                 objects.undelete_as_of(as_of, &progress)
             };
             match self.pool.run(PoolLane::Write, work).await? {
-                Some(count) => done.objects += count,
-                None => done.skipped.push(location),
+                Some(count) => report.objects += count,
+                None => report.skipped.push(location),
             }
-            shared.open.lock().await.clear();
+            shared.handles.lock().await.clear();
         }
-        Ok(done)
+        Ok(report)
     }
 }

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const MOST_PROCESSORS: usize = 8;
+const MAX_PROCESSORS: usize = 8;
 /// A result from the spare processor that is this late is computed again.
 const SPARE_TIMEOUT: Duration = Duration::from_millis(50);
 /// After a job that took this long, that processor is busy. A thread that is held up there may have
@@ -24,7 +24,7 @@ const SPARE_PAUSE: Duration = Duration::from_secs(20);
 
 /// How many threads are useful for computing.
 pub fn processors() -> usize {
-    thread::available_parallelism().map_or(1, |count| count.get().min(MOST_PROCESSORS))
+    thread::available_parallelism().map_or(1, |count| count.get().min(MAX_PROCESSORS))
 }
 
 type Channel<T> = (Sender<T>, Receiver<T>);
@@ -123,13 +123,13 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     pub fn for_each(
         mut self,
         inputs: impl IntoIterator<Item = I>,
-        mut take: impl FnMut(O) -> Result<()>,
+        mut consume: impl FnMut(O) -> Result<()>,
     ) -> Result<()> {
         for input in inputs {
-            self.push(input)?.map_or(Ok(()), |(_, result)| take(result))?;
+            self.push(input)?.map_or(Ok(()), |(_, result)| consume(result))?;
         }
         while let Some((_, result)) = self.pop()? {
-            take(result)?;
+            consume(result)?;
         }
         Ok(())
     }
@@ -168,21 +168,21 @@ mod tests {
 
     #[test]
     fn results_come_in_order_up_to_the_first_error() {
-        let begun = Arc::new(AtomicUsize::new(0));
-        let counted = begun.clone();
+        let started = Arc::new(AtomicUsize::new(0));
+        let counted = started.clone();
         let workers = Workers::new(3, 4, move |n: &u64| {
             counted.fetch_add(1, Ordering::Relaxed);
             thread::sleep(Duration::from_millis(3 - n % 3));
             if *n == 20 { Err(Error::internal("twenty")) } else { Ok(*n) }
         });
         let mut seen = vec![];
-        let ended = workers.unwrap().for_each(0..1000, |n| {
+        let result = workers.unwrap().for_each(0..1000, |n| {
             seen.push(n);
             Ok(())
         });
-        assert!(ended.is_err());
+        assert!(result.is_err());
         assert_eq!(seen, (0..20).collect::<Vec<_>>());
-        assert!(begun.load(Ordering::Relaxed) <= 24, "no more than the window is begun");
+        assert!(started.load(Ordering::Relaxed) <= 24, "no more than the window is begun");
     }
 
     #[test]

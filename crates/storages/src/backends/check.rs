@@ -1,6 +1,6 @@
 //! The health check of a local directory. It tries the operations that backups need.
 
-use super::local::{make_dir, sync_dir, trouble};
+use super::local::{io_error, make_dir, sync_dir};
 use mainstay_drivers::storage::StorageReport;
 use mainstay_model::{Error, ErrorKind, ProjectId, Result, backup::Check};
 use rustix::fs::StatVfs;
@@ -12,42 +12,46 @@ use std::{
 };
 
 /// Below this a place is called full.
-const LITTLE: u64 = 1 << 30;
+const MIN_FREE_BYTES: u64 = 1 << 30;
 
 pub fn check(path: &Path) -> StorageReport {
-    let mut rows = vec![address(path), outside_of_nodes(path)];
+    let mut rows = vec![check_path(path), check_placement(path)];
     if rows.iter().any(|row| !row.ok) {
         return StorageReport { rows, free_bytes: None, total_bytes: None };
     }
-    rows.extend(directory(path));
-    rows.push(permissions(path));
-    let written = probe(path);
-    let full = is_full(&written);
-    rows.push(written_row(
+    rows.extend(ensure_directory(path));
+    rows.push(check_permissions(path));
+    let written = test_write(path);
+    let is_disk_full = is_full(&written);
+    rows.push(write_row(
         "writable",
         written,
         "a test file was written, synced, renamed, read back and deleted",
     ));
     let space = rustix::fs::statvfs(path).ok();
-    let usable = |s: &StatVfs| usable(s.f_blocks, s.f_bfree, s.f_bavail).saturating_mul(s.f_frsize);
-    let free_bytes = space.as_ref().map(|s| s.f_bavail * s.f_frsize);
-    rows.extend(free_bytes.or(full.then_some(0)).map(|free| room(path, free, full)));
-    StorageReport { rows, free_bytes, total_bytes: space.as_ref().map(usable) }
+    let usable_bytes = |stats: &StatVfs| {
+        usable_blocks(stats.f_blocks, stats.f_bfree, stats.f_bavail).saturating_mul(stats.f_frsize)
+    };
+    let free_bytes = space.as_ref().map(|stats| stats.f_bavail * stats.f_frsize);
+    rows.extend(
+        free_bytes.or(is_disk_full.then_some(0)).map(|free| space_row(path, free, is_disk_full)),
+    );
+    StorageReport { rows, free_bytes, total_bytes: space.as_ref().map(usable_bytes) }
 }
 
-fn row(name: &str, outcome: Result<()>, good: &str) -> Check {
+fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
-        Ok(()) => Check::new(name, true, good),
+        Ok(()) => Check::new(name, true, success_detail),
         Err(e) => Check::new(name, false, e.message),
     }
 }
 
 /// That a disk is full is one fault, of the row `space`: what lies there can be read and deleted
 /// all the same.
-pub fn written_row(name: &str, outcome: Result<()>, good: &str) -> Check {
+pub fn write_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match is_full(&outcome) {
         true => Check::skipped(name, "unknown: there is no space for a test file"),
-        false => row(name, outcome, good),
+        false => outcome_row(name, outcome, success_detail),
     }
 }
 
@@ -66,14 +70,15 @@ pub fn is_full<T>(outcome: &Result<T>) -> bool {
     outcome.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace)
 }
 
-fn address(path: &Path) -> Check {
-    let plain = path.components().all(|c| matches!(c, Component::RootDir | Component::Normal(_)));
-    let ok = path.is_absolute() && plain && path != Path::new("/");
+fn check_path(path: &Path) -> Check {
+    let is_plain =
+        path.components().all(|c| matches!(c, Component::RootDir | Component::Normal(_)));
+    let is_valid = path.is_absolute() && is_plain && path != Path::new("/");
     let shown = path.display();
     Check::new(
         "path",
-        ok,
-        if ok {
+        is_valid,
+        if is_valid {
             format!("{shown} is an absolute path")
         } else {
             format!("{shown} must be an absolute path below /, without . and ..")
@@ -83,10 +88,11 @@ fn address(path: &Path) -> Check {
 
 /// A node's directory is replaced by a restore and removed with its node; the backups would go with
 /// it.
-fn outside_of_nodes(path: &Path) -> Check {
-    let marks = ["identity.json", "PG_VERSION"];
-    let inside = path.ancestors().find(|dir| marks.iter().any(|mark| dir.join(mark).exists()));
-    match inside {
+fn check_placement(path: &Path) -> Check {
+    let marker_files = ["identity.json", "PG_VERSION"];
+    let data_dir =
+        path.ancestors().find(|dir| marker_files.iter().any(|marker| dir.join(marker).exists()));
+    match data_dir {
         None => Check::new("placement", true, "not inside the data directory of a database"),
         Some(dir) => Check::new(
             "placement",
@@ -99,23 +105,23 @@ fn outside_of_nodes(path: &Path) -> Check {
     }
 }
 
-fn directory(path: &Path) -> Vec<Check> {
-    let there = path.is_dir();
-    let exists = row("directory", make_dir(path), "the directory exists");
-    let created = (exists.ok && !there)
+fn ensure_directory(path: &Path) -> Vec<Check> {
+    let existed = path.is_dir();
+    let exists = outcome_row("directory", make_dir(path), "the directory exists");
+    let created = (exists.ok && !existed)
         .then(|| Check::new("directory_created", true, "the directory was created"));
     [exists].into_iter().chain(created).collect()
 }
 
-fn permissions(path: &Path) -> Check {
+fn check_permissions(path: &Path) -> Check {
     let outcome =
-        fs::symlink_metadata(path).map_err(|e| trouble("reading", path, e)).and_then(|meta| {
+        fs::symlink_metadata(path).map_err(|e| io_error("reading", path, e)).and_then(|meta| {
             let mode = meta.permissions().mode() & 0o777;
             match (meta.is_dir(), mode & 0o077) {
                 (true, 0) => Ok(()),
                 (true, _) => Err(Error::forbidden(format!(
                     "other users can read it (mode {mode:o}); {}",
-                    closed_to_others(path)
+                    permissions_advice(path)
                 ))),
                 (false, _) => Err(Error::forbidden(format!(
                     "{} is a link, not a directory; use the directory it points to",
@@ -123,18 +129,19 @@ fn permissions(path: &Path) -> Check {
                 ))),
             }
         });
-    row("permissions", outcome, "only its owner can access it")
+    outcome_row("permissions", outcome, "only its owner can access it")
 }
 
 /// What to do about it. Others may need what else lies there: only a folder of backups is closed to
 /// them.
-fn closed_to_others(path: &Path) -> String {
-    let ours = |name: &str| {
+fn permissions_advice(path: &Path) -> String {
+    let is_mainstay_entry = |name: &str| {
         name.starts_with('.') || name == "lost+found" || ProjectId::parse(name).is_some()
     };
-    let entries = fs::read_dir(path)
-        .map(|all| all.flatten().all(|entry| entry.file_name().to_str().is_some_and(ours)));
-    match entries {
+    let has_only_backups = fs::read_dir(path).map(|entries| {
+        entries.flatten().all(|entry| entry.file_name().to_str().is_some_and(is_mainstay_entry))
+    });
+    match has_only_backups {
         Ok(true) => format!("run: chmod 700 {}", path.display()),
         _ => format!(
             "use a separate folder that Mainstay creates, such as {}",
@@ -143,27 +150,33 @@ fn closed_to_others(path: &Path) -> String {
     }
 }
 
-fn probe(path: &Path) -> Result<()> {
+fn test_write(path: &Path) -> Result<()> {
     let name = format!(".probe-{:016x}", rand::random::<u64>());
-    let first = path.join(&name);
-    let second = path.join(format!("{name}.done"));
-    let outcome = exercise(path, &first, &second);
-    let _ = fs::remove_file(&first);
-    outcome.and(match fs::remove_file(&second) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(trouble("removing", &second, e)),
+    let staged = path.join(&name);
+    let renamed = path.join(format!("{name}.done"));
+    let outcome = write_and_compare(path, &staged, &renamed);
+    let _ = fs::remove_file(&staged);
+    outcome.and(match fs::remove_file(&renamed) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            Err(io_error("removing", &renamed, e))
+        }
         _ => Ok(()),
     })
 }
 
-fn exercise(dir: &Path, first: &Path, second: &Path) -> Result<()> {
+fn write_and_compare(dir: &Path, staged: &Path, renamed: &Path) -> Result<()> {
     let content: Vec<u8> = (0..1 << 20).map(|_| rand::random()).collect();
-    let named = |e| trouble("writing", first, e);
-    let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(first).map_err(named)?;
-    file.write_all(&content).and_then(|()| file.sync_all()).map_err(named)?;
-    fs::rename(first, second).map_err(|e| trouble("renaming", first, e))?;
+    let to_error = |e| io_error("writing", staged, e);
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(staged)
+        .map_err(to_error)?;
+    file.write_all(&content).and_then(|()| file.sync_all()).map_err(to_error)?;
+    fs::rename(staged, renamed).map_err(|e| io_error("renaming", staged, e))?;
     sync_dir(dir)?;
-    match fs::read(second).map_err(|e| trouble("reading", second, e))? == content {
+    match fs::read(renamed).map_err(|e| io_error("reading", renamed, e))? == content {
         true => Ok(()),
         false => Err(Error::integrity(format!(
             "{} returned different data than was written; check the disk",
@@ -173,16 +186,16 @@ fn exercise(dir: &Path, first: &Path, second: &Path) -> Result<()> {
 }
 
 /// What is set aside for root is neither free nor used, as `df` and `mainstay disk list` count.
-pub fn usable(blocks: u64, free: u64, available: u64) -> u64 {
+pub fn usable_blocks(blocks: u64, free: u64, available: u64) -> u64 {
     blocks.saturating_sub(free).saturating_add(available)
 }
 
 /// A quota may be used up on a disk that has room.
-fn room(path: &Path, free: u64, full: bool) -> Check {
+fn space_row(path: &Path, free: u64, is_disk_full: bool) -> Check {
     let mib = free >> 20;
-    match free >= LITTLE && !full {
+    match free >= MIN_FREE_BYTES && !is_disk_full {
         true => Check::new("space", true, format!("{mib} MiB free")),
-        false if full => Check::new(
+        false if is_disk_full => Check::new(
             "space",
             false,
             format!("{} is full; delete backups or free some space", path.display()),
@@ -206,7 +219,7 @@ mod tests {
     fn advice_closes_no_folder_that_others_need() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        let advice = || permissions(dir.path()).detail;
+        let advice = || check_permissions(dir.path()).detail;
         fs::create_dir(dir.path().join(ProjectId::new().as_str())).unwrap();
         assert!(advice().contains("chmod 700"), "{}", advice());
         fs::write(dir.path().join("passwd"), "").unwrap();

@@ -22,14 +22,14 @@ impl LastProgress {
     }
 
     /// Ends when nothing has moved for `quiet`, counted from now at the earliest.
-    pub async fn stalled(&self, quiet: Duration) {
-        let begun = Instant::now();
+    pub async fn stalled(&self, timeout: Duration) {
+        let start = Instant::now();
         loop {
-            let until = self.last().max(begun) + quiet;
-            if until <= Instant::now() {
+            let deadline = self.last().max(start) + timeout;
+            if deadline <= Instant::now() {
                 return;
             }
-            tokio::time::sleep_until(until).await;
+            tokio::time::sleep_until(deadline).await;
         }
     }
 }

@@ -3,8 +3,10 @@
 //! Every object is written to `tmp/`, synced, linked under its name without replacing, and its
 //! directory synced: after a power cut a name either does not exist or holds the whole object.
 
-use super::{LOCKS, Object, Objects, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
-use crate::rate_limiter::{PIECE, RateLimiter};
+use super::{
+    LOCKS, MIN_FREE_FOR_RESERVE, Object, Objects, RESERVE_NAME, SideFiles, reserve_content,
+};
+use crate::rate_limiter::{PIECE_BYTES, RateLimiter};
 use bytes::Bytes;
 use mainstay_drivers::storage::{RepositoryId, parse_directory};
 use mainstay_model::{Error, ErrorCode, ErrorKind, ProjectId, Result};
@@ -21,14 +23,14 @@ use std::{
 
 pub struct LocalObjects {
     root: PathBuf,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
 }
 
 const TMP: &str = "tmp";
 
 impl LocalObjects {
-    pub fn new(root: PathBuf, pace: Arc<RateLimiter>) -> Self {
-        LocalObjects { root, pace }
+    pub fn new(root: PathBuf, limiter: Arc<RateLimiter>) -> Self {
+        LocalObjects { root, limiter }
     }
 
     fn path(&self, kind: FileType, id: &Id) -> PathBuf {
@@ -40,18 +42,18 @@ impl LocalObjects {
         }
     }
 
-    fn scan(dir: &Path, into: &mut Vec<Object>) -> Result<()> {
-        for entry in fs::read_dir(dir).map_err(|e| trouble("listing", dir, e))? {
-            let entry = entry.map_err(|e| trouble("listing", dir, e))?;
-            let Some(id) = entry.file_name().to_str().and_then(|n| n.parse().ok()) else {
+    fn list_objects_in(dir: &Path, objects: &mut Vec<Object>) -> Result<()> {
+        for entry in fs::read_dir(dir).map_err(|e| io_error("listing", dir, e))? {
+            let entry = entry.map_err(|e| io_error("listing", dir, e))?;
+            let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
                 continue;
             };
             let meta = match entry.metadata() {
                 Ok(meta) => meta,
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-                Err(e) => return Err(trouble("reading", &entry.path(), e)),
+                Err(e) => return Err(io_error("reading", &entry.path(), e)),
             };
-            into.push(Object {
+            objects.push(Object {
                 id,
                 size: meta.len(),
                 modified: meta.modified().unwrap_or(SystemTime::UNIX_EPOCH),
@@ -65,33 +67,33 @@ impl LocalObjects {
         let write = || -> io::Result<()> {
             let mut file =
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-            for piece in content.iter().flat_map(|c| c.chunks(PIECE)) {
-                self.pace.pass_blocking(piece.len());
+            for piece in content.iter().flat_map(|c| c.chunks(PIECE_BYTES)) {
+                self.limiter.acquire_blocking(piece.len());
                 file.write_all(piece)?;
-                self.pace.meter.sent(piece.len());
+                self.limiter.meter.count_sent(piece.len());
             }
             file.sync_all()
         };
         write().map_err(|e| {
             let _ = fs::remove_file(&path);
-            trouble("writing", &path, e)
+            io_error("writing", &path, e)
         })?;
         Ok(path)
     }
 
     fn publish(&self, staged: &Path, path: &Path, content: &[Bytes]) -> Result<()> {
         let parent = path.parent().unwrap_or(&self.root);
-        match rename_new(staged, path) {
+        match rename_no_replace(staged, path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound && !parent.exists() => {
                 make_dir(parent)?;
                 parent.parent().map_or(Ok(()), sync_dir)?;
-                rename_new(staged, path).map_err(|e| trouble("naming", path, e))?;
+                rename_no_replace(staged, path).map_err(|e| io_error("naming", path, e))?;
             }
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 let _ = fs::remove_file(staged);
-                same_content(path, content)?;
+                ensure_same_content(path, content)?;
             }
-            other => other.map_err(|e| trouble("naming", path, e))?,
+            other => other.map_err(|e| io_error("naming", path, e))?,
         }
         sync_dir(parent)
     }
@@ -114,23 +116,23 @@ fn remove_file(path: &Path) -> Result<bool> {
     match fs::remove_file(path) {
         Ok(()) => path.parent().map_or(Ok(()), sync_dir).map(|()| true),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(e) => Err(trouble("removing", path, e)),
+        Err(e) => Err(io_error("removing", path, e)),
     }
 }
 
 impl SideFiles for LocalObjects {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
         let dir = self.root.join(dir);
-        let mut found = Vec::new();
+        let mut objects = Vec::new();
         if dir.exists() {
-            Self::scan(&dir, &mut found)?;
+            Self::list_objects_in(&dir, &mut objects)?;
         }
-        Ok(found)
+        Ok(objects)
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
         let path = self.side_path(dir, id);
-        fs::read(&path).map(Bytes::from).map_err(|e| trouble("reading", &path, e))
+        fs::read(&path).map(Bytes::from).map_err(|e| io_error("reading", &path, e))
     }
 
     fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
@@ -156,8 +158,8 @@ impl Objects for LocalObjects {
         for dir in ["keys", "snapshots", "index", "data", LOCKS, TMP] {
             make_dir(&self.root.join(dir))?;
         }
-        for n in 0..=255u8 {
-            make_dir(&self.root.join("data").join(format!("{n:02x}")))?;
+        for byte in 0..=255u8 {
+            make_dir(&self.root.join("data").join(format!("{byte:02x}")))?;
         }
         sync_dir(&self.root.join("data"))?;
         sync_dir(&self.root)?;
@@ -165,51 +167,51 @@ impl Objects for LocalObjects {
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<Object>> {
-        let mut found = Vec::new();
+        let mut objects = Vec::new();
         match kind {
             FileType::Config => match fs::metadata(self.root.join("config")) {
-                Ok(m) => found.push(Object {
+                Ok(meta) => objects.push(Object {
                     id: Id::default(),
-                    size: m.len(),
-                    modified: m.modified().unwrap_or(SystemTime::UNIX_EPOCH),
+                    size: meta.len(),
+                    modified: meta.modified().unwrap_or(SystemTime::UNIX_EPOCH),
                 }),
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                Err(e) => return Err(trouble("reading", &self.root.join("config"), e)),
+                Err(e) => return Err(io_error("reading", &self.root.join("config"), e)),
             },
             FileType::Pack => {
                 let data = self.root.join("data");
-                for entry in fs::read_dir(&data).map_err(|e| trouble("listing", &data, e))? {
-                    let entry = entry.map_err(|e| trouble("listing", &data, e))?;
+                for entry in fs::read_dir(&data).map_err(|e| io_error("listing", &data, e))? {
+                    let entry = entry.map_err(|e| io_error("listing", &data, e))?;
                     if entry.file_type().is_ok_and(|t| t.is_dir()) {
-                        Self::scan(&entry.path(), &mut found)?;
+                        Self::list_objects_in(&entry.path(), &mut objects)?;
                     }
                 }
             }
-            other => Self::scan(&self.root.join(other.dirname()), &mut found)?,
+            other => Self::list_objects_in(&self.root.join(other.dirname()), &mut objects)?,
         }
-        Ok(found)
+        Ok(objects)
     }
 
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
         let path = self.path(kind, id);
-        let bytes = fs::read(&path).map(Bytes::from).map_err(|e| trouble("reading", &path, e))?;
-        self.pace.pass_blocking(bytes.len());
-        self.pace.meter.received(bytes.len());
+        let bytes = fs::read(&path).map(Bytes::from).map_err(|e| io_error("reading", &path, e))?;
+        self.limiter.acquire_blocking(bytes.len());
+        self.limiter.meter.count_received(bytes.len());
         Ok(bytes)
     }
 
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
         let path = self.path(kind, id);
-        let file = File::open(&path).map_err(|e| trouble("reading", &path, e))?;
+        let file = File::open(&path).map_err(|e| io_error("reading", &path, e))?;
         let mut buffer = vec![0; length];
-        self.pace.pass_blocking(length);
-        self.pace.meter.received(length);
+        self.limiter.acquire_blocking(length);
+        self.limiter.meter.count_received(length);
         file.read_exact_at(&mut buffer, offset).map_err(|e| match e.kind() {
             io::ErrorKind::UnexpectedEof => Error::integrity(format!(
                 "{} is incomplete: {length} bytes at {offset} are missing",
                 path.display()
             )),
-            _ => trouble("reading", &path, e),
+            _ => io_error("reading", &path, e),
         })?;
         Ok(buffer.into())
     }
@@ -222,19 +224,19 @@ impl Objects for LocalObjects {
         remove_file(&self.path(kind, id)).map(drop)
     }
 
-    fn free(&self) -> Result<Option<u64>> {
-        free(&self.root).map(Some)
+    fn free_bytes(&self) -> Result<Option<u64>> {
+        free_bytes(&self.root).map(Some)
     }
 
-    fn keep_reserve(&self) -> Result<()> {
+    fn create_reserve(&self) -> Result<()> {
         let path = self.root.join(RESERVE_NAME);
-        match path.exists() || free(&self.root)? < ROOM_FOR_RESERVE {
+        match path.exists() || free_bytes(&self.root)? < MIN_FREE_FOR_RESERVE {
             true => Ok(()),
-            false => self.put(&path, &[reserve()]),
+            false => self.put(&path, &[reserve_content()]),
         }
     }
 
-    fn give_reserve(&self) -> Result<bool> {
+    fn release_reserve(&self) -> Result<bool> {
         remove_file(&self.root.join(RESERVE_NAME))
     }
 
@@ -244,17 +246,17 @@ impl Objects for LocalObjects {
         }
     }
 
-    fn moved(&self) -> u64 {
-        self.pace.moved()
+    fn transferred_bytes(&self) -> u64 {
+        self.limiter.transferred_bytes()
     }
 
     fn sweep(&self, age: Duration) -> Result<()> {
         let dir = self.root.join(TMP);
         make_dir(&dir)?;
-        for entry in fs::read_dir(&dir).map_err(|e| trouble("listing", &dir, e))?.flatten() {
-            let modified = entry.metadata().and_then(|m| m.modified());
-            let old = modified.is_ok_and(|t| t.elapsed().is_ok_and(|past| past > age));
-            if old {
+        for entry in fs::read_dir(&dir).map_err(|e| io_error("listing", &dir, e))?.flatten() {
+            let modified = entry.metadata().and_then(|meta| meta.modified());
+            let is_old = modified.is_ok_and(|t| t.elapsed().is_ok_and(|elapsed| elapsed > age));
+            if is_old {
                 tracing::info!("deleting {}, left by an interrupted write", entry.path().display());
                 let _ = fs::remove_file(entry.path());
             }
@@ -269,19 +271,20 @@ impl Objects for LocalObjects {
         };
         let prefix = format!(".removed-{}-", name.to_string_lossy());
         if self.root.exists() {
-            let aside = project.join(format!("{prefix}{:016x}", rand::random::<u64>()));
-            fs::rename(&self.root, &aside).map_err(|e| trouble("removing", &self.root, e))?;
+            let renamed = project.join(format!("{prefix}{:016x}", rand::random::<u64>()));
+            fs::rename(&self.root, &renamed).map_err(|e| io_error("removing", &self.root, e))?;
             sync_dir(project)?;
         }
-        let left = match fs::read_dir(project) {
+        let leftovers = match fs::read_dir(project) {
             Ok(entries) => {
                 entries.flatten().filter(|e| e.file_name().to_string_lossy().starts_with(&prefix))
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(trouble("listing", project, e)),
+            Err(e) => return Err(io_error("listing", project, e)),
         };
-        for aside in left {
-            fs::remove_dir_all(aside.path()).map_err(|e| trouble("removing", &aside.path(), e))?;
+        for renamed in leftovers {
+            fs::remove_dir_all(renamed.path())
+                .map_err(|e| io_error("removing", &renamed.path(), e))?;
         }
         // The project's directory goes with its last repository.
         let _ = fs::remove_dir(project);
@@ -292,39 +295,43 @@ impl Objects for LocalObjects {
 /// The repositories below `root`, sorted by path. Directories whose names are not IDs do not belong
 /// to Mainstay.
 pub fn repositories(root: &Path) -> Result<Vec<RepositoryId>> {
-    let mut found = Vec::new();
-    for project in names(root)?.iter().filter_map(|name| ProjectId::parse(name)) {
-        let clusters = names(&root.join(project.as_str()))?;
-        found.extend(
+    let mut repositories = Vec::new();
+    for project in subdirectory_names(root)?.iter().filter_map(|name| ProjectId::parse(name)) {
+        let clusters = subdirectory_names(&root.join(project.as_str()))?;
+        repositories.extend(
             clusters
                 .iter()
                 .filter_map(|name| parse_directory(name))
                 .map(|(cluster, edition)| (project.clone(), cluster, edition)),
         );
     }
-    found.sort();
-    Ok(found)
+    repositories.sort();
+    Ok(repositories)
 }
 
 /// Of the directories in `dir`; links are not followed.
-fn names(dir: &Path) -> Result<Vec<String>> {
-    let entries = fs::read_dir(dir).map_err(|e| trouble("listing", dir, e))?;
-    let name = |e: fs::DirEntry| {
-        e.file_type().is_ok_and(|t| t.is_dir()).then(|| e.file_name().into_string().ok()).flatten()
+fn subdirectory_names(dir: &Path) -> Result<Vec<String>> {
+    let entries = fs::read_dir(dir).map_err(|e| io_error("listing", dir, e))?;
+    let directory_name = |entry: fs::DirEntry| {
+        entry
+            .file_type()
+            .is_ok_and(|t| t.is_dir())
+            .then(|| entry.file_name().into_string().ok())
+            .flatten()
     };
-    Ok(entries.flatten().filter_map(name).collect())
+    Ok(entries.flatten().filter_map(directory_name).collect())
 }
 
 /// The free space in the file system of `path` for users other than root.
-pub fn free(path: &Path) -> Result<u64> {
+pub fn free_bytes(path: &Path) -> Result<u64> {
     let space = rustix::fs::statvfs(path)
-        .map_err(|e| trouble("reading the free space of", path, e.into()))?;
+        .map_err(|e| io_error("reading the free space of", path, e.into()))?;
     Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }
 
 /// Gives `from` the name `to` unless that is taken. Where the file system has no such rename, a
 /// hard link does the same.
-fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     use rustix::io::Errno;
     match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
         Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
@@ -335,9 +342,9 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-fn same_content(path: &Path, content: &[Bytes]) -> Result<()> {
-    let there = fs::read(path).map_err(|e| trouble("reading", path, e))?;
-    if there == content.concat() {
+fn ensure_same_content(path: &Path, content: &[Bytes]) -> Result<()> {
+    let existing = fs::read(path).map_err(|e| io_error("reading", path, e))?;
+    if existing == content.concat() {
         return Ok(());
     }
     Err(Error::integrity(format!(
@@ -352,29 +359,29 @@ pub fn make_dir(path: &Path) -> Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|e| trouble("creating", path, e))
+        .map_err(|e| io_error("creating", path, e))
 }
 
 pub fn sync_dir(path: &Path) -> Result<()> {
-    File::open(path).and_then(|d| d.sync_all()).map_err(|e| trouble("syncing", path, e))
+    File::open(path).and_then(|d| d.sync_all()).map_err(|e| io_error("syncing", path, e))
 }
 
 /// What went wrong with `path` and what to do about it.
-pub fn trouble(doing: &str, path: &Path, e: io::Error) -> Error {
-    let shown = path.display();
+pub fn io_error(action: &str, path: &Path, e: io::Error) -> Error {
+    let path = path.display();
     match e.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::new(
             ErrorKind::NoSpace,
             ErrorCode::NoSpace,
-            format!("{doing} {shown}: no space left; free some space, or use a storage on a larger disk"),
+            format!("{action} {path}: no space left; free some space, or use a storage on a larger disk"),
         ),
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            Error::forbidden(format!("{doing} {shown}: {e}; give the user of Mainstay write access"))
+            Error::forbidden(format!("{action} {path}: {e}; give the user of Mainstay write access"))
         }
         io::ErrorKind::NotFound => Error::integrity(format!(
-            "{doing} {shown}: not found; if the disk is not mounted, mount it; otherwise backups that need this file are damaged"
+            "{action} {path}: not found; if the disk is not mounted, mount it; otherwise backups that need this file are damaged"
         )),
-        _ => Error::failed(ErrorCode::StorageIo, format!("{doing} {shown}: {e}")),
+        _ => Error::failed(ErrorCode::StorageIo, format!("{action} {path}: {e}")),
     }
     .with_internal_detail(e)
 }

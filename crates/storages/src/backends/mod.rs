@@ -48,14 +48,14 @@ pub trait SideFiles: Send + Sync + 'static {
 
 /// What a repository sets aside on a disk, so that a full one still takes a key, a lock or a
 /// smaller index.
-const RESERVE: usize = 256 << 10;
+const RESERVE_BYTES: usize = 256 << 10;
 const RESERVE_NAME: &str = "reserve";
 /// With less room than this nothing is set aside.
-const ROOM_FOR_RESERVE: u64 = 64 << 20;
+const MIN_FREE_FOR_RESERVE: u64 = 64 << 20;
 
 /// Bytes that no file system makes smaller.
-fn reserve() -> Bytes {
-    let mut content = vec![0; RESERVE];
+fn reserve_content() -> Bytes {
+    let mut content = vec![0; RESERVE_BYTES];
     rand::rng().fill_bytes(&mut content);
     content.into()
 }
@@ -72,7 +72,7 @@ pub trait Objects: SideFiles {
     /// Exactly `length` bytes from `offset`; fewer are an integrity error.
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes>;
     /// At most `length` bytes from `offset`: fewer where the object ends.
-    fn read_some(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
+    fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
         self.read_at(kind, id, offset, length)
     }
     /// Returns when the object is durable under its name. An object that is there already must be
@@ -90,7 +90,7 @@ pub trait Objects: SideFiles {
     /// Removes everything. What is interrupted never looks like a repository. Absent is done.
     fn destroy(&self) -> Result<()>;
     /// What time it is there, where objects can be locked for a while; `None` where they cannot.
-    fn lock_clock(&self) -> Result<Option<Timestamp>> {
+    fn object_lock_time(&self) -> Result<Option<Timestamp>> {
         Ok(None)
     }
     /// Prevents the deletion of the object before `until`. A longer lock stays.
@@ -99,15 +99,15 @@ pub trait Objects: SideFiles {
         Ok(())
     }
     /// Bytes that may still be written there; `None` where the place does not say.
-    fn free(&self) -> Result<Option<u64>> {
+    fn free_bytes(&self) -> Result<Option<u64>> {
         Ok(None)
     }
     /// Sets a little room aside where the place is a disk with room enough. Done already is done.
-    fn keep_reserve(&self) -> Result<()> {
+    fn create_reserve(&self) -> Result<()> {
         Ok(())
     }
     /// Gives that room back; `false` where there was none.
-    fn give_reserve(&self) -> Result<bool> {
+    fn release_reserve(&self) -> Result<bool> {
         Ok(false)
     }
     /// Makes the next read of the object come from the disk, and not from this host's memory.
@@ -115,12 +115,12 @@ pub trait Objects: SideFiles {
         let _ = (kind, id);
     }
     /// Bytes that went to and from the storage so far.
-    fn moved(&self) -> u64 {
+    fn transferred_bytes(&self) -> u64 {
         0
     }
     /// Whether each request takes a while to come and go, so that few large ones are better than
     /// many small ones.
-    fn is_far(&self) -> bool {
+    fn is_remote(&self) -> bool {
         false
     }
     /// Whether a deleted object may leave a marker, which slows listings down.
@@ -128,18 +128,18 @@ pub trait Objects: SideFiles {
         false
     }
     /// Whether it shows the objects of an earlier time.
-    fn is_past(&self) -> bool {
+    fn is_past_view(&self) -> bool {
         false
     }
     /// What a person needs to get in with restic.
-    fn manual(&self) -> Manual {
-        Manual::default()
+    fn manual_access(&self) -> ManualAccess {
+        ManualAccess::default()
     }
 }
 
 /// For a person at a shell, before `restic` and behind it. Never a secret.
 #[derive(Debug, Default)]
-pub struct Manual {
+pub struct ManualAccess {
     pub before: Vec<String>,
     /// Begins with a space where it is not empty.
     pub options: String,
@@ -147,14 +147,14 @@ pub struct Manual {
 
 /// What became of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Put {
+pub enum PutOutcome {
     Written,
     /// Something has that name already.
-    Taken,
+    AlreadyExists,
 }
 
 /// Where restic keeps an object, below the repository.
-fn path_of(kind: FileType, id: &Id) -> String {
+fn object_path(kind: FileType, id: &Id) -> String {
     let hex = id.to_hex();
     match kind {
         FileType::Config => "config".into(),
@@ -164,9 +164,9 @@ fn path_of(kind: FileType, id: &Id) -> String {
 }
 
 /// A word as a person can paste it into a shell.
-pub fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
-    match !word.is_empty() && word.chars().all(plain) {
+pub fn shell_quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
     }

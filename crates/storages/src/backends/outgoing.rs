@@ -7,7 +7,7 @@ use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use std::net::{IpAddr, SocketAddr};
 
-pub fn admit(address: IpAddr) -> Result<()> {
+pub fn ensure_allowed(address: IpAddr) -> Result<()> {
     // The port matters only for Mainstay's own addresses, which the control plane checks.
     EgressPolicy::default().check_address("host", SocketAddr::new(address, 0)).map_err(|_| {
         Error::forbidden(format!(
@@ -23,33 +23,34 @@ pub struct GuardedResolver;
 impl Resolve for GuardedResolver {
     fn resolve(&self, name: Name) -> Resolving {
         Box::pin(async move {
-            let found = resolve(name.as_str(), 0).await?;
-            Ok(Box::new(found.into_iter()) as Addrs)
+            let addresses = resolve(name.as_str(), 0).await?;
+            Ok(Box::new(addresses.into_iter()) as Addrs)
         })
     }
 }
 
 /// What `host` is, as far as it may be connected to.
 pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
-    let unknown = |e: std::io::Error| {
+    let unresolved = |e: std::io::Error| {
         Error::unavailable(
             ErrorCode::UnknownHost,
             format!("the host name {host} cannot be resolved: {e}"),
         )
     };
-    let all: Vec<SocketAddr> =
-        tokio::net::lookup_host((host, port)).await.map_err(unknown)?.collect();
-    admitted(host, &all)
+    let addresses: Vec<SocketAddr> =
+        tokio::net::lookup_host((host, port)).await.map_err(unresolved)?.collect();
+    allowed_addresses(host, &addresses)
 }
 
 /// Those of a host's addresses that may be connected to.
-fn admitted(host: &str, all: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
-    let good: Vec<SocketAddr> = all.iter().copied().filter(|a| admit(a.ip()).is_ok()).collect();
-    match (good.is_empty(), all.first()) {
-        (false, _) => Ok(good),
-        (true, Some(first)) => {
-            Err(admit(first.ip()).err().unwrap_or_else(|| Error::internal("an address changed")))
-        }
+fn allowed_addresses(host: &str, addresses: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
+    let allowed: Vec<SocketAddr> =
+        addresses.iter().copied().filter(|address| ensure_allowed(address.ip()).is_ok()).collect();
+    match (allowed.is_empty(), addresses.first()) {
+        (false, _) => Ok(allowed),
+        (true, Some(first)) => Err(ensure_allowed(first.ip())
+            .err()
+            .unwrap_or_else(|| Error::internal("an address changed"))),
         (true, None) => Err(Error::unavailable(
             ErrorCode::UnknownHost,
             format!("the host name {host} has no address"),
@@ -65,8 +66,8 @@ mod tests {
     fn only_the_good_addresses_of_a_host_are_left() {
         let bad: SocketAddr = "169.254.169.254:22".parse().unwrap();
         let good: SocketAddr = "10.0.0.1:22".parse().unwrap();
-        assert_eq!(admitted("box", &[bad, good]), Ok(vec![good]));
-        assert_eq!(admitted("box", &[bad]).unwrap_err().code, "address_refused");
-        assert_eq!(admitted("box", &[]).unwrap_err().code, "unknown_host");
+        assert_eq!(allowed_addresses("box", &[bad, good]), Ok(vec![good]));
+        assert_eq!(allowed_addresses("box", &[bad]).unwrap_err().code, "address_refused");
+        assert_eq!(allowed_addresses("box", &[]).unwrap_err().code, "unknown_host");
     }
 }

@@ -4,7 +4,7 @@
 //! repository are kept in memory as they were when they were first listed. Their data outlives them
 //! by at least 23 hours.
 
-use super::{Manual, Object, Objects, SideFiles};
+use super::{ManualAccess, Object, Objects, SideFiles};
 use bytes::Bytes;
 use mainstay_model::{Error, ErrorCode, ErrorKind, OptionalExtension, Result};
 use parking_lot::Mutex;
@@ -12,7 +12,7 @@ use rustic_core::{FileType, Id};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 /// How often the snapshots are listed again, if one of them is deleted before it was read.
-const LISTINGS: usize = 10;
+const MAX_LISTINGS: usize = 10;
 
 type Snapshots = HashMap<Id, (Object, Bytes)>;
 
@@ -31,32 +31,32 @@ struct ReadOnlyObjects {
     frozen: ReadOnly,
 }
 
-pub(crate) fn refusal() -> Error {
+pub(crate) fn read_only_error() -> Error {
     Error::new(ErrorKind::Forbidden, ErrorCode::StorageReadOnly, "a rehearsal writes to no storage")
 }
 
 impl ReadOnlyObjects {
     fn snapshots(&self) -> Result<Arc<Snapshots>> {
         let location = self.inner.location();
-        if let Some(known) = self.frozen.0.lock().get(&location) {
-            return Ok(known.clone());
+        if let Some(cached) = self.frozen.0.lock().get(&location) {
+            return Ok(cached.clone());
         }
-        let mut read = Snapshots::new();
-        for _ in 0..LISTINGS {
+        let mut snapshots = Snapshots::new();
+        for _ in 0..MAX_LISTINGS {
             let listed = self.inner.list(FileType::Snapshot)?;
             for object in &listed {
-                if !read.contains_key(&object.id)
+                if !snapshots.contains_key(&object.id)
                     && let Some(bytes) =
                         self.inner.read(FileType::Snapshot, &object.id).optional()?
                 {
-                    read.insert(object.id, (*object, bytes));
+                    snapshots.insert(object.id, (*object, bytes));
                 }
             }
-            if listed.iter().all(|object| read.contains_key(&object.id)) {
+            if listed.iter().all(|object| snapshots.contains_key(&object.id)) {
                 break;
             }
         }
-        Ok(self.frozen.0.lock().entry(location).or_insert(Arc::new(read)).clone())
+        Ok(self.frozen.0.lock().entry(location).or_insert(Arc::new(snapshots)).clone())
     }
 }
 
@@ -68,10 +68,10 @@ impl SideFiles for ReadOnlyObjects {
         self.inner.read_in(dir, id)
     }
     fn write_in(&self, _: &str, _: &Id, _: Bytes) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
     fn remove_in(&self, _: &str, _: &Id) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
 }
 
@@ -101,37 +101,37 @@ impl Objects for ReadOnlyObjects {
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
         self.inner.read_at(kind, id, offset, length)
     }
-    fn read_some(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.inner.read_some(kind, id, offset, length)
+    fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
+        self.inner.read_up_to(kind, id, offset, length)
     }
-    fn moved(&self) -> u64 {
-        self.inner.moved()
+    fn transferred_bytes(&self) -> u64 {
+        self.inner.transferred_bytes()
     }
     fn may_keep_versions(&self) -> bool {
         self.inner.may_keep_versions()
     }
-    fn is_far(&self) -> bool {
-        self.inner.is_far()
+    fn is_remote(&self) -> bool {
+        self.inner.is_remote()
     }
-    fn is_past(&self) -> bool {
-        self.inner.is_past()
+    fn is_past_view(&self) -> bool {
+        self.inner.is_past_view()
     }
-    fn manual(&self) -> Manual {
-        self.inner.manual()
+    fn manual_access(&self) -> ManualAccess {
+        self.inner.manual_access()
     }
     fn create(&self) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
     fn write(&self, _: FileType, _: &Id, _: &[Bytes]) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
     fn remove(&self, _: FileType, _: &Id) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
     fn sweep(&self, _: Duration) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
     fn destroy(&self) -> Result<()> {
-        Err(refusal())
+        Err(read_only_error())
     }
 }

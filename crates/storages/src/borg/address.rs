@@ -14,61 +14,69 @@ pub enum Address {
     Ssh { base: String, user: String, host: String, port: u16, host_key: String },
 }
 
-fn refused(why: &str) -> Error {
+fn invalid_address(reason: &str) -> Error {
     Error::invalid(
         "repository",
-        format!("{why}; use ssh://user@host[:port]/path or an absolute directory"),
+        format!("{reason}; use ssh://user@host[:port]/path or an absolute directory"),
     )
 }
 
 impl Address {
-    pub fn parse(place: &BorgLocation) -> Result<Address> {
-        let text = place.repository.trim_end_matches('/');
+    pub fn parse(location: &BorgLocation) -> Result<Address> {
+        let text = location.repository.trim_end_matches('/');
         if text.contains(['{', '}']) || text.chars().any(char::is_control) {
-            return Err(refused(
+            return Err(invalid_address(
                 "the address of a repository cannot contain braces or control characters",
             ));
         }
         match text.strip_prefix("ssh://") {
-            Some(rest) => Self::ssh(rest, place.host_key.as_deref()),
-            None if text.contains("://") => Err(refused("only ssh:// addresses are supported")),
-            None => Ok(Address::Local(plain_path(text)?)),
+            Some(rest) => Self::parse_ssh(rest, location.host_key.as_deref()),
+            None if text.contains("://") => {
+                Err(invalid_address("only ssh:// addresses are supported"))
+            }
+            None => Ok(Address::Local(parse_path(text)?)),
         }
     }
 
-    fn ssh(rest: &str, host_key: Option<&str>) -> Result<Address> {
+    fn parse_ssh(rest: &str, host_key: Option<&str>) -> Result<Address> {
         let (authority, path) =
-            rest.split_once('/').ok_or_else(|| refused("the address has no path"))?;
-        let path = remote_path(path)?;
-        let (user, at) =
-            authority.rsplit_once('@').ok_or_else(|| refused("the address has no user"))?;
-        let (host, port) = host_name::parse_with_port("repository", at)?;
+            rest.split_once('/').ok_or_else(|| invalid_address("the address has no path"))?;
+        let path = parse_remote_path(path)?;
+        let (user, host_and_port) =
+            authority.rsplit_once('@').ok_or_else(|| invalid_address("the address has no user"))?;
+        let (host, port) = host_name::parse_with_port("repository", host_and_port)?;
         let port = port.unwrap_or(22);
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if user.is_empty() || user.starts_with('-') || !user.chars().all(is_plain) {
-            return Err(refused("the user name has invalid characters"));
+            return Err(invalid_address("the user name has invalid characters"));
         }
-        let shown = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-        let base = format!("ssh://{user}@{shown}:{port}{path}");
-        Ok(Address::Ssh { base, user: user.to_owned(), host, port, host_key: plain_key(host_key)? })
+        let url_host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+        let base = format!("ssh://{user}@{url_host}:{port}{path}");
+        Ok(Address::Ssh {
+            base,
+            user: user.to_owned(),
+            host,
+            port,
+            host_key: parse_host_key(host_key)?,
+        })
     }
 
     /// A repository below it, as Borg is told.
-    pub fn url(&self, below: &str) -> String {
+    pub fn url(&self, relative_path: &str) -> String {
         match self {
-            Address::Local(path) => path.join(below).to_string_lossy().into_owned(),
-            Address::Ssh { base, .. } => format!("{base}/{below}"),
+            Address::Local(path) => path.join(relative_path).to_string_lossy().into_owned(),
+            Address::Ssh { base, .. } => format!("{base}/{relative_path}"),
         }
     }
 
     /// Host, port, and the key or the fingerprint that it has to show.
-    pub fn pin(&self) -> Option<(&str, u16, &str)> {
+    pub fn pinned_host(&self) -> Option<(&str, u16, &str)> {
         let Address::Ssh { host, port, host_key, .. } = self else { return None };
         Some((host, *port, host_key))
     }
 
     /// What `known_hosts` has to say of the host with this key; any other is refused.
-    pub fn known_host(&self, host_key: &str) -> Option<String> {
+    pub fn known_hosts_line(&self, host_key: &str) -> Option<String> {
         let Address::Ssh { host, port, .. } = self else { return None };
         match port {
             22 => Some(format!("{host} {host_key}\n")),
@@ -77,17 +85,17 @@ impl Address {
     }
 
     /// The arguments by which ssh gets there.
-    pub fn login(&self) -> Option<Vec<String>> {
+    pub fn ssh_args(&self) -> Option<Vec<String>> {
         let Address::Ssh { user, host, port, .. } = self else { return None };
         Some(vec!["-p".into(), port.to_string(), "-l".into(), user.clone(), host.clone()])
     }
 
-    pub fn is_far(&self) -> bool {
+    pub fn is_remote(&self) -> bool {
         matches!(self, Address::Ssh { .. })
     }
 
     /// `false` where a look without Borg is enough to know that nothing is there.
-    pub fn may_hold(&self, url: &str) -> bool {
+    pub fn may_exist(&self, url: &str) -> bool {
         match self {
             Address::Local(_) => Path::new(url).join("config").exists(),
             Address::Ssh { .. } => true,
@@ -97,37 +105,38 @@ impl Address {
 
 /// `text` follows the slash after the host. Borg takes `/./path` as relative to the login
 /// directory.
-fn remote_path(text: &str) -> Result<String> {
+fn parse_remote_path(text: &str) -> Result<String> {
     if text == "." {
         return Ok("/.".into());
     }
-    let (start, rest) = text.strip_prefix("./").map_or(("", text), |rest| ("/.", rest));
-    Ok(format!("{start}{}", plain_path(&format!("/{rest}"))?.display()))
+    let (prefix, rest) = text.strip_prefix("./").map_or(("", text), |rest| ("/.", rest));
+    Ok(format!("{prefix}{}", parse_path(&format!("/{rest}"))?.display()))
 }
 
-fn plain_path(text: &str) -> Result<PathBuf> {
+fn parse_path(text: &str) -> Result<PathBuf> {
     let path = Path::new(text);
-    let plain = path.components().all(|c| matches!(c, Component::RootDir | Component::Normal(_)));
-    match path.is_absolute() && plain && path != Path::new("/") && !text.contains("::") {
+    let is_plain =
+        path.components().all(|c| matches!(c, Component::RootDir | Component::Normal(_)));
+    match path.is_absolute() && is_plain && path != Path::new("/") && !text.contains("::") {
         true => Ok(path.components().collect()),
-        false => Err(refused("the path must be absolute and below /, without .. and ::")),
+        false => Err(invalid_address("the path must be absolute and below /, without .. and ::")),
     }
 }
 
-fn plain_key(key: Option<&str>) -> Result<String> {
-    let say = || {
-        let why = "a repository over SSH needs the public key of the host, in the format of known_hosts (ssh-ed25519 AAAA…); get it with \
+fn parse_host_key(key: Option<&str>) -> Result<String> {
+    let invalid = || {
+        let reason = "a repository over SSH needs the public key of the host, in the format of known_hosts (ssh-ed25519 AAAA…); get it with \
                    ssh-keyscan HOST and compare it with the key on the host";
-        Error::invalid("host_key", why)
+        Error::invalid("host_key", reason)
     };
-    let words: Vec<&str> = key.ok_or_else(say)?.split_whitespace().collect();
-    let one_line = key.is_some_and(|k| k.trim().lines().count() == 1);
+    let words: Vec<&str> = key.ok_or_else(invalid)?.split_whitespace().collect();
+    let is_one_line = key.is_some_and(|k| k.trim().lines().count() == 1);
     match words[..] {
         [fingerprint] if sftp::is_fingerprint(fingerprint) => Ok(fingerprint.to_owned()),
-        [kind, data, ..] if one_line && !kind.starts_with(['#', '@', '|']) => {
+        [kind, data, ..] if is_one_line && !kind.starts_with(['#', '@', '|']) => {
             Ok(format!("{kind} {data}"))
         }
-        _ => Err(say()),
+        _ => Err(invalid()),
     }
 }
 
@@ -166,7 +175,7 @@ mod tests {
         assert_eq!(parse("/srv/borg/").unwrap().url("p/c"), "/srv/borg/p/c");
         assert_eq!(parse("ssh://u@h/srv").unwrap().url("p/c"), "ssh://u@h:22/srv/p/c");
         assert_eq!(
-            parse("ssh://u@h:2222/srv").unwrap().known_host("ssh-ed25519 AAAA").unwrap(),
+            parse("ssh://u@h:2222/srv").unwrap().known_hosts_line("ssh-ed25519 AAAA").unwrap(),
             "[h]:2222 ssh-ed25519 AAAA\n"
         );
         assert_eq!(parse("ssh://u@[::1]:23/srv").unwrap().url("c"), "ssh://u@[::1]:23/srv/c");
@@ -185,22 +194,22 @@ mod tests {
     #[test]
     fn a_stored_address_keeps_its_meaning() {
         use mainstay_drivers::storage::StorageLocation;
-        let place = |repository: &str| {
+        let location = |repository: &str| {
             StorageLocation::Borg(BorgLocation { repository: repository.into(), host_key: None })
         };
         for repository in ["ssh://u@h/./srv", "ssh://u@h/././srv", "ssh://u@h/srv"] {
             let old = serde_json::json!({ "kind": "borg", "repository": repository });
             let read: StorageLocation = serde_json::from_value(old).unwrap();
-            assert_eq!(read, place("ssh://u@h/srv"));
-            let new = serde_json::to_value(place(repository)).unwrap();
+            assert_eq!(read, location("ssh://u@h/srv"));
+            let new = serde_json::to_value(location(repository)).unwrap();
             let read: StorageLocation = serde_json::from_value(new).unwrap();
-            assert_eq!(read, place(repository));
+            assert_eq!(read, location(repository));
         }
     }
 
     #[test]
     fn without_the_hosts_key_nobody_is_believed() {
-        let place = |host_key: Option<&str>| BorgLocation {
+        let location = |host_key: Option<&str>| BorgLocation {
             repository: "ssh://u@h/srv".into(),
             host_key: host_key.map(String::from),
         };
@@ -212,7 +221,7 @@ mod tests {
             Some("@cert-authority * ssh-rsa B"),
         ] {
             assert_eq!(
-                Address::parse(&place(bad)).err().unwrap().field.as_deref(),
+                Address::parse(&location(bad)).err().unwrap().field.as_deref(),
                 Some("host_key"),
                 "{bad:?}"
             );

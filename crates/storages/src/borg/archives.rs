@@ -1,7 +1,7 @@
 //! Lists and names a repository's archives. A backup is an archive named after the backup's id,
 //! with the label as its comment.
 
-use super::{child::QUICK, repo::Repo};
+use super::{process::SHORT_TIMEOUT, repo::Repo};
 use mainstay_drivers::{
     runtime::ToolOutput,
     storage::{Snapshot, SnapshotLabel, WAL_KIND},
@@ -22,23 +22,23 @@ struct Archives {
     archives: Vec<BorgArchive>,
 }
 
-pub const PENDING: &str = "pending-";
+pub const PENDING_PREFIX: &str = "pending-";
 /// How the name of an archive begins in the repository of the WAL archive.
-pub const PART: &str = "log-";
+pub const WAL_PREFIX: &str = "log-";
 
 /// `None` for an archive that is neither a backup nor a part of the WAL archive.
-pub fn backup_of(name: &str) -> Option<BackupId> {
-    BackupId::parse(name.strip_prefix(PART).unwrap_or(name))
+pub fn parse_backup_id(name: &str) -> Option<BackupId> {
+    BackupId::parse(name.strip_prefix(WAL_PREFIX).unwrap_or(name))
 }
 
 /// Whether the snapshot is in the repository of the WAL archive.
-pub fn is_part(snapshot: &str) -> bool {
-    snapshot.starts_with(PART) && backup_of(snapshot).is_some()
+pub fn is_wal_part(snapshot: &str) -> bool {
+    snapshot.starts_with(WAL_PREFIX) && parse_backup_id(snapshot).is_some()
 }
 
 /// The name an archive has until it was read back.
-pub fn pending(backup: &BackupId) -> String {
-    format!("{PENDING}{backup}")
+pub fn pending_name(backup: &BackupId) -> String {
+    format!("{PENDING_PREFIX}{backup}")
 }
 
 impl BorgArchive {
@@ -47,12 +47,12 @@ impl BorgArchive {
     }
 
     pub fn is_pending(&self) -> bool {
-        self.name.starts_with(PENDING)
+        self.name.starts_with(PENDING_PREFIX)
     }
 
     /// `None` for an archive that is not a backup.
     pub fn backup(&self) -> Option<BackupId> {
-        backup_of(&self.name)
+        parse_backup_id(&self.name)
     }
 
     pub fn has_wal(&self) -> bool {
@@ -70,16 +70,16 @@ pub fn parse_time(text: &str) -> Result<Time> {
 
 /// The comment an archive is made with. Borg fills in what stands in braces there, unless they are
 /// doubled.
-pub fn comment(label: &SnapshotLabel) -> Result<String> {
+pub fn label_comment(label: &SnapshotLabel) -> Result<String> {
     let json = serde_json::to_string(label).map_err(Error::internal)?;
     Ok(json.replace('{', "{{").replace('}', "}}"))
 }
 
 /// Oldest first. An archive with a backup's name and no label fails the whole list: one that leaves
 /// it out would look complete.
-pub fn published(all: &[BorgArchive]) -> Result<Vec<Snapshot>> {
-    let mut list = Vec::new();
-    for archive in all {
+pub fn published(archives: &[BorgArchive]) -> Result<Vec<Snapshot>> {
+    let mut snapshots = Vec::new();
+    for archive in archives {
         let Some(backup) = archive.backup() else { continue };
         let label: SnapshotLabel = serde_json::from_str(&archive.comment)
             .ok()
@@ -87,33 +87,33 @@ pub fn published(all: &[BorgArchive]) -> Result<Vec<Snapshot>> {
             .ok_or_else(|| {
                 Error::integrity(format!("the comment of archive {} was changed", archive.name))
             })?;
-        list.push(Snapshot { id: archive.name.clone(), label, time: archive.time()? });
+        snapshots.push(Snapshot { id: archive.name.clone(), label, time: archive.time()? });
     }
-    Ok(oldest_first(list))
+    Ok(oldest_first(snapshots))
 }
 
-pub fn oldest_first(mut list: Vec<Snapshot>) -> Vec<Snapshot> {
-    list.sort_by(|a, b| {
+pub fn oldest_first(mut snapshots: Vec<Snapshot>) -> Vec<Snapshot> {
+    snapshots.sort_by(|a, b| {
         (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
     });
-    list
+    snapshots
 }
 
 /// How Borg is asked which archives there are.
-pub const LIST: [&str; 4] = ["list", "--json", "--format", "{comment}{end}"];
+pub const LIST_ARGS: [&str; 4] = ["list", "--json", "--format", "{comment}{end}"];
 
-pub fn all_of(out: &ToolOutput) -> Result<Vec<BorgArchive>> {
-    let said: Archives = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
-    Ok(said.archives)
+pub fn parse_archives(output: &ToolOutput) -> Result<Vec<BorgArchive>> {
+    let listing: Archives = serde_json::from_slice(&output.stdout).map_err(Error::internal)?;
+    Ok(listing.archives)
 }
 
 impl Repo {
     pub async fn archives(&self) -> Result<Vec<BorgArchive>> {
-        all_of(&self.run(&LIST, std::slice::from_ref(&self.url), QUICK).await?)
+        parse_archives(&self.run(&LIST_ARGS, std::slice::from_ref(&self.url), SHORT_TIMEOUT).await?)
     }
 
     /// The name of a published archive, which is the id of its snapshot.
-    pub fn name_of(&self, backup: &BackupId) -> String {
-        if self.is_log { format!("{PART}{backup}") } else { backup.to_string() }
+    pub fn archive_name(&self, backup: &BackupId) -> String {
+        if self.is_wal { format!("{WAL_PREFIX}{backup}") } else { backup.to_string() }
     }
 }

@@ -5,17 +5,18 @@
 //! backups must be deleted by hand. The next check then reuses the test repository.
 
 use super::{
-    address::Address, child::Borg, error_output, index::Index, unencrypted::UnencryptedRepo,
+    address::Address, error_output, process::Borg, repository_list::RepositoryList,
+    unencrypted::UnencryptedRepo,
 };
 use crate::{
-    backends::check as directory,
+    backends::check as local_check,
     pool::{Pool, PoolLane},
 };
 use mainstay_drivers::storage::{BorgLocation, StorageReport, StorageSpec};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, backup::Check};
 use std::sync::Arc;
 
-const PROBE: &str = "mainstay-probe";
+const PROBE_NAME: &str = "mainstay-probe";
 
 struct Probe(UnencryptedRepo);
 
@@ -23,10 +24,10 @@ pub async fn check(
     borg: &Arc<Borg>,
     pool: &Pool,
     spec: &StorageSpec,
-    place: &BorgLocation,
+    location: &BorgLocation,
 ) -> Result<StorageReport> {
     let mut report = StorageReport { rows: Vec::new(), free_bytes: None, total_bytes: None };
-    let address = match Address::parse(place) {
+    let address = match Address::parse(location) {
         Ok(address) => Arc::new(address),
         Err(e) => {
             report.rows.push(Check::new("repository", false, e.message));
@@ -35,25 +36,25 @@ pub async fn check(
     };
     if let Address::Local(path) = &*address {
         let path = path.clone();
-        report = pool.run(PoolLane::Ask, move |_| Ok(directory::check(&path))).await?;
+        report = pool.run(PoolLane::Quick, move |_| Ok(local_check::check(&path))).await?;
     }
     if report.rows.iter().any(|row| !row.ok && row.name != "space") {
         return Ok(report);
     }
-    let url = address.url(PROBE);
-    let plain = UnencryptedRepo {
+    let url = address.url(PROBE_NAME);
+    let probe_repo = UnencryptedRepo {
         borg: borg.clone(),
         pool: pool.clone(),
         url,
         address,
         login: spec.secret.clone(),
     };
-    let index = Index::of(&plain);
-    report.rows.extend(Probe(plain).rows(&spec.name).await);
-    if let Some(index) = index
+    let list = RepositoryList::for_storage(&probe_repo);
+    report.rows.extend(Probe(probe_repo).rows(&spec.name).await);
+    if let Some(list) = list
         && report.rows.iter().all(|row| row.ok)
     {
-        report.rows.push(index.row().await);
+        report.rows.push(list.health_row().await);
     }
     Ok(report)
 }
@@ -62,24 +63,24 @@ impl Probe {
     /// Ends with the first that is not good.
     async fn rows(&self, storage: &str) -> Vec<Check> {
         let mut rows = Vec::new();
-        match self.version().await {
+        match self.check_version().await {
             Ok(version) => rows.push(Check::new("borg", true, version)),
             Err(e) => return vec![Check::new("borg", false, e.message)],
         }
-        let made = self.0.make().await;
-        if directory::is_full(&made) {
+        let created = self.0.create().await;
+        if local_check::is_full(&created) {
             rows.push(Check::new("reachable", true, "Borg answers"));
             rows.push(Check::new("space", false, "the storage is full; free some space"));
             return rows;
         }
-        if let Err(e) = made {
+        if let Err(e) = created {
             rows.push(Check::new("reachable", false, e.message));
             rows.extend(match e.code {
                 ErrorCode::HostKeyMismatch | ErrorCode::HostKeyChanged => {
-                    Some(directory::wrong_setting_row("host_key", storage, "--host-key KEY"))
+                    Some(local_check::wrong_setting_row("host_key", storage, "--host-key KEY"))
                 }
                 ErrorCode::LoginRefused => {
-                    Some(directory::wrong_setting_row("ssh_key", storage, "--ssh-key-file FILE"))
+                    Some(local_check::wrong_setting_row("ssh_key", storage, "--ssh-key-file FILE"))
                 }
                 _ => None,
             });
@@ -90,7 +91,7 @@ impl Probe {
             true,
             format!("repositories can be created at {}", self.0.url),
         ));
-        match self.exercise().await {
+        match self.write_and_compare().await {
             Ok(()) => rows.push(Check::new(
                 "writable",
                 true,
@@ -98,13 +99,17 @@ impl Probe {
             )),
             Err(e) => rows.push(Check::new("writable", false, e.message)),
         }
-        rows.push(self.lets_go().await);
+        rows.push(self.check_deletion().await);
         rows
     }
 
-    async fn version(&self) -> Result<String> {
-        let room = self.0.borg.room(&self.0.pool, &self.0.address, self.0.login.clone()).await?;
-        let version = self.0.borg.version(room).await?;
+    async fn check_version(&self) -> Result<String> {
+        let run_dir = self
+            .0
+            .borg
+            .new_run_directory(&self.0.pool, &self.0.address, self.0.login.clone())
+            .await?;
+        let version = self.0.borg.version(run_dir).await?;
         let mut numbers =
             version.trim_start_matches("borg ").split('.').map(|n| n.parse::<u32>().unwrap_or(0));
         match (numbers.next(), numbers.next()) {
@@ -118,14 +123,14 @@ impl Probe {
         }
     }
 
-    async fn exercise(&self) -> Result<()> {
+    async fn write_and_compare(&self) -> Result<()> {
         let content = format!("probe {:032x}", rand::random::<u128>());
         let archive = format!("{}::{:016x}", self.0.url, rand::random::<u64>());
         self.0
             .run(&["create", "--stdin-name=probe"], &[archive.clone(), "-".into()], &content)
             .await?;
-        let out = self.0.run(&["extract", "--stdout"], &[archive], "").await?;
-        match out.stdout == content.as_bytes() {
+        let output = self.0.run(&["extract", "--stdout"], &[archive], "").await?;
+        match output.stdout == content.as_bytes() {
             true => Ok(()),
             false => Err(Error::integrity(format!(
                 "{} returned different data than was written; check its disk",
@@ -134,7 +139,7 @@ impl Probe {
         }
     }
 
-    async fn lets_go(&self) -> Check {
+    async fn check_deletion(&self) -> Check {
         match self.0.run(&["delete"], std::slice::from_ref(&self.0.url), "").await {
             Ok(_) => Check::new("deletion", true, "the test archive was deleted"),
             Err(e) if e.kind == ErrorKind::NotFound => {

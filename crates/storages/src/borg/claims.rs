@@ -2,15 +2,15 @@
 //! repository without encryption.
 
 use super::{Repositories, address::Address, unencrypted::UnencryptedRepo};
-use crate::claim_files::DIRECTORY;
+use crate::claim_files::CLAIMS_DIRECTORY;
 use mainstay_drivers::storage::{BorgLocation, StorageSpec};
 use mainstay_model::{ErrorCode, ErrorKind, Result, Time};
 use std::sync::Arc;
 
 impl Repositories {
-    fn claims(&self, spec: &StorageSpec, place: &BorgLocation) -> Result<UnencryptedRepo> {
-        let address = Address::parse(place)?;
-        let url = address.url(DIRECTORY);
+    fn claims_repo(&self, spec: &StorageSpec, location: &BorgLocation) -> Result<UnencryptedRepo> {
+        let address = Address::parse(location)?;
+        let url = address.url(CLAIMS_DIRECTORY);
         Ok(UnencryptedRepo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
@@ -20,18 +20,18 @@ impl Repositories {
         })
     }
 
-    pub fn note_takeover(&self, place: &BorgLocation, at: Time, is_claimed: bool) {
-        if let Ok(address) = Address::parse(place) {
-            self.borg.takeovers.note(&address, &address.url(DIRECTORY), at, is_claimed);
+    pub fn record_takeover(&self, location: &BorgLocation, at: Time, is_claimed: bool) {
+        if let Ok(address) = Address::parse(location) {
+            self.borg.takeovers.record(&address, &address.url(CLAIMS_DIRECTORY), at, is_claimed);
         }
     }
 
     pub async fn list_claims(
         &self,
         spec: &StorageSpec,
-        place: &BorgLocation,
+        location: &BorgLocation,
     ) -> Result<Vec<String>> {
-        match self.claims(spec, place)?.archives().await {
+        match self.claims_repo(spec, location)?.archives().await {
             // If the server does not allow this path, a recovered Mainstay cannot have written
             // there either.
             Err(e) if e.kind == ErrorKind::NotFound || e.code == ErrorCode::Forbidden => Ok(vec![]),
@@ -42,11 +42,11 @@ impl Repositories {
     pub async fn add_claim(
         &self,
         spec: &StorageSpec,
-        place: &BorgLocation,
+        location: &BorgLocation,
         name: &str,
     ) -> Result<()> {
-        let claims = self.claims(spec, place)?;
-        claims.make().await?;
+        let claims = self.claims_repo(spec, location)?;
+        claims.create().await?;
         // Restores wait for this, so a lock is not waited for. The caller tries again later.
         claims
             .run_once(

@@ -19,7 +19,7 @@ const MAX_RUNS: usize = 8;
 const MAX_COUNTED_LONG_RUNS: usize = 6;
 /// The pool reads no more backups at once, so further ones would wait with an open connection.
 const MAX_LONG_READS: usize = 2;
-const STALL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RunKind {
@@ -48,10 +48,10 @@ struct Server {
 
 impl Connections {
     /// Waits for a place. A repository on this host has no `login`, and no limit.
-    pub async fn open(&self, login: Option<&[String]>, kind: RunKind) -> Result<Connection> {
-        let Some(login) = login else { return Ok(Connection { _permits: vec![] }) };
-        let new = || Arc::new(Server::new(STALL));
-        let server = self.0.lock().entry(login.to_vec()).or_insert_with(new).clone();
+    pub async fn open(&self, ssh_args: Option<&[String]>, kind: RunKind) -> Result<Connection> {
+        let Some(ssh_args) = ssh_args else { return Ok(Connection { _permits: vec![] }) };
+        let new_server = || Arc::new(Server::new(STALL_TIMEOUT));
+        let server = self.0.lock().entry(ssh_args.to_vec()).or_insert_with(new_server).clone();
         server.open(kind).await
     }
 }
@@ -72,25 +72,25 @@ impl Server {
         if kind == RunKind::LongRead {
             permits.push(self.long_reads.clone().acquire_owned().await.map_err(Error::internal)?);
         }
-        let place = self.wait_for_place().await?;
+        let slot = self.wait_for_slot().await?;
         if kind == RunKind::Short {
-            permits.extend(place);
+            permits.extend(slot);
         } else if let Ok(counted) = self.long_runs.clone().try_acquire_owned() {
             permits.push(counted);
-            permits.extend(place);
+            permits.extend(slot);
         }
         Ok(Connection { _permits: permits })
     }
 
     /// `None` for a run beyond the limit.
-    async fn wait_for_place(&self) -> Result<Option<OwnedSemaphorePermit>> {
+    async fn wait_for_slot(&self) -> Result<Option<OwnedSemaphorePermit>> {
         let mut acquire = std::pin::pin!(self.runs.clone().acquire_owned());
         loop {
-            let place = tokio::time::timeout(self.stall, &mut acquire).await.ok();
+            let slot = tokio::time::timeout(self.stall, &mut acquire).await.ok();
             let mut last_start = self.last_start.lock();
-            if place.is_some() || last_start.elapsed() >= self.stall {
+            if slot.is_some() || last_start.elapsed() >= self.stall {
                 *last_start = Instant::now();
-                return place.transpose().map_err(Error::internal);
+                return slot.transpose().map_err(Error::internal);
             }
         }
     }
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test]
     async fn runs_wait_for_a_place() {
-        let server = Server::new(STALL);
+        let server = Server::new(STALL_TIMEOUT);
         let reads = start(&server, RunKind::LongRead, 5);
         let mut short = start(&server, RunKind::Short, 10);
         assert_eq!((reads.len(), short.len()), (2, 6));
@@ -119,7 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn backups_leave_places_for_short_runs() {
-        let server = Server::new(STALL);
+        let server = Server::new(STALL_TIMEOUT);
         let backups = start(&server, RunKind::LongWrite, 9);
         assert_eq!((backups.len(), start(&server, RunKind::Short, 5).len()), (9, 2));
     }
@@ -129,6 +129,6 @@ mod tests {
         let server = Server::new(Duration::from_millis(50));
         let _waiting = start(&server, RunKind::Short, MAX_RUNS);
         let other_end = server.open(RunKind::LongWrite);
-        assert!(tokio::time::timeout(STALL, other_end).await.unwrap().is_ok());
+        assert!(tokio::time::timeout(STALL_TIMEOUT, other_end).await.unwrap().is_ok());
     }
 }

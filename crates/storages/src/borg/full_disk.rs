@@ -6,9 +6,9 @@
 //! runs out of space frees it, and uses small segments meanwhile. On a remote host, its
 //! administrator must free space.
 
-use super::{address::Address, child::LONG, repo::Repo};
+use super::{address::Address, process::LONG_TIMEOUT, repo::Repo};
 use crate::{
-    backends::local::{free, trouble},
+    backends::local::{free_bytes, io_error},
     pool::PoolLane,
 };
 use mainstay_drivers::runtime::ToolOutput;
@@ -21,79 +21,90 @@ use std::{
 };
 
 /// For one small segment, the largest object there can be, and the index.
-const RESERVE: usize = 32 << 20;
-const ROOM_FOR_RESERVE: u64 = 1 << 30;
-const NAME: &str = "mainstay.reserve";
-const SEGMENT: &str = "max_segment_size";
-const SMALL: &str = "1048576";
+const RESERVE_BYTES: usize = 32 << 20;
+const MIN_FREE_FOR_RESERVE: u64 = 1 << 30;
+const RESERVE_NAME: &str = "mainstay.reserve";
+const SEGMENT_SIZE_KEY: &str = "max_segment_size";
+const SMALL_SEGMENT_SIZE: &str = "1048576";
 
 impl Repo {
-    fn here(&self) -> Option<PathBuf> {
+    fn local_path(&self) -> Option<PathBuf> {
         matches!(*self.address, Address::Local(_)).then(|| PathBuf::from(&self.url))
     }
 
     /// Runs what gives space back, on a full disk too.
-    pub async fn make_room(&self, head: &[&str], tail: &[String]) -> Result<ToolOutput> {
-        let done = self.run(head, tail, LONG).await;
-        let Some(at) =
-            self.here().filter(|_| done.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace))
+    pub async fn run_with_reserve(
+        &self,
+        options: &[&str],
+        operands: &[String],
+    ) -> Result<ToolOutput> {
+        let result = self.run(options, operands, LONG_TIMEOUT).await;
+        let Some(dir) = self
+            .local_path()
+            .filter(|_| result.as_ref().is_err_and(|e| e.kind == ErrorKind::NoSpace))
         else {
-            return done;
+            return result;
         };
-        if let Err(e) = fs::remove_file(at.join(NAME)) {
-            tracing::info!("no space could be reserved in {}: {e}", at.display());
+        if let Err(e) = fs::remove_file(dir.join(RESERVE_NAME)) {
+            tracing::info!("no space could be reserved in {}: {e}", dir.display());
         }
-        let before = segments_of(&at, SMALL)?;
-        let done = self.run(head, tail, LONG).await;
+        let previous_size = set_segment_size(&dir, SMALL_SEGMENT_SIZE)?;
+        let result = self.run(options, operands, LONG_TIMEOUT).await;
         // Also where it failed: what was written meanwhile is in small segments, and good.
-        let back = segments_of(&at, &before);
-        let done = done?;
-        back.map(|_| done)
+        let restored = set_segment_size(&dir, &previous_size);
+        let result = result?;
+        restored.map(|_| result)
     }
 
     /// For the day the disk is full. Done already is done.
-    pub async fn set_aside(&self) {
-        let Some(at) = self.here() else { return };
+    pub async fn create_reserve(&self) {
+        let Some(dir) = self.local_path() else { return };
         let write = move |_| {
-            let path = at.join(NAME);
-            if path.exists() || free(&at)? < ROOM_FOR_RESERVE {
+            let path = dir.join(RESERVE_NAME);
+            if path.exists() || free_bytes(&dir)? < MIN_FREE_FOR_RESERVE {
                 return Ok(());
             }
-            let mut content = vec![0; RESERVE];
+            let mut content = vec![0; RESERVE_BYTES];
             rand::rng().fill_bytes(&mut content);
             let written = File::create(&path)
                 .and_then(|mut file| file.write_all(&content).and_then(|()| file.sync_all()));
-            written.map_err(|e| trouble("writing", &path, e))
+            written.map_err(|e| io_error("writing", &path, e))
         };
-        if let Err(e) = self.pool.run(PoolLane::Ask, write).await {
+        if let Err(e) = self.pool.run(PoolLane::Quick, write).await {
             tracing::info!("no space could be reserved for a full disk: {e}");
         }
     }
 }
 
 /// Sets how large new segments are, and tells how large they were.
-fn segments_of(repository: &Path, size: &str) -> Result<String> {
+fn set_segment_size(repository: &Path, size: &str) -> Result<String> {
     let path = repository.join("config");
-    let new = repository.join("config.new");
-    let text = fs::read_to_string(&path).map_err(|e| trouble("reading", &path, e))?;
-    let value = |line: &str| {
+    let staged = repository.join("config.new");
+    let text = fs::read_to_string(&path).map_err(|e| io_error("reading", &path, e))?;
+    let segment_size = |line: &str| {
         line.split_once('=')
-            .filter(|(name, _)| name.trim() == SEGMENT)
+            .filter(|(name, _)| name.trim() == SEGMENT_SIZE_KEY)
             .map(|(_, value)| value.trim().to_owned())
     };
-    let Some(before) = text.lines().find_map(value) else { return Ok(size.to_owned()) };
+    let Some(previous_size) = text.lines().find_map(segment_size) else {
+        return Ok(size.to_owned());
+    };
     let lines = text.lines().map(|line| {
-        if value(line).is_some() { format!("{SEGMENT} = {size}\n") } else { format!("{line}\n") }
+        if segment_size(line).is_some() {
+            format!("{SEGMENT_SIZE_KEY} = {size}\n")
+        } else {
+            format!("{line}\n")
+        }
     });
     let changed: String = lines.collect();
     let mode = fs::metadata(&path).map(|meta| meta.permissions());
     let write = || {
-        fs::write(&new, changed)
-            .and_then(|()| fs::set_permissions(&new, mode?))
-            .and_then(|()| fs::rename(&new, &path))
+        fs::write(&staged, changed)
+            .and_then(|()| fs::set_permissions(&staged, mode?))
+            .and_then(|()| fs::rename(&staged, &path))
     };
-    write().map_err(|e| trouble("writing", &path, e))?;
-    Ok(before)
+    write().map_err(|e| io_error("writing", &path, e))?;
+    Ok(previous_size)
 }
 
 #[cfg(test)]
@@ -106,13 +117,13 @@ mod tests {
         let path = dir.path().join("config");
         let text = "[repository]\nversion = 1\nmax_segment_size = 524288000\nkey = a\n\tb\n\n";
         fs::write(&path, text).unwrap();
-        assert_eq!(segments_of(dir.path(), SMALL).unwrap(), "524288000");
+        assert_eq!(set_segment_size(dir.path(), SMALL_SEGMENT_SIZE).unwrap(), "524288000");
         assert!(
             fs::read_to_string(&path)
                 .unwrap()
                 .contains("\nmax_segment_size = 1048576\nkey = a\n\tb\n")
         );
-        segments_of(dir.path(), "524288000").unwrap();
+        set_segment_size(dir.path(), "524288000").unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), text);
     }
 }

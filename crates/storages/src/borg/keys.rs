@@ -8,13 +8,13 @@
 
 use super::{
     archives::BorgArchive,
-    child::QUICK,
-    error_output::{WRONG_KEY, broken, is_append_only as says_append_only, judge},
+    error_output::{WRONG_KEY, check_exit, is_append_only as is_append_only_error, pipe_error},
+    maintenance,
     pipe::{self, Writer},
-    read::to_its_end,
+    process::SHORT_TIMEOUT,
+    read::cancel_on_drop,
     repo::Repo,
-    run_directory::trouble as io_trouble,
-    upkeep,
+    run_directory::run_dir_error,
 };
 use crate::pool::PoolLane;
 use mainstay_drivers::storage::RepositoryKeys;
@@ -22,52 +22,56 @@ use mainstay_model::{Error, ErrorKind, Result, Secret};
 use sha2::{Digest, Sha256};
 use std::io::Write;
 
-const MARK: &str = "key-";
+const KEY_PREFIX: &str = "key-";
 /// The one archive beside a key, and the one file in it.
-const ARCHIVE: &str = "key";
-pub const FILE: &str = "passphrase";
-const EXPORT: &str = "key-export";
+const PASSPHRASE_ARCHIVE: &str = "key";
+pub const PASSPHRASE_FILE: &str = "passphrase";
+const EXPORT_FILE: &str = "key-export";
 
 impl Repo {
     /// Tells keys apart without telling anything about them: they are random, and as long as
     /// hashes.
-    fn mark(&self, key: &Secret) -> String {
+    fn key_name(&self, key: &Secret) -> String {
         let hash = Sha256::new()
             .chain_update("borg key\0")
             .chain_update(self.cluster.as_str())
             .chain_update(key.reveal())
             .finalize();
-        format!("{MARK}{}", hex::encode(&hash[..10]))
+        format!("{KEY_PREFIX}{}", hex::encode(&hash[..10]))
     }
 
     /// The small repository that `key` opens.
-    fn beside_for(&self, key: &Secret) -> Repo {
+    fn key_repo(&self, key: &Secret) -> Repo {
         Repo {
-            url: format!("{}.{}", self.url, self.mark(key)),
+            url: format!("{}.{}", self.url, self.key_name(key)),
             passphrase: key.clone(),
             ..self.clone()
         }
     }
 
     /// `<repository>::<archive>` of the passphrase for a person with `key`.
-    pub fn passphrase_for(&self, key: &Secret) -> String {
-        self.beside_for(key).archive(ARCHIVE)
+    pub fn passphrase_archive(&self, key: &Secret) -> String {
+        self.key_repo(key).archive(PASSPHRASE_ARCHIVE)
     }
 
     /// `NotFound` where the key opens nothing.
-    async fn passphrase_by(&self, key: &Secret) -> Result<Secret> {
-        let small = self.beside_for(key);
-        let out = small
-            .run(&["extract", "--stdout"], &[small.archive(ARCHIVE), FILE.into()], QUICK)
+    async fn read_passphrase(&self, key: &Secret) -> Result<Secret> {
+        let key_repo = self.key_repo(key);
+        let output = key_repo
+            .run(
+                &["extract", "--stdout"],
+                &[key_repo.archive(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()],
+                SHORT_TIMEOUT,
+            )
             .await?;
-        let text = String::from_utf8(out.stdout)
-            .map_err(|_| Error::integrity(format!("{} has no passphrase", small.url)))?;
+        let text = String::from_utf8(output.stdout)
+            .map_err(|_| Error::integrity(format!("{} has no passphrase", key_repo.url)))?;
         Ok(Secret::new(text.trim_end_matches('\n')))
     }
 
     /// The same repository, opened by a further key.
-    pub async fn opened_by(&self, key: &Secret) -> Result<Repo> {
-        let none = || {
+    pub async fn open_with_key(&self, key: &Secret) -> Result<Repo> {
+        let wrong_key = || {
             Error::forbidden(format!(
                 "the Borg repository at {} cannot be opened with this key",
                 self.url
@@ -75,38 +79,39 @@ impl Repo {
             .with_code(WRONG_KEY)
         };
         let passphrase = self
-            .passphrase_by(key)
+            .read_passphrase(key)
             .await
-            .map_err(|e| if e.kind == ErrorKind::NotFound { none() } else { e })?;
+            .map_err(|e| if e.kind == ErrorKind::NotFound { wrong_key() } else { e })?;
         Ok(Repo { passphrase, ..self.clone() })
     }
 
     /// As Borg writes it down for people: sealed with the passphrase, and all there is to do
     /// without the repository's own copy.
-    pub async fn key_export(&self) -> Result<Secret> {
-        let room = self.room().await?;
+    pub async fn export_key(&self) -> Result<Secret> {
+        let run_dir = self.new_run_directory().await?;
         let args = ["key", "export"]
             .map(String::from)
             .into_iter()
-            .chain([self.url.clone(), format!("../{EXPORT}")]);
-        let out = self.borg.exec(self.call(&room, args.collect(), QUICK)).await?;
-        judge("key export", &self.url, &out)?;
-        room.read(EXPORT).map(Secret::new)
+            .chain([self.url.clone(), format!("../{EXPORT_FILE}")]);
+        let output =
+            self.borg.exec(self.invocation(&run_dir, args.collect(), SHORT_TIMEOUT)).await?;
+        check_exit("key export", &self.url, &output)?;
+        run_dir.read(EXPORT_FILE).map(Secret::new)
     }
 
     /// Makes these keys open it too, the passphrase itself aside.
-    pub async fn add(&self, keys: &RepositoryKeys, there: &[BorgArchive]) -> Result<()> {
-        for key in all(keys).filter(|key| **key != self.passphrase) {
-            let mark = self.mark(key);
-            if there.iter().any(|archive| archive.name == mark) {
+    pub async fn add_keys(&self, keys: &RepositoryKeys, archives: &[BorgArchive]) -> Result<()> {
+        for key in all_keys(keys).filter(|key| **key != self.passphrase) {
+            let key_name = self.key_name(key);
+            if archives.iter().any(|archive| archive.name == key_name) {
                 continue;
             }
-            self.beside_for(key).hold(&self.passphrase).await?;
+            self.key_repo(key).store_passphrase(&self.passphrase).await?;
             // Of the empty directory it runs in: only the name matters.
             self.run(
                 &["create", "--files-cache=disabled"],
-                &[self.archive(&mark), ".".into()],
-                QUICK,
+                &[self.archive(&key_name), ".".into()],
+                SHORT_TIMEOUT,
             )
             .await?;
         }
@@ -114,71 +119,78 @@ impl Repo {
     }
 
     /// Takes every other key away.
-    pub async fn keep_only(&self, keys: &RepositoryKeys) -> Result<()> {
-        let there = self.archives().await?;
-        self.add(keys, &there).await?;
-        let wanted: Vec<String> = all(keys).map(|key| self.mark(key)).collect();
-        let other = marks(&there).filter(|mark| !wanted.contains(mark));
-        let other: Vec<String> = other.collect();
-        if !other.is_empty() && upkeep::is_append_only(self).await? {
-            return Err(upkeep::append_only(self, "recovery keys cannot be removed"));
+    pub async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
+        let archives = self.archives().await?;
+        self.add_keys(keys, &archives).await?;
+        let wanted: Vec<String> = all_keys(keys).map(|key| self.key_name(key)).collect();
+        let unwanted = key_names(&archives).filter(|key_name| !wanted.contains(key_name));
+        let unwanted: Vec<String> = unwanted.collect();
+        if !unwanted.is_empty() && maintenance::is_append_only(self).await? {
+            return Err(maintenance::append_only_error(self, "recovery keys cannot be removed"));
         }
-        for mark in &other {
-            self.drop_small(mark).await?;
+        for key_name in &unwanted {
+            self.delete_key_repo(key_name).await?;
         }
-        upkeep::drop_archives(self, &other).await
+        maintenance::delete_archives(self, &unwanted).await
     }
 
     /// Before the repository itself is removed.
-    pub async fn drop_keys(&self) -> Result<()> {
-        let there = match self.archives().await {
+    pub async fn delete_key_repos(&self) -> Result<()> {
+        let archives = match self.archives().await {
             Err(e) if e.kind == ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
-        for mark in marks(&there) {
-            self.drop_small(&mark).await?;
+        for key_name in key_names(&archives) {
+            self.delete_key_repo(&key_name).await?;
         }
         Ok(())
     }
 
-    async fn drop_small(&self, mark: &str) -> Result<()> {
-        let url = format!("{}.{mark}", self.url);
-        match self.run(&["delete", "--force"], &[url], QUICK).await {
+    async fn delete_key_repo(&self, key_name: &str) -> Result<()> {
+        let url = format!("{}.{key_name}", self.url);
+        match self.run(&["delete", "--force"], &[url], SHORT_TIMEOUT).await {
             Err(e) if e.kind == ErrorKind::NotFound => Ok(()),
-            Err(e) if says_append_only(&e) => {
-                Err(upkeep::append_only(self, "keys cannot be removed"))
+            Err(e) if is_append_only_error(&e) => {
+                Err(maintenance::append_only_error(self, "keys cannot be removed"))
             }
-            done => done.map(drop),
+            result => result.map(drop),
         }
     }
 
     /// Writes the passphrase into a small repository and reads it again: a recovery key that was
     /// never tried is none.
-    async fn hold(&self, passphrase: &Secret) -> Result<()> {
+    async fn store_passphrase(&self, passphrase: &Secret) -> Result<()> {
         match self.archives().await {
             Err(e) if e.kind == ErrorKind::NotFound => self.create().await?,
             // Left by an attempt that was interrupted.
             found => {
                 let names: Vec<String> = found?.into_iter().map(|archive| archive.name).collect();
-                upkeep::drop_archives(self, &names).await?;
+                maintenance::delete_archives(self, &names).await?;
             }
         }
-        let room = self.room().await?;
+        let run_dir = self.new_run_directory().await?;
         let args = ["create", "--read-special", "--files-cache=disabled"].map(String::from);
-        let fifo = room.tree().join(FILE);
-        pipe::make(&fifo, 0o600).map_err(|e| io_trouble("making", &fifo, &e))?;
-        let (over, _guard) = to_its_end();
+        let fifo = run_dir.tree().join(PASSPHRASE_FILE);
+        pipe::create(&fifo, 0o600).map_err(|e| run_dir_error("making", &fifo, &e))?;
+        let (is_cancelled, _guard) = cancel_on_drop();
         let content = passphrase.clone();
-        let args = args.into_iter().chain([self.archive(ARCHIVE), FILE.into()]).collect();
-        let write = move |line: &pipe::PipeSession| {
-            let mut out = Writer::open(&fifo, line).map_err(broken)?;
-            out.write_all(format!("{}\n", content.reveal()).as_bytes()).map_err(broken)
+        let args = args
+            .into_iter()
+            .chain([self.archive(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()])
+            .collect();
+        let write = move |session: &pipe::PipeSession| {
+            let mut writer = Writer::open(&fifo, session).map_err(pipe_error)?;
+            writer.write_all(format!("{}\n", content.reveal()).as_bytes()).map_err(pipe_error)
         };
-        self.beside(&room, args, (PoolLane::Ask, over), write).await?;
-        let out = self
-            .run(&["extract", "--stdout"], &[self.archive(ARCHIVE), FILE.into()], QUICK)
+        self.run_with_pipes(&run_dir, args, (PoolLane::Quick, is_cancelled), write).await?;
+        let output = self
+            .run(
+                &["extract", "--stdout"],
+                &[self.archive(PASSPHRASE_ARCHIVE), PASSPHRASE_FILE.into()],
+                SHORT_TIMEOUT,
+            )
             .await?;
-        match out.stdout == format!("{}\n", passphrase.reveal()).as_bytes() {
+        match output.stdout == format!("{}\n", passphrase.reveal()).as_bytes() {
             true => Ok(()),
             false => Err(Error::integrity(format!(
                 "{} returned different data than was written; check its disk",
@@ -188,10 +200,10 @@ impl Repo {
     }
 }
 
-fn all(keys: &RepositoryKeys) -> impl Iterator<Item = &Secret> {
+fn all_keys(keys: &RepositoryKeys) -> impl Iterator<Item = &Secret> {
     std::iter::once(&keys.own).chain(&keys.recovery)
 }
 
-fn marks(there: &[BorgArchive]) -> impl Iterator<Item = String> {
-    there.iter().map(|archive| archive.name.clone()).filter(|name| name.starts_with(MARK))
+fn key_names(archives: &[BorgArchive]) -> impl Iterator<Item = String> {
+    archives.iter().map(|archive| archive.name.clone()).filter(|name| name.starts_with(KEY_PREFIX))
 }

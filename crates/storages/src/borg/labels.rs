@@ -2,7 +2,7 @@
 //! each label, during which no WAL can be stored. Whatever is missing here is read from the
 //! repository again, so errors only cost time.
 
-use super::run_directory::private_dir;
+use super::run_directory::create_private_dir;
 use mainstay_drivers::storage::Snapshot;
 use sha2::{Digest, Sha256};
 use std::{
@@ -15,12 +15,12 @@ use std::{
 pub struct Labels(PathBuf);
 
 impl Labels {
-    pub fn new(all: PathBuf, url: &str) -> Labels {
-        Labels(all.join(hex::encode(&Sha256::digest(url)[..16])))
+    pub fn new(cache_dir: PathBuf, url: &str) -> Labels {
+        Labels(cache_dir.join(hex::encode(&Sha256::digest(url)[..16])))
     }
 
     pub fn write(&self, snapshot: &Snapshot) {
-        if let (Ok(()), Ok(json)) = (private_dir(&self.0), serde_json::to_vec(snapshot)) {
+        if let (Ok(()), Ok(json)) = (create_private_dir(&self.0), serde_json::to_vec(snapshot)) {
             let _ = fs::write(self.0.join(&snapshot.id), json);
         }
     }
@@ -28,17 +28,17 @@ impl Labels {
     /// Returns the labels of these archives, and removes all others.
     pub fn retain(&self, names: &[String]) -> HashMap<String, Snapshot> {
         let names: HashSet<&String> = names.iter().collect();
-        let mut known = HashMap::new();
+        let mut snapshots = HashMap::new();
         for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             let snapshot = fs::read(file.path())
                 .ok()
                 .and_then(|json| serde_json::from_slice::<Snapshot>(&json).ok());
             match snapshot.filter(|snapshot| names.contains(&snapshot.id)) {
-                Some(snapshot) => drop(known.insert(snapshot.id.clone(), snapshot)),
+                Some(snapshot) => drop(snapshots.insert(snapshot.id.clone(), snapshot)),
                 None => drop(fs::remove_file(file.path())),
             }
         }
-        known
+        snapshots
     }
 
     pub fn remove(&self, name: &str) {

@@ -17,37 +17,35 @@
 mod address;
 mod archives;
 mod check;
-mod child;
 mod claims;
 mod connections;
 mod error_output;
 mod full_disk;
-mod index;
 mod keys;
 mod labels;
+mod maintenance;
 mod pipe;
+mod process;
 mod put;
 mod read;
 mod repo;
+mod repository_list;
 mod run_directory;
 mod takeover;
 mod unencrypted;
-mod upkeep;
 mod wal_archive;
 
-pub use child::Borg;
+pub use process::Borg;
 
 use crate::{
-    backends::{local, quoted},
+    backends::{local, shell_quote},
     pool::{Pool, PoolLane},
     rate_limiter::RateLimiter,
-    repository::{OpenMode, directory, handle_of},
-    source::admit_label,
+    repository::{OpenMode, handle_key, repository_directory},
+    source::validate_label,
 };
 use address::Address;
 use async_trait::async_trait;
-use child::LONG;
-use index::Index;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
@@ -58,54 +56,60 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorKind, Result, Secret, backup::BackupMetadata};
 use parking_lot::Mutex;
+use process::LONG_TIMEOUT;
 use repo::{BorgRepoState, CachedPassphrase, Repo};
+use repository_list::RepositoryList;
 use std::{collections::HashMap, sync::Arc};
 use unencrypted::UnencryptedRepo;
-use wal_archive::Log;
+use wal_archive::WalArchive;
 
 /// All Borg repositories of this process.
 pub struct Repositories {
     borg: Arc<Borg>,
     pool: Pool,
-    sites: Mutex<HashMap<String, Arc<BorgRepoState>>>,
+    states: Mutex<HashMap<String, Arc<BorgRepoState>>>,
 }
 
-fn spot(repository: &RepositoryRef) -> RepositoryId {
+fn repository_id(repository: &RepositoryRef) -> RepositoryId {
     (repository.project.clone(), repository.cluster.clone(), repository.storage.edition)
 }
 
 impl Repositories {
     pub fn new(borg: Borg, pool: Pool) -> Self {
-        Repositories { borg: Arc::new(borg), pool, sites: Mutex::default() }
+        Repositories { borg: Arc::new(borg), pool, states: Mutex::default() }
     }
 
-    pub fn is_here(&self) -> bool {
-        self.borg.is_here()
+    pub fn is_installed(&self) -> bool {
+        self.borg.is_installed()
     }
 
-    pub async fn check(&self, spec: &StorageSpec, place: &BorgLocation) -> Result<StorageReport> {
-        check::check(&self.borg, &self.pool, spec, place).await
+    pub async fn check(
+        &self,
+        spec: &StorageSpec,
+        location: &BorgLocation,
+    ) -> Result<StorageReport> {
+        check::check(&self.borg, &self.pool, spec, location).await
     }
 
     pub async fn discover(
         &self,
         spec: &StorageSpec,
-        place: &BorgLocation,
+        location: &BorgLocation,
     ) -> Result<Vec<RepositoryId>> {
-        let address = Address::parse(place)?;
+        let address = Address::parse(location)?;
         if let Address::Local(path) = address {
-            return self.pool.run(PoolLane::Ask, move |_| local::repositories(&path)).await;
+            return self.pool.run(PoolLane::Quick, move |_| local::repositories(&path)).await;
         }
         let url = address.url("");
-        let plain = UnencryptedRepo {
+        let repo = UnencryptedRepo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
             address: Arc::new(address),
             login: spec.secret.clone(),
             url,
         };
-        match Index::of(&plain) {
-            Some(index) => index.list().await,
+        match RepositoryList::for_storage(&repo) {
+            Some(list) => list.list().await,
             None => Ok(vec![]),
         }
     }
@@ -113,64 +117,64 @@ impl Repositories {
     fn repo(
         &self,
         repository: &RepositoryRef,
-        place: &BorgLocation,
-        pace: Arc<RateLimiter>,
+        location: &BorgLocation,
+        limiter: Arc<RateLimiter>,
     ) -> Result<Repo> {
-        let address = Address::parse(place)?;
+        let address = Address::parse(location)?;
         if let Address::Local(root) = &address {
-            directory(root, repository)?;
+            repository_directory(root, repository)?;
         }
         let url = address.url(&repository.relative_path());
-        let site = self.sites.lock().entry(url.clone()).or_default().clone();
+        let state = self.states.lock().entry(url.clone()).or_default().clone();
         Ok(Repo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
-            site,
+            state,
             address: Arc::new(address),
             cluster: repository.cluster.clone(),
             url,
             passphrase: repository.keys.own.clone(),
             login: repository.storage.secret.clone(),
             chunking: repository.chunking,
-            pace,
-            shares: repository.storage.limits.parallel.unwrap_or(1),
-            is_log: false,
+            limiter,
+            parallel_runs: repository.storage.limits.parallel.unwrap_or(1),
+            is_wal: false,
         })
     }
 
     pub async fn open(
         &self,
         repository: &RepositoryRef,
-        place: &BorgLocation,
-        pace: Arc<RateLimiter>,
-        way: OpenMode,
+        location: &BorgLocation,
+        limiter: Arc<RateLimiter>,
+        mode: OpenMode,
     ) -> Result<Arc<dyn Storage>> {
-        let repo = self.repo(repository, place, pace)?;
-        let handle = handle_of(repository)?;
+        let repo = self.repo(repository, location, limiter)?;
+        let handle = handle_key(repository)?;
         let keys = repository.keys.clone();
-        let known = repo.site.passphrase(&handle, &keys.own);
-        if let Some(passphrase) = known.filter(|_| repo.address.may_hold(&repo.url)) {
+        let cached = repo.state.passphrase(&handle, &keys.own);
+        if let Some(passphrase) = cached.filter(|_| repo.address.may_exist(&repo.url)) {
             return Ok(Arc::new(BorgStorage::new(Repo { passphrase, ..repo }, keys)));
         }
-        let alone = repo.site.gate.clone().write_owned().await;
-        let repo = repo.opened(&keys, way).await?;
-        if way != OpenMode::AsItIs {
-            self.noted(&repo, repository).await;
-            repo.set_aside().await;
+        let guard = repo.state.run_lock.clone().write_owned().await;
+        let repo = repo.open(&keys, mode).await?;
+        if mode != OpenMode::Existing {
+            self.add_to_list(&repo, repository).await;
+            repo.create_reserve().await;
         }
-        repo.site.opened.lock().insert(
+        repo.state.passphrases.lock().insert(
             handle,
             CachedPassphrase { key: keys.own.clone(), passphrase: repo.passphrase.clone() },
         );
-        drop(alone);
+        drop(guard);
         Ok(Arc::new(BorgStorage::new(repo, keys)))
     }
 
     /// A backup that is missing in the index still works, but is harder to find after a disaster.
     /// The next opening tries again, and `storage check` reports it.
-    async fn noted(&self, repo: &Repo, repository: &RepositoryRef) {
-        let Some(index) = Index::of(&repo.plain()) else { return };
-        if let Err(e) = index.note(&spot(repository)).await {
+    async fn add_to_list(&self, repo: &Repo, repository: &RepositoryRef) {
+        let Some(list) = RepositoryList::for_storage(&repo.without_passphrase()) else { return };
+        if let Err(e) = list.add(&repository_id(repository)).await {
             tracing::warn!(
                 inside = e.internal_detail,
                 "the repository at {} could not be added to the list of repositories: {e}",
@@ -182,17 +186,17 @@ impl Repositories {
     pub async fn remove(
         &self,
         repository: &RepositoryRef,
-        place: &BorgLocation,
-        pace: Arc<RateLimiter>,
+        location: &BorgLocation,
+        limiter: Arc<RateLimiter>,
     ) -> Result<()> {
-        let repo = self.repo(repository, place, pace)?;
-        let _alone = repo.site.gate.clone().write_owned().await;
-        repo.site.opened.lock().clear();
-        let index = Index::of(&repo.plain());
+        let repo = self.repo(repository, location, limiter)?;
+        let _guard = repo.state.run_lock.clone().write_owned().await;
+        repo.state.passphrases.lock().clear();
+        let list = RepositoryList::for_storage(&repo.without_passphrase());
         destroy(repo, &repository.keys).await?;
         // A name without a repository does no harm.
-        if let Some(index) = index
-            && let Err(e) = index.forget(&spot(repository)).await
+        if let Some(list) = list
+            && let Err(e) = list.remove(&repository_id(repository)).await
         {
             tracing::warn!(
                 inside = e.internal_detail,
@@ -204,7 +208,7 @@ impl Repositories {
 }
 
 impl Repo {
-    fn plain(&self) -> UnencryptedRepo {
+    fn without_passphrase(&self) -> UnencryptedRepo {
         UnencryptedRepo {
             borg: self.borg.clone(),
             pool: self.pool.clone(),
@@ -215,51 +219,50 @@ impl Repo {
     }
 
     /// Whatever is found missing makes the next opening look afresh.
-    fn noticed<T>(&self, outcome: Result<T>) -> Result<T> {
+    fn uncache_if_missing<T>(&self, outcome: Result<T>) -> Result<T> {
         if outcome
             .as_ref()
             .is_err_and(|e| e.kind == ErrorKind::NotFound && e.code == error_output::NO_REPOSITORY)
         {
-            self.site.opened.lock().clear();
+            self.state.passphrases.lock().clear();
         }
         outcome
     }
 
     /// Opened with its passphrase or with a key that leads there, or made.
-    async fn opened(self, keys: &RepositoryKeys, way: OpenMode) -> Result<Repo> {
-        let (repo, there) = match self.archives().await {
-            Err(e) if e.kind == ErrorKind::NotFound && way == OpenMode::OrNew => {
+    async fn open(self, keys: &RepositoryKeys, mode: OpenMode) -> Result<Repo> {
+        let (repo, archives) = match self.archives().await {
+            Err(e) if e.kind == ErrorKind::NotFound && mode == OpenMode::CreateIfMissing => {
                 self.create().await?;
                 (self, Vec::new())
             }
             Err(e) if e.code == error_output::WRONG_KEY => {
-                let repo = self
-                    .opened_by_any(keys)
-                    .await
-                    .map_err(|by| if by.code == error_output::WRONG_KEY { e } else { by })?;
-                let there = repo.archives().await?;
-                (repo, there)
+                let repo = self.open_with_any_key(keys).await.map_err(|key_error| {
+                    if key_error.code == error_output::WRONG_KEY { e } else { key_error }
+                })?;
+                let archives = repo.archives().await?;
+                (repo, archives)
             }
             other => {
-                let there = other?;
-                (self, there)
+                let archives = other?;
+                (self, archives)
             }
         };
-        repo.site.old_parts.lock().extend(
-            there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()),
+        repo.state.old_wal_parts.lock().extend(
+            archives.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()),
         );
-        if way != OpenMode::AsItIs {
-            repo.add(keys, &there).await?;
+        if mode != OpenMode::Existing {
+            repo.add_keys(keys, &archives).await?;
         }
         Ok(repo)
     }
 
     /// A recovery key where its own was never let in: nothing can be written there.
-    async fn opened_by_any(&self, keys: &RepositoryKeys) -> Result<Repo> {
-        let mut opened = self.opened_by(&keys.own).await;
+    async fn open_with_any_key(&self, keys: &RepositoryKeys) -> Result<Repo> {
+        let mut opened = self.open_with_key(&keys.own).await;
         for key in &keys.recovery {
             if opened.as_ref().is_err_and(|e| e.code == error_output::WRONG_KEY) {
-                opened = self.opened_by(key).await;
+                opened = self.open_with_key(key).await;
             }
         }
         opened
@@ -268,31 +271,35 @@ impl Repo {
 
 struct BorgStorage {
     repo: Repo,
-    log: Log,
+    wal: WalArchive,
     /// As it was opened with.
     keys: RepositoryKeys,
 }
 
 impl BorgStorage {
     fn new(repo: Repo, keys: RepositoryKeys) -> BorgStorage {
-        BorgStorage { log: Log::beside(&repo), repo, keys }
+        BorgStorage { wal: WalArchive::new(&repo), repo, keys }
     }
 
-    fn repo_of(&self, snapshot: &str) -> &Repo {
-        if archives::is_part(snapshot) { &self.log.repo } else { &self.repo }
+    fn repo_for(&self, snapshot: &str) -> &Repo {
+        if archives::is_wal_part(snapshot) { &self.wal.repo } else { &self.repo }
     }
 
     /// Runs `work` when the snapshot's repository can be read.
-    async fn reading<T>(&self, snapshot: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-        if archives::is_part(snapshot) {
-            return self.log.alone(work).await;
+    async fn with_read_lock<T>(
+        &self,
+        snapshot: &str,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        if archives::is_wal_part(snapshot) {
+            return self.wal.exclusively(work).await;
         }
-        let _with_others = self.repo.site.gate.read().await;
-        self.repo.noticed(work.await)
+        let _guard = self.repo.state.run_lock.read().await;
+        self.repo.uncache_if_missing(work.await)
     }
 
     async fn contents(&self, snapshot: &str) -> Result<read::ArchiveContents> {
-        self.reading(snapshot, read::contents(self.repo_of(snapshot), snapshot)).await
+        self.with_read_lock(snapshot, read::contents(self.repo_for(snapshot), snapshot)).await
     }
 }
 
@@ -304,17 +311,19 @@ impl Storage for BorgStorage {
         source: Box<dyn SnapshotSource>,
         progress: &Progress,
     ) -> Result<StoredSnapshot> {
-        admit_label(label)?;
-        if label.kind == WAL_KIND && self.repo.noticed(self.log.prepare(&self.repo).await)? {
-            return self.log.put(label, source, progress).await;
+        validate_label(label)?;
+        if label.kind == WAL_KIND
+            && self.repo.uncache_if_missing(self.wal.prepare(&self.repo).await)?
+        {
+            return self.wal.put(label, source, progress).await;
         }
-        let _alone = self.repo.site.gate.write().await;
-        self.repo.noticed(put::put(&self.repo, label, source, progress).await)
+        let _guard = self.repo.state.run_lock.write().await;
+        self.repo.uncache_if_missing(put::put(&self.repo, label, source, progress).await)
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
-        let held = self.contents(snapshot).await?;
-        Ok(held.files.into_iter().map(|f| f.entry).collect())
+        let contents = self.contents(snapshot).await?;
+        Ok(contents.files.into_iter().map(|f| f.entry).collect())
     }
 
     async fn get(
@@ -323,7 +332,8 @@ impl Storage for BorgStorage {
         sink: Arc<dyn SnapshotSink>,
         progress: &Progress,
     ) -> Result<()> {
-        self.reading(snapshot, read::get(self.repo_of(snapshot), snapshot, sink, progress)).await
+        self.with_read_lock(snapshot, read::get(self.repo_for(snapshot), snapshot, sink, progress))
+            .await
     }
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
@@ -341,55 +351,57 @@ impl Storage for BorgStorage {
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        let _with_others = self.repo.site.gate.read().await;
-        let backups = archives::published(&self.repo.noticed(self.repo.archives().await)?)?;
-        Ok(archives::oldest_first([backups, self.log.list().await?].concat()))
+        let _guard = self.repo.state.run_lock.read().await;
+        let backups =
+            archives::published(&self.repo.uncache_if_missing(self.repo.archives().await)?)?;
+        Ok(archives::oldest_first([backups, self.wal.list().await?].concat()))
     }
 
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
-        if archives::is_part(snapshot) {
-            return self.log.verify(snapshot, depth, progress).await;
+        if archives::is_wal_part(snapshot) {
+            return self.wal.verify(snapshot, depth, progress).await;
         }
-        let _alone = self.repo.site.gate.write().await;
-        self.repo.noticed(read::verify(&self.repo, snapshot, depth, progress).await)
+        let _guard = self.repo.state.run_lock.write().await;
+        self.repo.uncache_if_missing(read::verify(&self.repo, snapshot, depth, progress).await)
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
-        let (parts, rest): (Vec<String>, Vec<String>) =
-            snapshots.iter().cloned().partition(|snapshot| archives::is_part(snapshot));
-        self.log.delete(&parts).await?;
-        if rest.is_empty() {
+        let (parts, others): (Vec<String>, Vec<String>) =
+            snapshots.iter().cloned().partition(|snapshot| archives::is_wal_part(snapshot));
+        self.wal.delete(&parts).await?;
+        if others.is_empty() {
             return Ok(());
         }
         // An upload of WAL deletes the part that it replaced, and must not wait for a backup.
-        let is_wal = rest.iter().all(|snapshot| self.repo.site.old_parts.lock().contains(snapshot));
+        let is_wal =
+            others.iter().all(|snapshot| self.repo.state.old_wal_parts.lock().contains(snapshot));
         let busy = |_| {
             Error::unavailable(
                 error_output::LOCKED,
                 format!("{} is in use; old WAL is deleted from it later", self.repo.url),
             )
         };
-        let _alone = if is_wal {
-            self.repo.site.gate.try_write().map_err(busy)?
+        let _guard = if is_wal {
+            self.repo.state.run_lock.try_write().map_err(busy)?
         } else {
-            self.repo.site.gate.write().await
+            self.repo.state.run_lock.write().await
         };
-        self.repo.noticed(upkeep::delete(&self.repo, &rest).await)
+        self.repo.uncache_if_missing(maintenance::delete(&self.repo, &others).await)
     }
 
     async fn prune(&self) -> Result<u64> {
-        let of_log = self.log.prune().await;
-        let _alone = self.repo.site.gate.write().await;
-        Ok(self.repo.noticed(upkeep::prune(&self.repo).await)? + of_log?)
+        let wal_freed = self.wal.prune().await;
+        let _guard = self.repo.state.run_lock.write().await;
+        Ok(self.repo.uncache_if_missing(maintenance::prune(&self.repo).await)? + wal_freed?)
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        let _with_others = self.repo.site.gate.read().await;
-        let backups = self.repo.noticed(upkeep::usage(&self.repo).await)?;
-        let log = self.log.usage().await?;
+        let _guard = self.repo.state.run_lock.read().await;
+        let backups = self.repo.uncache_if_missing(maintenance::usage(&self.repo).await)?;
+        let wal = self.wal.usage().await?;
         Ok(StorageUsage {
-            repository_bytes: backups.repository_bytes + log.repository_bytes,
-            snapshots: backups.snapshots + log.snapshots,
+            repository_bytes: backups.repository_bytes + wal.repository_bytes,
+            snapshots: backups.snapshots + wal.snapshots,
         })
     }
 
@@ -397,25 +409,32 @@ impl Storage for BorgStorage {
     async fn free_bytes(&self) -> Result<Option<u64>> {
         match *self.repo.address {
             Address::Local(_) => {
-                let place = std::path::PathBuf::from(&self.repo.url);
-                self.repo.pool.run(PoolLane::Ask, move |_| local::free(&place)).await.map(Some)
+                let path = std::path::PathBuf::from(&self.repo.url);
+                self.repo
+                    .pool
+                    .run(PoolLane::Quick, move |_| local::free_bytes(&path))
+                    .await
+                    .map(Some)
             }
             Address::Ssh { .. } => Ok(None),
         }
     }
 
     fn transferred_bytes(&self) -> u64 {
-        self.repo.pace.moved()
+        self.repo.limiter.transferred_bytes()
     }
 
     /// Of several recovery keys, for the first.
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let repo = &self.repo;
-        let target = quoted(target);
+        let target = shell_quote(target);
         let open_with = |file: &str| {
-            format!("export BORG_PASSCOMMAND={}", quoted(&format!("cat {}", quoted(file))))
+            format!(
+                "export BORG_PASSCOMMAND={}",
+                shell_quote(&format!("cat {}", shell_quote(file)))
+            )
         };
-        let mut lines = match repo.address.login() {
+        let mut lines = match repo.address.ssh_args() {
             // The key file is the user's own.
             Some(_) => vec!["export BORG_RSH='ssh -i SSH_KEY_FILE'".to_owned()],
             None => vec![],
@@ -423,23 +442,23 @@ impl Storage for BorgStorage {
         lines.push(open_with(key_file));
         if let Some(recovery) = self.keys.recovery.first() {
             let passphrase = format!("{key_file}.borg");
-            let from = quoted(&repo.passphrase_for(recovery));
+            let archive = shell_quote(&repo.passphrase_archive(recovery));
             lines.push(format!(
-                "(umask 077 && borg extract --stdout {from} {} > {})",
-                keys::FILE,
-                quoted(&passphrase)
+                "(umask 077 && borg extract --stdout {archive} {} > {})",
+                keys::PASSPHRASE_FILE,
+                shell_quote(&passphrase)
             ));
             lines.push(open_with(&passphrase));
         }
-        let repo = self.repo_of(snapshot);
-        lines.push(format!("borg check --verify-data {}", quoted(&repo.url)));
+        let repo = self.repo_for(snapshot);
+        lines.push(format!("borg check --verify-data {}", shell_quote(&repo.url)));
         lines.push(format!(
             "mkdir -p {target} && (cd {target} && borg extract {})",
-            quoted(&repo.archive(snapshot))
+            shell_quote(&repo.archive(snapshot))
         ));
         lines.push(format!(
             "# With point-in-time recovery, the same passphrase opens the WAL archive in {}",
-            self.log.repo.url
+            self.wal.repo.url
         ));
         lines
     }
@@ -452,34 +471,34 @@ impl Storage for BorgStorage {
 #[async_trait]
 impl KeyManager for BorgStorage {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
-        let _alone = self.repo.site.gate.write().await;
-        self.repo.noticed(self.repo.keep_only(keys).await)?;
+        let _guard = self.repo.state.run_lock.write().await;
+        self.repo.uncache_if_missing(self.repo.ensure_keys(keys).await)?;
         // A repository that was opened with a removed key must be opened again.
-        self.repo.site.opened.lock().retain(|_, opened| opened.key == keys.own);
+        self.repo.state.passphrases.lock().retain(|_, opened| opened.key == keys.own);
         Ok(())
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
-        let _alone = self.repo.site.gate.write().await;
-        let there = self.repo.noticed(self.repo.archives().await)?;
-        self.repo.add(keys, &there).await
+        let _guard = self.repo.state.run_lock.write().await;
+        let archives = self.repo.uncache_if_missing(self.repo.archives().await)?;
+        self.repo.add_keys(keys, &archives).await
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
-        let _with_others = self.repo.site.gate.read().await;
+        let _guard = self.repo.state.run_lock.read().await;
         if *key == self.repo.passphrase {
-            return self.repo.noticed(self.repo.archives().await).map(drop);
+            return self.repo.uncache_if_missing(self.repo.archives().await).map(drop);
         }
-        self.repo.opened_by(key).await?.archives().await.map(drop)
+        self.repo.open_with_key(key).await?.archives().await.map(drop)
     }
 
     async fn export_key(&self) -> Result<Option<Secret>> {
-        let _with_others = self.repo.site.gate.read().await;
-        self.repo.noticed(self.repo.key_export().await).map(Some)
+        let _guard = self.repo.state.run_lock.read().await;
+        self.repo.uncache_if_missing(self.repo.export_key().await).map(Some)
     }
 
     async fn export_wal_key(&self) -> Result<Option<Secret>> {
-        self.log.key_export().await
+        self.wal.export_key().await
     }
 }
 
@@ -487,22 +506,22 @@ impl KeyManager for BorgStorage {
 /// needs no key, and each is renamed before it is removed.
 async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
     if let Address::Local(_) = *repo.address {
-        if !upkeep::is_append_only_here(&repo) {
-            Log::beside(&repo).destroy().await?;
+        if !maintenance::is_append_only_locally(&repo) {
+            WalArchive::new(&repo).destroy().await?;
         }
-        return upkeep::destroy_here(&repo).await;
+        return maintenance::destroy_local(&repo).await;
     }
-    let repo = match repo.opened(keys, OpenMode::AsItIs).await {
+    let repo = match repo.open(keys, OpenMode::Existing).await {
         Err(e) if e.kind == ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
-    if upkeep::is_append_only(&repo).await? {
-        return Err(upkeep::append_only(&repo, "it was not deleted"));
+    if maintenance::is_append_only(&repo).await? {
+        return Err(maintenance::append_only_error(&repo, "it was not deleted"));
     }
-    Log::beside(&repo).destroy().await?;
-    repo.drop_keys().await?;
-    match repo.run(&["delete"], std::slice::from_ref(&repo.url), LONG).await {
+    WalArchive::new(&repo).destroy().await?;
+    repo.delete_key_repos().await?;
+    match repo.run(&["delete"], std::slice::from_ref(&repo.url), LONG_TIMEOUT).await {
         Err(e) if e.kind == ErrorKind::NotFound => Ok(()),
-        done => done.map(drop),
+        result => result.map(drop),
     }
 }

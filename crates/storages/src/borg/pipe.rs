@@ -18,54 +18,54 @@ use std::{
     time::Duration,
 };
 
-pub type Over = Arc<dyn Fn() -> bool + Send + Sync>;
+pub type CancelCheck = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The state of a conversation with one run of a program.
 #[derive(Clone)]
 pub struct PipeSession {
-    ended: Arc<AtomicBool>,
-    over: Over,
-    kept: Arc<Mutex<Vec<File>>>,
+    has_ended: Arc<AtomicBool>,
+    cancel_check: CancelCheck,
+    open_pipes: Arc<Mutex<Vec<File>>>,
 }
 
 impl PipeSession {
-    pub fn new(over: Over) -> Self {
-        PipeSession { ended: Arc::default(), over, kept: Arc::default() }
+    pub fn new(cancel_check: CancelCheck) -> Self {
+        PipeSession { has_ended: Arc::default(), cancel_check, open_pipes: Arc::default() }
     }
     /// The program is gone.
     pub fn end(&self) {
-        self.ended.store(true, Ordering::Release);
+        self.has_ended.store(true, Ordering::Release);
     }
     fn has_ended(&self) -> bool {
-        self.ended.load(Ordering::Acquire)
+        self.has_ended.load(Ordering::Acquire)
     }
     /// The caller no longer needs the result.
-    pub fn is_over(&self) -> bool {
-        (self.over)()
+    pub fn is_cancelled(&self) -> bool {
+        (self.cancel_check)()
     }
     /// Leaves a pipe open until the program has been ended: its end would look like a good one.
-    pub fn keep(&self, pipe: Writer) {
-        self.kept.lock().push(pipe.file);
+    pub fn keep_open(&self, pipe: Writer) {
+        self.open_pipes.lock().push(pipe.file);
     }
-    fn go_on(&self) -> io::Result<()> {
-        match self.has_ended() || self.is_over() {
+    fn ensure_running(&self) -> io::Result<()> {
+        match self.has_ended() || self.is_cancelled() {
             true => Err(io::ErrorKind::BrokenPipe.into()),
             false => Ok(()),
         }
     }
 }
 
-pub fn make(path: &Path, mode: u32) -> io::Result<()> {
+pub fn create(path: &Path, mode: u32) -> io::Result<()> {
     mknodat(CWD, path, FileType::Fifo, Mode::from_bits_truncate(mode), 0)?;
     Ok(())
 }
 
 const NONBLOCK: i32 = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
-const LOOK_UP: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
-fn wait(file: &File, what: PollFlags) -> io::Result<PollFlags> {
-    let mut fds = [PollFd::new(file, what)];
-    match poll(&mut fds, Some(&LOOK_UP)) {
+fn poll_file(file: &File, events: PollFlags) -> io::Result<PollFlags> {
+    let mut fds = [PollFd::new(file, events)];
+    match poll(&mut fds, Some(&POLL_TIMEOUT)) {
         Ok(_) => Ok(fds[0].revents()),
         Err(Errno::INTR) => Ok(PollFlags::empty()),
         Err(e) => Err(e.into()),
@@ -74,20 +74,20 @@ fn wait(file: &File, what: PollFlags) -> io::Result<PollFlags> {
 
 pub struct Writer {
     file: File,
-    line: PipeSession,
+    session: PipeSession,
 }
 
 impl Writer {
     /// Opens it once the program reads from it.
-    pub fn open(path: &Path, line: &PipeSession) -> io::Result<Self> {
+    pub fn open(path: &Path, session: &PipeSession) -> io::Result<Self> {
         let mut pause = Duration::from_micros(50);
         loop {
             match OpenOptions::new().write(true).custom_flags(NONBLOCK).open(path) {
-                Ok(file) => return Ok(Writer { file, line: line.clone() }),
+                Ok(file) => return Ok(Writer { file, session: session.clone() }),
                 Err(e) if e.raw_os_error() == Some(Errno::NXIO.raw_os_error()) => {}
                 Err(e) => return Err(e),
             }
-            line.go_on()?;
+            session.ensure_running()?;
             std::thread::sleep(pause);
             pause = (pause * 2).min(Duration::from_millis(4));
         }
@@ -99,10 +99,10 @@ impl Write for Writer {
         loop {
             match self.file.write(buf) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                done => return done,
+                result => return result,
             }
-            wait(&self.file, PollFlags::OUT)?;
-            self.line.go_on()?;
+            poll_file(&self.file, PollFlags::OUT)?;
+            self.session.ensure_running()?;
         }
     }
     fn flush(&mut self) -> io::Result<()> {
@@ -112,13 +112,13 @@ impl Write for Writer {
 
 pub struct Reader {
     file: File,
-    line: PipeSession,
+    session: PipeSession,
 }
 
 impl Reader {
-    pub fn open(path: &Path, line: &PipeSession) -> io::Result<Self> {
+    pub fn open(path: &Path, session: &PipeSession) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).custom_flags(NONBLOCK).open(path)?;
-        Ok(Reader { file, line: line.clone() })
+        Ok(Reader { file, session: session.clone() })
     }
 }
 
@@ -127,17 +127,17 @@ impl Read for Reader {
     /// plain read would take its absence for the end.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
-            if self.line.is_over() {
+            if self.session.is_cancelled() {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
-            let ended = self.line.has_ended();
-            let seen = wait(&self.file, PollFlags::IN)?;
-            if seen.intersects(PollFlags::IN | PollFlags::HUP) {
+            let has_ended = self.session.has_ended();
+            let events = poll_file(&self.file, PollFlags::IN)?;
+            if events.intersects(PollFlags::IN | PollFlags::HUP) {
                 match self.file.read(buf) {
                     Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                    done => return done,
+                    result => return result,
                 }
-            } else if ended {
+            } else if has_ended {
                 return Ok(0);
             }
         }

@@ -14,14 +14,14 @@
 //! verified.
 
 use super::{
-    archives::{self, pending},
-    child::QUICK,
-    error_output::broken,
-    pipe::{self, Over, PipeSession, Writer},
+    archives::{self, pending_name},
+    error_output::pipe_error,
+    maintenance,
+    pipe::{self, CancelCheck, PipeSession, Writer},
+    process::SHORT_TIMEOUT,
     read,
     repo::Repo,
-    run_directory::{RunDirectory, private_dir, trouble as io_trouble},
-    upkeep,
+    run_directory::{RunDirectory, create_private_dir, run_dir_error},
 };
 use crate::{
     pool::PoolLane,
@@ -51,9 +51,9 @@ use std::{
 };
 
 /// Turns true when the caller of a `put` is gone.
-struct Abandon(Arc<AtomicBool>);
+struct AbandonOnDrop(Arc<AtomicBool>);
 
-impl Drop for Abandon {
+impl Drop for AbandonOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
@@ -65,13 +65,13 @@ pub async fn put(
     source: Box<dyn SnapshotSource>,
     progress: &Progress,
 ) -> Result<StoredSnapshot> {
-    let provisional = pending(&label.backup);
-    let there = repo.archives().await?;
-    if there.iter().any(|a| a.name == label.backup.as_str()) {
-        return already(repo, label).await;
+    let pending = pending_name(&label.backup);
+    let archives = repo.archives().await?;
+    if archives.iter().any(|archive| archive.name == label.backup.as_str()) {
+        return existing_snapshot(repo, label).await;
     }
-    if there.iter().any(|a| a.name == provisional) {
-        upkeep::drop_archives(repo, std::slice::from_ref(&provisional)).await?;
+    if archives.iter().any(|archive| archive.name == pending) {
+        maintenance::delete_archives(repo, std::slice::from_ref(&pending)).await?;
     }
     let written = write(repo, label, source, progress).await;
     written.map(|(stored, _)| stored)
@@ -85,35 +85,43 @@ pub async fn write(
     source: Box<dyn SnapshotSource>,
     progress: &Progress,
 ) -> Result<(StoredSnapshot, u64)> {
-    let provisional = pending(&label.backup);
-    let abandon = Abandon(Arc::default());
+    let pending = pending_name(&label.backup);
+    let abandon = AbandonOnDrop(Arc::default());
     let tally = Tally::new(progress, abandon.0.clone());
     progress.start_phase("reading");
     progress.set_total(source.expected_bytes().unwrap_or(0));
-    let fed = create(repo, label, source, &tally).await?;
-    let checked = read_back(repo, &provisional, &fed, progress, &tally)
+    let created = create_archive(repo, label, source, &tally).await?;
+    let checked = read_back(repo, &pending, &created, progress, &tally)
         .await
         .map_err(|e| with_remedy(repo, e));
-    if let Err(e) = checked.as_ref().map_err(Clone::clone).and(tally.verdict()) {
+    if let Err(e) = checked.as_ref().map_err(Clone::clone).and(tally.ensure_running()) {
         // It counts for nothing as it is; taking it away is only tidy.
-        if let Err(left) = upkeep::drop_archives(repo, &[provisional]).await {
-            tracing::warn!("data of a failed backup stays until the next prune: {left}");
+        if let Err(cleanup_error) = maintenance::delete_archives(repo, &[pending]).await {
+            tracing::warn!("data of a failed backup stays until the next prune: {cleanup_error}");
         }
         return Err(e);
     }
     let verified_at = Time::from(jiff::Timestamp::now());
-    repo.run(&["rename"], &[repo.archive(&provisional), repo.name_of(&label.backup)], QUICK)
-        .await?;
-    let mut stored =
-        stored(repo.name_of(&label.backup), &fed.record, fed.stats.deduplicated_size, verified_at);
+    repo.run(
+        &["rename"],
+        &[repo.archive(&pending), repo.archive_name(&label.backup)],
+        SHORT_TIMEOUT,
+    )
+    .await?;
+    let mut stored = stored_snapshot(
+        repo.archive_name(&label.backup),
+        &created.record,
+        created.stats.deduplicated_size,
+        verified_at,
+    );
     stored.checks.push(checked?);
-    Ok((stored, fed.stats.compressed_size))
+    Ok((stored, created.stats.compressed_size))
 }
 
 /// Borg does not store a chunk again that it believes it has, so another attempt would fail in the
 /// same way.
 fn with_remedy(repo: &Repo, mut e: Error) -> Error {
-    if e.kind == ErrorKind::Integrity && !repo.is_log {
+    if e.kind == ErrorKind::Integrity && !repo.is_wal {
         let remedy = format!(
             "New backups reuse damaged data and fail until you run: borg check --repair --verify-data {}",
             repo.url
@@ -124,13 +132,13 @@ fn with_remedy(repo: &Repo, mut e: Error) -> Error {
 }
 
 /// The same backup, when an earlier call published it and its reply was lost.
-pub async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<StoredSnapshot> {
-    let name = repo.name_of(&label.backup);
+pub async fn existing_snapshot(repo: &Repo, label: &SnapshotLabel) -> Result<StoredSnapshot> {
+    let name = repo.archive_name(&label.backup);
     let contents = read::contents(repo, &name).await?;
-    let out = repo.run(&["info", "--json"], &[repo.archive(&name)], QUICK).await?;
-    let info: Info = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
+    let output = repo.run(&["info", "--json"], &[repo.archive(&name)], SHORT_TIMEOUT).await?;
+    let info: InfoOutput = serde_json::from_slice(&output.stdout).map_err(Error::internal)?;
     let archive = info.archives.first().ok_or_else(|| Error::not_found("snapshot", &name))?;
-    let mut stored = stored(
+    let mut stored = stored_snapshot(
         name,
         &contents.record,
         archive.stats.deduplicated_size,
@@ -145,18 +153,18 @@ pub async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<StoredSnapsho
 }
 
 #[derive(Deserialize)]
-struct Info {
-    archives: Vec<Sizes>,
+struct InfoOutput {
+    archives: Vec<ArchiveInfo>,
 }
 
 #[derive(Deserialize)]
-struct Sizes {
-    stats: Stats,
+struct ArchiveInfo {
+    stats: ArchiveStats,
     end: String,
 }
 
 #[derive(Deserialize)]
-struct Stats {
+struct ArchiveStats {
     compressed_size: u64,
     deduplicated_size: u64,
 }
@@ -164,10 +172,10 @@ struct Stats {
 /// What `borg create --json` says.
 #[derive(Deserialize)]
 struct CreateOutput {
-    archive: Sizes,
+    archive: ArchiveInfo,
 }
 
-fn stored(
+fn stored_snapshot(
     snapshot: String,
     record: &Record,
     added_bytes: u64,
@@ -185,20 +193,20 @@ fn stored(
 }
 
 /// What was fed, in order, our own files last.
-pub struct FedFiles {
+pub struct CreatedArchive {
     record: Record,
     files: Vec<ListedFile>,
-    stats: Stats,
+    stats: ArchiveStats,
 }
 
-async fn create(
+async fn create_archive(
     repo: &Repo,
     label: &SnapshotLabel,
     source: Box<dyn SnapshotSource>,
     tally: &Arc<Tally>,
-) -> Result<FedFiles> {
-    let room = repo.room().await?;
-    room.pipe("paths")?;
+) -> Result<CreatedArchive> {
+    let run_dir = repo.new_run_directory().await?;
+    run_dir.pipe("paths")?;
     let mut args = vec![
         "create".into(),
         "--json".into(),
@@ -209,57 +217,62 @@ async fn create(
         "--noflags".into(),
         "--checkpoint-interval=0".into(),
         "--compression=zstd,1".into(),
-        format!("--chunker-params={}", chunker(repo.chunking)),
-        format!("--comment={}", archives::comment(label)?),
+        format!("--chunker-params={}", chunker_params(repo.chunking)),
+        format!("--comment={}", archives::label_comment(label)?),
         "--paths-from-command".into(),
         r"--paths-delimiter=\0".into(),
-        repo.archive(&pending(&label.backup)),
+        repo.archive(&pending_name(&label.backup)),
         "cat".into(),
         "../paths".into(),
     ];
-    args.extend(ratelimit(repo));
+    args.extend(rate_limit_option(repo));
     let label = label.clone();
     let tally = tally.clone();
-    let at = room.clone();
+    let feeder_dir = run_dir.clone();
     let repo = repo.clone();
-    let over = over(&tally);
-    let into = repo.clone();
-    let feed =
-        move |line: &PipeSession| BorgFeeder::open(&at, line, &tally, &into)?.run(label, source);
-    let ((record, files), out) = repo.beside(&room, args, (PoolLane::Write, over), feed).await?;
-    let created: CreateOutput = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
-    Ok(FedFiles { record, files, stats: created.archive.stats })
+    let is_cancelled = cancel_check(&tally);
+    let feeder_repo = repo.clone();
+    let feed = move |session: &PipeSession| {
+        BorgFeeder::open(&feeder_dir, session, &tally, &feeder_repo)?.run(label, source)
+    };
+    let ((record, files), output) =
+        repo.run_with_pipes(&run_dir, args, (PoolLane::Write, is_cancelled), feed).await?;
+    let parsed: CreateOutput = serde_json::from_slice(&output.stdout).map_err(Error::internal)?;
+    Ok(CreatedArchive { record, files, stats: parsed.archive.stats })
 }
 
 impl Repo {
     /// Borg holds its limit on connections only; into a directory what is fed is held to it.
-    fn passes(&self, bytes: usize) {
-        self.pace.meter.sent(bytes);
-        match self.address.is_far() {
-            true => self.pace.count(bytes),
-            false => self.pace.pass_blocking(bytes),
+    fn throttle(&self, bytes: usize) {
+        self.limiter.meter.count_sent(bytes);
+        match self.address.is_remote() {
+            true => self.limiter.count_transferred(bytes),
+            false => self.limiter.acquire_blocking(bytes),
         }
     }
 }
 
 /// Borg's own limit is one for a run and in KiB a second: each run has its share.
-fn ratelimit(repo: &Repo) -> Option<String> {
-    let rate = repo.pace.rate().filter(|_| repo.address.is_far())?;
-    Some(format!("--upload-ratelimit={}", (rate / u64::from(repo.shares.max(1)) / 1024).max(1)))
+fn rate_limit_option(repo: &Repo) -> Option<String> {
+    let rate = repo.limiter.rate().filter(|_| repo.address.is_remote())?;
+    Some(format!(
+        "--upload-ratelimit={}",
+        (rate / u64::from(repo.parallel_runs.max(1)) / 1024).max(1)
+    ))
 }
 
-fn over(tally: &Arc<Tally>) -> Over {
+fn cancel_check(tally: &Arc<Tally>) -> CancelCheck {
     let tally = tally.clone();
-    Arc::new(move || tally.is_over())
+    Arc::new(move || tally.is_stopped())
 }
 
 /// Borg's chunker for pieces of one size cannot read pipes. The one that looks at content, told
 /// that size for its middle, finds unchanged pages as well.
-fn chunker(chunking: Chunking) -> String {
+fn chunker_params(chunking: Chunking) -> String {
     match chunking {
         Chunking::Fixed(bytes) => {
-            let middle = bytes.max(1 << 14).ilog2().min(21);
-            format!("{},{},{middle},4095", middle - 1, middle + 2)
+            let average_bits = bytes.max(1 << 14).ilog2().min(21);
+            format!("{},{},{average_bits},4095", average_bits - 1, average_bits + 2)
         }
         _ => "19,23,21,4095".into(),
     }
@@ -268,7 +281,7 @@ fn chunker(chunking: Chunking) -> String {
 struct BorgFeeder<'a> {
     repo: &'a Repo,
     tree: PathBuf,
-    line: &'a PipeSession,
+    session: &'a PipeSession,
     tally: &'a Arc<Tally>,
     paths: Writer,
     files: Vec<ListedFile>,
@@ -276,20 +289,20 @@ struct BorgFeeder<'a> {
 }
 
 /// As many characters as Borg asks for at once, the delimiter among them.
-const BLOCK: usize = 4096;
-const LONGEST: usize = 3500;
-const OUR_MODE: u32 = 0o600;
+const BLOCK_CHARS: usize = 4096;
+const MAX_PATH_BYTES: usize = 3500;
+const METADATA_FILE_MODE: u32 = 0o600;
 
 impl<'a> BorgFeeder<'a> {
     fn open(
-        room: &RunDirectory,
-        line: &'a PipeSession,
+        run_dir: &RunDirectory,
+        session: &'a PipeSession,
         tally: &'a Arc<Tally>,
         repo: &'a Repo,
     ) -> Result<Self> {
-        let tree = room.tree();
-        let paths = Writer::open(&tree.with_file_name("paths"), line).map_err(broken)?;
-        Ok(BorgFeeder { repo, tree, line, tally, paths, files: Vec::new(), links: Vec::new() })
+        let tree = run_dir.tree();
+        let paths = Writer::open(&tree.with_file_name("paths"), session).map_err(pipe_error)?;
+        Ok(BorgFeeder { repo, tree, session, tally, paths, files: Vec::new(), links: Vec::new() })
     }
 
     fn run(
@@ -297,47 +310,51 @@ impl<'a> BorgFeeder<'a> {
         label: SnapshotLabel,
         source: Box<dyn SnapshotSource>,
     ) -> Result<(Record, Vec<ListedFile>)> {
-        match self.all(label, source) {
+        match self.feed_source(label, source) {
             Ok(record) => Ok((record, self.files)),
             Err(e) => {
-                self.line.keep(self.paths);
+                self.session.keep_open(self.paths);
                 Err(e)
             }
         }
     }
 
-    fn all(&mut self, label: SnapshotLabel, mut source: Box<dyn SnapshotSource>) -> Result<Record> {
+    fn feed_source(
+        &mut self,
+        label: SnapshotLabel,
+        mut source: Box<dyn SnapshotSource>,
+    ) -> Result<Record> {
         let mut order = PathOrderCheck::default();
         while let Some(entry) = source.next() {
             let entry = entry?;
-            order.admit(&entry)?;
-            self.tally.verdict()?;
-            self.entry(entry)?;
+            order.check_entry(&entry)?;
+            self.tally.ensure_running()?;
+            self.feed_entry(entry)?;
         }
-        self.tally.verdict()?;
+        self.tally.ensure_running()?;
         let facts = source.finish()?;
-        self.tally.verdict()?;
+        self.tally.ensure_running()?;
         let data_bytes = self.tally.bytes();
         let files = self.tally.files();
         let record =
             Record { version: 1, label, facts, data_bytes, files, checks: self.tally.checks() };
-        let at = record.label.created_at;
-        self.own(record::LIST, &record::to_lines(&self.files)?, at)?;
-        self.own(record::NAME, &record.to_json()?, at)?;
+        let mtime = record.label.created_at;
+        self.feed_metadata_file(record::FILE_LIST, &record::to_lines(&self.files)?, mtime)?;
+        self.feed_metadata_file(record::NAME, &record.to_json()?, mtime)?;
         for (path, target) in std::mem::take(&mut self.links) {
-            self.link(&path, &target)?;
+            self.feed_link(&path, &target)?;
         }
         Ok(record)
     }
 
-    fn entry(&mut self, entry: SourceEntry) -> Result<()> {
+    fn feed_entry(&mut self, entry: SourceEntry) -> Result<()> {
         let path = entry.path;
         let mode = entry.mode & 0o7777;
-        plain(&path)?;
+        path_text(&path)?;
         let (kind, sha256) = match entry.kind {
             SourceEntryKind::Dir => {
                 self.make_dir(&path, Some(mode))?;
-                self.say(&path)?;
+                self.send_path(&path)?;
                 (SnapshotEntryKind::Dir, None)
             }
             SourceEntryKind::Symlink { target } => {
@@ -346,20 +363,20 @@ impl<'a> BorgFeeder<'a> {
                 (SnapshotEntryKind::Symlink { target }, None)
             }
             SourceEntryKind::File { may_vanish, open, .. } => {
-                let pending = UnopenedFile {
+                let file = UnopenedFile {
                     path: path.clone(),
                     may_vanish,
                     open,
-                    kept: 0,
+                    reused_bytes: 0,
                     ticket: FileTicket::new(self.tally),
                 };
-                let Some(mut reader) = pending
+                let Some(mut reader) = file
                     .open()
-                    .map_err(|e| self.tally.verdict().err().unwrap_or_else(|| e.into()))?
+                    .map_err(|e| self.tally.ensure_running().err().unwrap_or_else(|| e.into()))?
                 else {
                     return Ok(());
                 };
-                let (size, sha256) = self.file(&path, mode, &mut reader)?;
+                let (size, sha256) = self.feed_file(&path, mode, &mut reader)?;
                 (SnapshotEntryKind::File { size }, Some(sha256))
             }
         };
@@ -370,11 +387,12 @@ impl<'a> BorgFeeder<'a> {
         Ok(())
     }
 
-    fn own(&mut self, name: &str, content: &[u8], mtime: Time) -> Result<()> {
-        let (size, sha256) = self.file(Path::new(name), OUR_MODE, &mut &content[..])?;
+    fn feed_metadata_file(&mut self, name: &str, content: &[u8], mtime: Time) -> Result<()> {
+        let (size, sha256) =
+            self.feed_file(Path::new(name), METADATA_FILE_MODE, &mut &content[..])?;
         let entry = SnapshotEntry {
             path: name.into(),
-            mode: OUR_MODE,
+            mode: METADATA_FILE_MODE,
             mtime,
             kind: SnapshotEntryKind::File { size },
         };
@@ -384,22 +402,29 @@ impl<'a> BorgFeeder<'a> {
 
     /// We and Borg must get into it; the true mode is in our list.
     fn make_dir(&self, path: &Path, mode: Option<u32>) -> Result<()> {
-        let full = self.tree.join(path);
-        private_dir(&full)?;
-        let set =
-            |mode: u32| fs::set_permissions(&full, Permissions::from_mode(mode & 0o777 | 0o700));
-        mode.map_or(Ok(()), set).map_err(|e| io_trouble("making", &full, &e))
+        let full_path = self.tree.join(path);
+        create_private_dir(&full_path)?;
+        let set_mode = |mode: u32| {
+            fs::set_permissions(&full_path, Permissions::from_mode(mode & 0o777 | 0o700))
+        };
+        mode.map_or(Ok(()), set_mode).map_err(|e| run_dir_error("making", &full_path, &e))
     }
 
     /// Its size and hash. The pipe is gone afterwards.
-    fn file(&mut self, path: &Path, mode: u32, reader: &mut dyn Read) -> Result<(u64, String)> {
+    fn feed_file(
+        &mut self,
+        path: &Path,
+        mode: u32,
+        reader: &mut dyn Read,
+    ) -> Result<(u64, String)> {
         if let Some(parent) = path.parent() {
             self.make_dir(parent, None)?;
         }
-        let full = self.tree.join(path);
-        pipe::make(&full, mode & 0o777 | 0o600).map_err(|e| io_trouble("making", &full, &e))?;
-        self.say(path)?;
-        let mut out = Writer::open(&full, self.line).map_err(broken)?;
+        let full_path = self.tree.join(path);
+        pipe::create(&full_path, mode & 0o777 | 0o600)
+            .map_err(|e| run_dir_error("making", &full_path, &e))?;
+        self.send_path(path)?;
+        let mut writer = Writer::open(&full_path, self.session).map_err(pipe_error)?;
         let mut size = 0;
         let mut hash = Sha256::new();
         let mut block = vec![0; 256 << 10];
@@ -408,71 +433,79 @@ impl<'a> BorgFeeder<'a> {
                 Ok(0) => break,
                 Ok(read) => read,
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => continue,
-                Err(e) => return Err(self.tally.verdict().err().unwrap_or_else(|| e.into())),
+                Err(e) => {
+                    return Err(self.tally.ensure_running().err().unwrap_or_else(|| e.into()));
+                }
             };
             hash.update(&block[..read]);
-            self.repo.passes(read);
-            out.write_all(&block[..read]).map_err(broken)?;
+            self.repo.throttle(read);
+            writer.write_all(&block[..read]).map_err(pipe_error)?;
             size += read as u64;
         }
-        drop(out);
-        fs::remove_file(&full).map_err(|e| io_trouble("removing", &full, &e))?;
+        drop(writer);
+        fs::remove_file(&full_path).map_err(|e| run_dir_error("removing", &full_path, &e))?;
         Ok((size, hex::encode(hash.finalize())))
     }
 
-    fn link(&mut self, path: &Path, target: &Path) -> Result<()> {
+    fn feed_link(&mut self, path: &Path, target: &Path) -> Result<()> {
         if let Some(parent) = path.parent() {
             self.make_dir(parent, None)?;
         }
-        let full = self.tree.join(path);
-        symlink(target, &full).map_err(|e| io_trouble("making", &full, &e))?;
-        let kind = fs::metadata(&full).map(|m| m.file_type());
+        let full_path = self.tree.join(path);
+        symlink(target, &full_path).map_err(|e| run_dir_error("making", &full_path, &e))?;
+        let kind = fs::metadata(&full_path).map(|m| m.file_type());
         if kind.is_ok_and(|t| t.is_fifo() || t.is_char_device() || t.is_block_device()) {
-            let why = format!(
+            let message = format!(
                 "\"{}\" is a link to a device or a pipe, which Borg cannot back up",
                 path.display()
             );
-            return Err(Error::failed(ErrorCode::SourceInvalid, why));
+            return Err(Error::failed(ErrorCode::SourceInvalid, message));
         }
-        self.say(path)
+        self.send_path(path)
     }
 
-    fn say(&mut self, path: &Path) -> Result<()> {
-        self.paths.write_all(padded(plain(path)?).as_bytes()).map_err(broken)
+    fn send_path(&mut self, path: &Path) -> Result<()> {
+        self.paths.write_all(pad_path(path_text(path)?).as_bytes()).map_err(pipe_error)
     }
 }
 
 /// Borg is told paths as text, and turns carriage returns into something else.
-fn plain(path: &Path) -> Result<&str> {
-    let text = path.to_str().filter(|t| !t.chars().any(char::is_control) && t.len() <= LONGEST);
-    let why = || {
+fn path_text(path: &Path) -> Result<&str> {
+    let text =
+        path.to_str().filter(|t| !t.chars().any(char::is_control) && t.len() <= MAX_PATH_BYTES);
+    let reason = || {
         format!(
-            "the source has an invalid entry \"{}\": paths in a Borg repository must be UTF-8, at most {LONGEST} bytes long, without \
+            "the source has an invalid entry \"{}\": paths in a Borg repository must be UTF-8, at most {MAX_PATH_BYTES} bytes long, without \
              control characters",
             path.display()
         )
     };
-    text.ok_or_else(|| Error::failed(ErrorCode::SourceInvalid, why()))
+    text.ok_or_else(|| Error::failed(ErrorCode::SourceInvalid, reason()))
 }
 
-fn padded(path: &str) -> String {
-    let missing = BLOCK - 1 - path.chars().count();
-    let slash = if missing % 2 == 1 { "/" } else { "" };
-    format!("{}{slash}{path}\0", "./".repeat(missing / 2))
+fn pad_path(path: &str) -> String {
+    let padding = BLOCK_CHARS - 1 - path.chars().count();
+    let slash = if padding % 2 == 1 { "/" } else { "" };
+    format!("{}{slash}{path}\0", "./".repeat(padding / 2))
 }
 
 /// Reads the whole archive out of the repository again and holds every file against what was fed.
 async fn read_back(
     repo: &Repo,
     archive: &str,
-    fed: &FedFiles,
+    created: &CreatedArchive,
     progress: &Progress,
     tally: &Arc<Tally>,
 ) -> Result<Check> {
     progress.start_phase("verifying");
-    let (count, bytes) =
-        read::compare(repo, archive, fed.files.clone(), progress, (PoolLane::Write, over(tally)))
-            .await?;
+    let (count, bytes) = read::compare_files(
+        repo,
+        archive,
+        created.files.clone(),
+        progress,
+        (PoolLane::Write, cancel_check(tally)),
+    )
+    .await?;
     let detail = format!(
         "{}, {bytes} bytes, read back from Borg and identical to the source",
         text::pluralize(count, "file")
@@ -486,9 +519,9 @@ mod tests {
 
     #[test]
     fn every_path_fills_a_block_and_stays_itself() {
-        for path in ["a", "ab", "a/ü", "a-b/with space", "x".repeat(LONGEST).as_str()] {
-            let block = padded(path);
-            assert_eq!(block.chars().count(), BLOCK, "{path}");
+        for path in ["a", "ab", "a/ü", "a-b/with space", "x".repeat(MAX_PATH_BYTES).as_str()] {
+            let block = pad_path(path);
+            assert_eq!(block.chars().count(), BLOCK_CHARS, "{path}");
             assert!(block.starts_with("./"), "an absolute path would leave the tree");
             let normal: PathBuf = Path::new(block.trim_end_matches('\0'))
                 .components()
@@ -500,20 +533,20 @@ mod tests {
 
     #[test]
     fn paths_that_borg_would_change_are_refused() {
-        for bad in ["a\rb", "a\nb", "a\0b", "x".repeat(LONGEST + 1).as_str()] {
-            assert!(plain(Path::new(bad)).is_err(), "{bad:?}");
+        for bad in ["a\rb", "a\nb", "a\0b", "x".repeat(MAX_PATH_BYTES + 1).as_str()] {
+            assert!(path_text(Path::new(bad)).is_err(), "{bad:?}");
         }
     }
 
     #[test]
     fn chunks_are_of_a_size_that_borg_takes() {
-        for (bytes, said) in [
+        for (bytes, expected) in [
             (8 << 10, "13,16,14,4095"),
             (64 << 10, "15,18,16,4095"),
             (1 << 20, "19,22,20,4095"),
             (64 << 20, "20,23,21,4095"),
         ] {
-            assert_eq!(chunker(Chunking::Fixed(bytes)), said);
+            assert_eq!(chunker_params(Chunking::Fixed(bytes)), expected);
         }
     }
 }

@@ -3,14 +3,14 @@
 //! "repaired" with zeroes.
 
 use super::{
-    archives::backup_of,
-    error_output::{NO_REPOSITORY, broken},
-    pipe::{Over, PipeSession, Reader},
+    archives::parse_backup_id,
+    error_output::{NO_REPOSITORY, pipe_error},
+    pipe::{CancelCheck, PipeSession, Reader},
     repo::Repo,
 };
 use crate::{
     pool::PoolLane,
-    rate_limiter::{PIECE, RateLimiter},
+    rate_limiter::{PIECE_BYTES, RateLimiter},
     record::{self, ListedFile, Record},
     source::cancelled,
 };
@@ -37,83 +37,83 @@ pub struct ArchiveContents {
     pub record: Record,
     /// In path order, without our own files.
     pub files: Vec<ListedFile>,
-    own: Vec<ListedFile>,
+    metadata_files: Vec<ListedFile>,
 }
 
 /// A conversation nobody stops before its end, other than by going away.
-pub fn to_its_end() -> (Over, DropFlag) {
-    let gone = Arc::new(AtomicBool::new(false));
-    let flag = gone.clone();
-    (Arc::new(move || flag.load(Ordering::Acquire)), DropFlag(gone))
+pub fn cancel_on_drop() -> (CancelCheck, CancelGuard) {
+    let dropped = Arc::new(AtomicBool::new(false));
+    let flag = dropped.clone();
+    (Arc::new(move || flag.load(Ordering::Acquire)), CancelGuard(dropped))
 }
 
 /// Says so when it is dropped.
-pub struct DropFlag(Arc<AtomicBool>);
+pub struct CancelGuard(Arc<AtomicBool>);
 
-impl Drop for DropFlag {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
-fn until_cancelled(progress: &Progress) -> (Over, DropFlag) {
-    let (gone, guard) = to_its_end();
+fn cancel_with_progress(progress: &Progress) -> (CancelCheck, CancelGuard) {
+    let (is_dropped, guard) = cancel_on_drop();
     let progress = progress.clone();
-    (Arc::new(move || progress.is_cancelled() || gone()), guard)
+    (Arc::new(move || progress.is_cancelled() || is_dropped()), guard)
 }
 
 /// Gives every file of the archive (or those that Borg's arguments `names` select) to `each`, in
 /// the archive's order.
-async fn export<T: Send + 'static>(
+async fn for_each_file<T: Send + 'static>(
     repo: &Repo,
     archive: &str,
     names: &[&str],
-    (lane, over): (PoolLane, Over),
+    (lane, is_cancelled): (PoolLane, CancelCheck),
     mut state: T,
-    each: impl Fn(&mut T, &Path, &mut dyn Read) -> Result<()> + Send + 'static,
+    visit: impl Fn(&mut T, &Path, &mut dyn Read) -> Result<()> + Send + 'static,
 ) -> Result<T> {
     // Uploads wait for this run, so it must not queue behind the reading of backups.
-    let lane = if repo.is_log && matches!(lane, PoolLane::Read | PoolLane::Quiet) {
-        PoolLane::Ask
+    let lane = if repo.is_wal && matches!(lane, PoolLane::Read | PoolLane::Background) {
+        PoolLane::Quick
     } else {
         lane
     };
-    let room = repo.room().await?;
-    let pipe = room.pipe("out")?;
+    let run_dir = repo.new_run_directory().await?;
+    let pipe = run_dir.pipe("out")?;
     let mut args = vec!["export-tar".to_owned(), repo.archive(archive), "../out".into()];
     args.extend(names.iter().map(|&name| name.to_owned()));
-    let pace = repo.pace.clone();
-    let work = move |line: &PipeSession| {
-        let inner = Reader::open(&pipe, line).map_err(broken)?;
-        let mut tar = tar::Archive::new(RateLimitedReader { inner, pace });
-        for file in tar.entries().map_err(broken)? {
-            let mut file = file.map_err(|e| torn(e, line))?;
+    let limiter = repo.limiter.clone();
+    let work = move |session: &PipeSession| {
+        let inner = Reader::open(&pipe, session).map_err(pipe_error)?;
+        let mut tar = tar::Archive::new(RateLimitedReader { inner, limiter });
+        for file in tar.entries().map_err(pipe_error)? {
+            let mut file = file.map_err(|e| stream_error(e, session))?;
             if !file.header().entry_type().is_file() {
                 continue;
             }
-            let path = file.path().map_err(|e| torn(e, line))?.into_owned();
-            let left = file.size();
-            each(&mut state, &path, &mut TarEntryReader { inner: &mut file, left })?;
+            let path = file.path().map_err(|e| stream_error(e, session))?.into_owned();
+            let remaining = file.size();
+            visit(&mut state, &path, &mut TarEntryReader { inner: &mut file, remaining })?;
         }
         // What fills up the last block: Borg must be able to write it.
-        io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(|e| torn(e, line))?;
+        io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(|e| stream_error(e, session))?;
         Ok(state)
     };
-    repo.beside(&room, args, (lane, over), work).await.map(|(state, _)| state)
+    repo.run_with_pipes(&run_dir, args, (lane, is_cancelled), work).await.map(|(state, _)| state)
 }
 
 /// Borg knows no limit for what it reads from a repository; what comes out of it is held to ours.
 struct RateLimitedReader {
     inner: Reader,
-    pace: Arc<RateLimiter>,
+    limiter: Arc<RateLimiter>,
 }
 
 impl Read for RateLimitedReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let most = buf.len().min(PIECE);
-        let read = self.inner.read(&mut buf[..most])?;
-        self.pace.pass_blocking(read);
-        self.pace.meter.received(read);
+        let limit = buf.len().min(PIECE_BYTES);
+        let read = self.inner.read(&mut buf[..limit])?;
+        self.limiter.acquire_blocking(read);
+        self.limiter.meter.count_received(read);
         Ok(read)
     }
 }
@@ -122,14 +122,14 @@ impl Read for RateLimitedReader {
 /// archive reader calls an end.
 struct TarEntryReader<'a> {
     inner: &'a mut dyn Read,
-    left: u64,
+    remaining: u64,
 }
 
 impl Read for TarEntryReader<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buf)?;
-        self.left -= (read as u64).min(self.left);
-        match read == 0 && self.left > 0 && !buf.is_empty() {
+        self.remaining -= (read as u64).min(self.remaining);
+        match read == 0 && self.remaining > 0 && !buf.is_empty() {
             true => Err(io::ErrorKind::BrokenPipe.into()),
             false => Ok(read),
         }
@@ -137,62 +137,63 @@ impl Read for TarEntryReader<'_> {
 }
 
 /// A stream that ends early is the echo of what Borg has to say, or of our own going away.
-fn torn(e: io::Error, line: &PipeSession) -> Error {
-    match line.is_over() {
+fn stream_error(e: io::Error, session: &PipeSession) -> Error {
+    match session.is_cancelled() {
         true => cancelled(),
-        false => broken(io::Error::new(io::ErrorKind::BrokenPipe, e)),
+        false => pipe_error(io::Error::new(io::ErrorKind::BrokenPipe, e)),
     }
 }
 
 fn read_error(e: io::Error) -> Error {
-    broken(io::Error::new(io::ErrorKind::BrokenPipe, e))
+    pipe_error(io::Error::new(io::ErrorKind::BrokenPipe, e))
 }
 
 pub async fn contents(repo: &Repo, snapshot: &str) -> Result<ArchiveContents> {
     // Each run of Borg costs a login and two starts of Python: that there is such an archive is not
     // asked before.
-    let missing = || Error::not_found("snapshot", snapshot);
-    let backup = backup_of(snapshot).ok_or_else(missing)?;
-    let names = [record::LIST, record::NAME];
-    let (over, _guard) = to_its_end();
-    let found = export(
+    let not_found = || Error::not_found("snapshot", snapshot);
+    let backup = parse_backup_id(snapshot).ok_or_else(not_found)?;
+    let names = [record::FILE_LIST, record::NAME];
+    let (is_cancelled, _guard) = cancel_on_drop();
+    let contents = for_each_file(
         repo,
         snapshot,
         &names,
-        (PoolLane::Ask, over),
+        (PoolLane::Quick, is_cancelled),
         HashMap::<PathBuf, Vec<u8>>::new(),
-        |found, path, file| {
+        |contents, path, file| {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(read_error)?;
-            found.insert(path.to_owned(), bytes);
+            contents.insert(path.to_owned(), bytes);
             Ok(())
         },
     )
     .await
     .map_err(|e| {
-        if e.kind == ErrorKind::NotFound && e.code != NO_REPOSITORY { missing() } else { e }
+        if e.kind == ErrorKind::NotFound && e.code != NO_REPOSITORY { not_found() } else { e }
     })?;
-    let part = |name: &str| {
-        let none = || {
+    let content_of = |name: &str| {
+        let missing = || {
             Error::integrity(format!(
                 "snapshot {snapshot} has no {name}: it was not made by Mainstay, or it is damaged"
             ))
         };
-        found.get(Path::new(name)).ok_or_else(none)
+        contents.get(Path::new(name)).ok_or_else(missing)
     };
-    let record = Record::from_json(part(record::NAME)?)?;
+    let record = Record::from_json(content_of(record::NAME)?)?;
     if record.label.backup != backup {
         return Err(Error::integrity(format!(
             "archive {snapshot} has the record of backup {}",
             record.label.backup
         )));
     }
-    let files = record::from_lines(part(record::LIST)?, snapshot)?;
-    let own = found.iter().map(|(path, bytes)| own(path, bytes, &record)).collect();
-    Ok(ArchiveContents { record, files, own })
+    let files = record::from_lines(content_of(record::FILE_LIST)?, snapshot)?;
+    let metadata_files =
+        contents.iter().map(|(path, bytes)| metadata_file(path, bytes, &record)).collect();
+    Ok(ArchiveContents { record, files, metadata_files })
 }
 
-fn own(path: &Path, bytes: &[u8], record: &Record) -> ListedFile {
+fn metadata_file(path: &Path, bytes: &[u8], record: &Record) -> ListedFile {
     let kind = SnapshotEntryKind::File { size: bytes.len() as u64 };
     let entry =
         SnapshotEntry { path: path.to_owned(), mode: 0o600, mtime: record.label.created_at, kind };
@@ -200,7 +201,10 @@ fn own(path: &Path, bytes: &[u8], record: &Record) -> ListedFile {
 }
 
 /// Reads a file to its end, into `to`; its size and hash.
-fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> Result<()>) -> Result<(u64, String)> {
+fn read_and_hash(
+    file: &mut dyn Read,
+    mut consume: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<(u64, String)> {
     let mut size = 0;
     let mut hash = Sha256::new();
     let mut block = vec![0; 256 << 10];
@@ -212,25 +216,25 @@ fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> Result<()>) -> Result
             Err(e) => return Err(read_error(e)),
         };
         hash.update(&block[..read]);
-        to(&block[..read])?;
+        consume(&block[..read])?;
         size += read as u64;
     }
 }
 
-fn size_of(listed: &ListedFile) -> u64 {
+fn file_size(listed: &ListedFile) -> u64 {
     if let SnapshotEntryKind::File { size } = listed.entry.kind { size } else { 0 }
 }
 
-fn differs(archive: &str, path: &Path, why: &str) -> Error {
-    Error::integrity(format!("{} in archive {archive} {why}", path.display()))
+fn mismatch_error(archive: &str, path: &Path, reason: &str) -> Error {
+    Error::integrity(format!("{} in archive {archive} {reason}", path.display()))
 }
 
-fn same(archive: &str, listed: &ListedFile, (size, sha256): (u64, String)) -> Result<()> {
+fn ensure_matches(archive: &str, listed: &ListedFile, (size, sha256): (u64, String)) -> Result<()> {
     match listed.entry.kind == (SnapshotEntryKind::File { size })
         && listed.sha256.as_ref() == Some(&sha256)
     {
         true => Ok(()),
-        false => Err(differs(
+        false => Err(mismatch_error(
             archive,
             &listed.entry.path,
             &format!("has changed: it now has {size} bytes with SHA-256 {sha256}"),
@@ -239,37 +243,40 @@ fn same(archive: &str, listed: &ListedFile, (size, sha256): (u64, String)) -> Re
 }
 
 /// Reads the whole archive and holds every file against `files`: how many, and how many bytes.
-pub async fn compare(
+pub async fn compare_files(
     repo: &Repo,
     archive: &str,
     files: Vec<ListedFile>,
     progress: &Progress,
-    on: (PoolLane, Over),
+    control: (PoolLane, CancelCheck),
 ) -> Result<(usize, u64)> {
-    let is_file = |l: &ListedFile| matches!(l.entry.kind, SnapshotEntryKind::File { .. });
-    let expected: HashMap<PathBuf, ListedFile> =
-        files.into_iter().filter(is_file).map(|l| (l.entry.path.clone(), l)).collect();
-    progress.set_total(expected.values().map(size_of).sum());
+    let is_file = |listed: &ListedFile| matches!(listed.entry.kind, SnapshotEntryKind::File { .. });
+    let expected: HashMap<PathBuf, ListedFile> = files
+        .into_iter()
+        .filter(is_file)
+        .map(|listed| (listed.entry.path.clone(), listed))
+        .collect();
+    progress.set_total(expected.values().map(file_size).sum());
     let name = archive.to_owned();
     let count = expected.len();
     let progress = progress.clone();
     let state = (expected, 0u64);
-    let (missing, bytes) =
-        export(repo, archive, &[], on, state, move |(expected, bytes), path, file| {
-            let listed = expected
-                .remove(path)
-                .ok_or_else(|| differs(&name, path, "was not in the backup, or is there twice"))?;
-            let got = drain(file, |block| {
+    let (unseen, bytes) =
+        for_each_file(repo, archive, &[], control, state, move |(expected, bytes), path, file| {
+            let listed = expected.remove(path).ok_or_else(|| {
+                mismatch_error(&name, path, "was not in the backup, or is there twice")
+            })?;
+            let actual = read_and_hash(file, |block| {
                 progress.add(block.len() as u64);
                 Ok(())
             })?;
-            *bytes += got.0;
-            same(&name, &listed, got)
+            *bytes += actual.0;
+            ensure_matches(&name, &listed, actual)
         })
         .await?;
-    match missing.keys().min() {
+    match unseen.keys().min() {
         None => Ok((count, bytes)),
-        Some(path) => Err(differs(archive, path, "is missing")),
+        Some(path) => Err(mismatch_error(archive, path, "is missing")),
     }
 }
 
@@ -282,70 +289,73 @@ pub async fn verify(
 ) -> Result<u64> {
     progress.start_phase("checking the structure");
     let contents = contents(repo, snapshot).await?;
-    let only = format!("--glob-archives={snapshot}");
+    let glob = format!("--glob-archives={snapshot}");
     // It needs room to write; there all data is read instead. It goes through the whole index, for
     // which uploads of WAL cannot wait.
-    if !repo.is_full() && !repo.is_log {
+    if !repo.is_full() && !repo.is_wal {
         repo.run(
-            &["check", "--archives-only", &only],
+            &["check", "--archives-only", &glob],
             std::slice::from_ref(&repo.url),
-            super::child::LONG,
+            super::process::LONG_TIMEOUT,
         )
         .await?;
     }
     if depth == ScrubDepth::Structure {
-        return Ok(contents.own.iter().map(size_of).sum());
+        return Ok(contents.metadata_files.iter().map(file_size).sum());
     }
     progress.start_phase("reading all data");
-    let files = contents.files.into_iter().chain(contents.own).collect();
-    let (over, _guard) = until_cancelled(progress);
-    compare(repo, snapshot, files, progress, (PoolLane::Quiet, over)).await.map(|(_, bytes)| bytes)
+    let files = contents.files.into_iter().chain(contents.metadata_files).collect();
+    let (is_cancelled, _guard) = cancel_with_progress(progress);
+    compare_files(repo, snapshot, files, progress, (PoolLane::Background, is_cancelled))
+        .await
+        .map(|(_, bytes)| bytes)
 }
 
 /// Hands entries to the sink in path order, though links lie at the archive's end.
-struct Writer {
+struct SinkWriter {
     archive: String,
-    rest: vec::IntoIter<ListedFile>,
+    entries: vec::IntoIter<ListedFile>,
     sink: Arc<dyn SnapshotSink>,
     progress: Progress,
 }
 
-impl Writer {
+impl SinkWriter {
     /// Everything up to the next file.
     fn next_file(&mut self) -> Result<Option<ListedFile>> {
-        for listed in self.rest.by_ref() {
+        for listed in self.entries.by_ref() {
             let entry = &listed.entry;
-            let named = |e| write_error(&entry.path, e);
+            let to_error = |e| write_error(&entry.path, e);
             match &entry.kind {
                 SnapshotEntryKind::File { .. } => return Ok(Some(listed)),
                 _ if !self.sink.wants(entry) => {}
-                SnapshotEntryKind::Dir => self.sink.create_dir(entry).map_err(named)?,
+                SnapshotEntryKind::Dir => self.sink.create_dir(entry).map_err(to_error)?,
                 SnapshotEntryKind::Symlink { target } => {
-                    self.sink.create_symlink(entry, target).map_err(named)?
+                    self.sink.create_symlink(entry, target).map_err(to_error)?
                 }
             }
         }
         Ok(None)
     }
 
-    fn file(&mut self, path: &Path, file: &mut dyn Read) -> Result<()> {
-        if [record::NAME, record::LIST].iter().any(|own| path == Path::new(own)) {
+    fn write_file(&mut self, path: &Path, file: &mut dyn Read) -> Result<()> {
+        if [record::NAME, record::FILE_LIST].iter().any(|name| path == Path::new(name)) {
             return Ok(());
         }
-        let listed = self.next_file()?.filter(|l| l.entry.path == path);
-        let listed = listed
-            .ok_or_else(|| differs(&self.archive, path, "is not where the list of files says"))?;
+        let listed = self.next_file()?.filter(|listed| listed.entry.path == path);
+        let listed = listed.ok_or_else(|| {
+            mismatch_error(&self.archive, path, "is not where the list of files says")
+        })?;
         if !self.sink.wants(&listed.entry) {
             return Ok(());
         }
-        let mut out: Box<dyn FileSink> =
+        let mut target: Box<dyn FileSink> =
             self.sink.create_file(&listed.entry).map_err(|e| write_error(path, e))?;
-        let got = drain(file, |block| {
+        let actual = read_and_hash(file, |block| {
             self.progress.add(block.len() as u64);
-            out.write(block).map_err(|e| write_error(path, e))
+            target.write(block).map_err(|e| write_error(path, e))
         })?;
-        same(&self.archive, &listed, got)?;
-        out.finish().map_err(|e| write_error(path, e))
+        ensure_matches(&self.archive, &listed, actual)?;
+        target.finish().map_err(|e| write_error(path, e))
     }
 }
 
@@ -357,19 +367,22 @@ fn write_error(path: &Path, e: io::Error) -> Error {
 /// keep Borg from reading them.
 fn exclude_unwanted(files: &mut Vec<ListedFile>, sink: &dyn SnapshotSink) -> Vec<String> {
     // These many arguments of this length fit into a command line.
-    const MOST: usize = 5000;
-    const LONGEST: usize = 100;
+    const MAX_EXCLUDES: usize = 5000;
+    const MAX_PATH_BYTES: usize = 100;
     let is_plain = |path: &Path| {
-        path.to_str()
-            .is_some_and(|path| path.len() <= LONGEST && path.bytes().all(|b| b.is_ascii_graphic()))
+        path.to_str().is_some_and(|path| {
+            path.len() <= MAX_PATH_BYTES && path.bytes().all(|b| b.is_ascii_graphic())
+        })
     };
     let mut unwanted: Vec<&ListedFile> = files
         .iter()
-        .filter(|l| size_of(l) > 0 && is_plain(&l.entry.path) && !sink.wants(&l.entry))
+        .filter(|listed| {
+            file_size(listed) > 0 && is_plain(&listed.entry.path) && !sink.wants(&listed.entry)
+        })
         .collect();
-    unwanted.sort_by_key(|listed| Reverse(size_of(listed)));
+    unwanted.sort_by_key(|listed| Reverse(file_size(listed)));
     let excluded: HashSet<PathBuf> =
-        unwanted.iter().take(MOST).map(|listed| listed.entry.path.clone()).collect();
+        unwanted.iter().take(MAX_EXCLUDES).map(|listed| listed.entry.path.clone()).collect();
     files.retain(|listed| !excluded.contains(&listed.entry.path));
     excluded.iter().map(|path| format!("--exclude=pf:{}", path.display())).collect()
 }
@@ -388,24 +401,24 @@ pub async fn get(
     let excludes: Vec<&str> = excludes.iter().map(String::as_str).collect();
     progress.start_phase("restoring");
     progress.set_total(record.data_bytes);
-    let (over, _guard) = until_cancelled(progress);
-    let writer = Writer {
+    let (is_cancelled, _guard) = cancel_with_progress(progress);
+    let writer = SinkWriter {
         archive: snapshot.into(),
-        rest: files.into_iter(),
+        entries: files.into_iter(),
         sink,
         progress: progress.clone(),
     };
-    let mut writer = export(
+    let mut writer = for_each_file(
         repo,
         snapshot,
         &excludes,
-        (PoolLane::reading(progress), over),
+        (PoolLane::for_reading(progress), is_cancelled),
         writer,
-        Writer::file,
+        SinkWriter::write_file,
     )
     .await?;
     match writer.next_file()? {
         None => Ok(()),
-        Some(listed) => Err(differs(snapshot, &listed.entry.path, "is missing")),
+        Some(listed) => Err(mismatch_error(snapshot, &listed.entry.path, "is missing")),
     }
 }

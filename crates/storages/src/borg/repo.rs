@@ -2,10 +2,13 @@
 
 use super::{
     address::Address,
-    child::{Borg, Call, Input, LOCK_TIMEOUT, LONG, QUICK, reads, words},
     connections::RunKind,
     error_output,
-    pipe::{Over, PipeSession},
+    pipe::{CancelCheck, PipeSession},
+    process::{
+        Borg, Input, Invocation, LOCK_TIMEOUT, LONG_TIMEOUT, SHORT_TIMEOUT, is_read_only_verb,
+        join_args,
+    },
     run_directory::RunDirectory,
 };
 use crate::{
@@ -26,24 +29,24 @@ use std::{
 };
 use tokio::sync::{OnceCell, RwLock};
 
-const SETTLE: Duration = Duration::from_secs(5);
-const TICK: Duration = Duration::from_millis(100);
+const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What all users of one repository in this process share. Borg's own lock keeps other processes
 /// away; this one keeps our own from waiting on it.
 #[derive(Default)]
 pub struct BorgRepoState {
-    pub gate: Arc<RwLock<()>>,
+    pub run_lock: Arc<RwLock<()>>,
     /// Ways in that were found to open it.
-    pub opened: Mutex<HashMap<[u8; 32], CachedPassphrase>>,
+    pub passphrases: Mutex<HashMap<[u8; 32], CachedPassphrase>>,
     pub append_only: OnceCell<bool>,
     /// There was no room when something was last written.
-    pub full: AtomicBool,
+    pub is_full: AtomicBool,
     /// The site of the repository with the WAL archive, which uses `parts` in place of `gate`.
-    pub log: OnceLock<Arc<BorgRepoState>>,
-    pub parts: Arc<tokio::sync::Mutex<LogState>>,
+    pub wal: OnceLock<Arc<BorgRepoState>>,
+    pub wal_state: Arc<tokio::sync::Mutex<WalState>>,
     /// Parts of the WAL archive that earlier versions stored beside the backups.
-    pub old_parts: Mutex<HashSet<String>>,
+    pub old_wal_parts: Mutex<HashSet<String>>,
 }
 
 /// A key that opened a repository, and the passphrase that it leads to.
@@ -56,16 +59,17 @@ impl BorgRepoState {
     /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL
     /// archive would wait for that.
     pub fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
-        let opened = self.opened.lock();
-        let by_key =
-            || opened.values().find(|opened| opened.key == *key && self.gate.try_write().is_err());
-        opened.get(handle).or_else(by_key).map(|opened| opened.passphrase.clone())
+        let cached = self.passphrases.lock();
+        let by_key = || {
+            cached.values().find(|cached| cached.key == *key && self.run_lock.try_write().is_err())
+        };
+        cached.get(handle).or_else(by_key).map(|cached| cached.passphrase.clone())
     }
 }
 
 /// Whoever holds it may run Borg on the repository with the WAL archive.
 #[derive(Default)]
-pub struct LogState {
+pub struct WalState {
     /// The names of all archives, oldest first. Unknown after a change that did not succeed.
     pub names: Option<Vec<String>>,
     pub deletions: usize,
@@ -78,7 +82,7 @@ pub struct LogState {
 pub struct Repo {
     pub borg: Arc<Borg>,
     pub pool: Pool,
-    pub site: Arc<BorgRepoState>,
+    pub state: Arc<BorgRepoState>,
     pub address: Arc<Address>,
     pub cluster: ClusterId,
     /// As Borg is told it.
@@ -86,10 +90,10 @@ pub struct Repo {
     pub passphrase: Secret,
     pub login: Option<Secret>,
     pub chunking: Chunking,
-    pub pace: Arc<RateLimiter>,
+    pub limiter: Arc<RateLimiter>,
     /// How many runs at once have the bandwidth together.
-    pub shares: u32,
-    pub is_log: bool,
+    pub parallel_runs: u32,
+    pub is_wal: bool,
 }
 
 impl Repo {
@@ -101,28 +105,33 @@ impl Repo {
         self.run(
             &["init", "--make-parent-dirs", "--encryption=repokey-blake2"],
             std::slice::from_ref(&self.url),
-            QUICK,
+            SHORT_TIMEOUT,
         )
         .await
         .map(|_| ())
     }
 
     pub fn is_full(&self) -> bool {
-        self.site.full.load(Ordering::Relaxed)
+        self.state.is_full.load(Ordering::Relaxed)
     }
 
-    pub async fn room(&self) -> Result<Arc<RunDirectory>> {
-        self.borg.room(&self.pool, &self.address, self.login.clone()).await
+    pub async fn new_run_directory(&self) -> Result<Arc<RunDirectory>> {
+        self.borg.new_run_directory(&self.pool, &self.address, self.login.clone()).await
     }
 
-    pub fn call(&self, room: &Arc<RunDirectory>, mut args: Vec<String>, timeout: Duration) -> Call {
+    pub fn invocation(
+        &self,
+        run_dir: &Arc<RunDirectory>,
+        mut args: Vec<String>,
+        timeout: Duration,
+    ) -> Invocation {
         if (self.is_full() || self.borg.bypasses_lock(&self.address, &self.url))
-            && args.first().is_some_and(|verb| reads(verb))
+            && args.first().is_some_and(|verb| is_read_only_verb(verb))
         {
             args.insert(1, "--bypass-lock".into());
         }
-        Call {
-            room: room.clone(),
+        Invocation {
+            run_dir: run_dir.clone(),
             args,
             input: Input::Passphrase(self.passphrase.clone()),
             timeout,
@@ -133,22 +142,22 @@ impl Repo {
     /// Runs Borg to a good end.
     pub async fn run(
         &self,
-        head: &[&str],
-        tail: &[String],
+        options: &[&str],
+        operands: &[String],
         timeout: Duration,
     ) -> Result<ToolOutput> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
-            match self.run_once(head, tail, timeout).await {
-                Err(e) if e.code == error_output::LOCKED && begun.elapsed() < LOCK_TIMEOUT => {}
+            match self.run_once(options, operands, timeout).await {
+                Err(e) if e.code == error_output::LOCKED && start.elapsed() < LOCK_TIMEOUT => {}
                 Err(e)
                     if e.kind == ErrorKind::NoSpace
-                        && reads(head[0])
-                        && !self.site.full.swap(true, Ordering::Relaxed) => {}
-                done => {
-                    let wrote = done.is_ok() && !reads(head[0]);
-                    self.site.full.fetch_and(!wrote, Ordering::Relaxed);
-                    return done;
+                        && is_read_only_verb(options[0])
+                        && !self.state.is_full.swap(true, Ordering::Relaxed) => {}
+                result => {
+                    let has_written = result.is_ok() && !is_read_only_verb(options[0]);
+                    self.state.is_full.fetch_and(!has_written, Ordering::Relaxed);
+                    return result;
                 }
             }
         }
@@ -156,107 +165,115 @@ impl Repo {
 
     async fn run_once(
         &self,
-        head: &[&str],
-        tail: &[String],
+        options: &[&str],
+        operands: &[String],
         timeout: Duration,
     ) -> Result<ToolOutput> {
-        let room = self.room().await?;
-        let out = self.borg.exec(self.call(&room, words(head, tail), timeout)).await?;
-        let outcome = error_output::judge(head[0], &self.url, &out);
+        let run_dir = self.new_run_directory().await?;
+        let output = self
+            .borg
+            .exec(self.invocation(&run_dir, join_args(options, operands), timeout))
+            .await?;
+        let outcome = error_output::check_exit(options[0], &self.url, &output);
         // Writers hold the gate, so no other run of this process has the lock.
-        self.plain().clear_old_lock(head[0], &outcome).await?;
-        outcome.map(|()| out)
+        self.without_passphrase().clear_old_lock(options[0], &outcome).await?;
+        outcome.map(|()| output)
     }
 
     /// Runs Borg while `work`, on a thread, talks with it through pipes of `room`; both must come
     /// to a good end. When either fails the other is ended.
-    pub async fn beside<T: Send + 'static>(
+    pub async fn run_with_pipes<T: Send + 'static>(
         &self,
-        room: &Arc<RunDirectory>,
+        run_dir: &Arc<RunDirectory>,
         args: Vec<String>,
-        (lane, over): (PoolLane, Over),
+        (lane, is_cancelled): (PoolLane, CancelCheck),
         work: impl FnOnce(&PipeSession) -> Result<T> + Send + 'static,
     ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
         // A source can be read only once, so a run that can be repeated meets the lock first.
-        if !reads(&verb) && self.borg.takeovers.is_pending(&self.address, &self.url) {
-            self.run(&["with-lock"], &[self.url.clone(), "true".into()], QUICK).await?;
+        if !is_read_only_verb(&verb) && self.borg.takeovers.is_pending(&self.address, &self.url) {
+            self.run(&["with-lock"], &[self.url.clone(), "true".into()], SHORT_TIMEOUT).await?;
         }
-        let line = PipeSession::new(over);
+        let session = PipeSession::new(is_cancelled);
         let kind = match lane {
-            PoolLane::Write if !self.is_log => RunKind::LongWrite,
-            PoolLane::Read | PoolLane::Quiet => RunKind::LongRead,
+            PoolLane::Write if !self.is_wal => RunKind::LongWrite,
+            PoolLane::Read | PoolLane::Background => RunKind::LongRead,
             _ => RunKind::Short,
         };
-        let given_up = async {
-            while !line.is_over() {
-                tokio::time::sleep(TICK).await;
+        let cancellation = async {
+            while !session.is_cancelled() {
+                tokio::time::sleep(CANCEL_CHECK_INTERVAL).await;
             }
         };
         // Before the worker takes its place in the pool, which a run with a connection may need.
         let connection = tokio::select! {
             biased;
-            connection = self.borg.connect(room, kind) => connection?,
-            () = given_up => return Err(cancelled()),
+            connection = self.borg.connect(run_dir, kind) => connection?,
+            () = cancellation => return Err(cancelled()),
         };
-        let talking = line.clone();
-        let worker = self.pool.run(lane, move |_| work(&talking));
-        let call = Call { background: lane.is_last(), ..self.call(room, args, LONG) };
-        let child = self.borg.exec_on(connection, call);
+        let worker_session = session.clone();
+        let worker = self.pool.run(lane, move |_| work(&worker_session));
+        let invocation = Invocation {
+            background: lane.is_background(),
+            ..self.invocation(run_dir, args, LONG_TIMEOUT)
+        };
+        let child = self.borg.exec_on(connection, invocation);
         tokio::pin!(worker, child);
-        let mut worked = None;
-        let mut ran = None;
-        let mut tick = tokio::time::interval(TICK);
-        while worked.is_none() || ran.is_none() {
+        let mut worker_result = None;
+        let mut borg_result = None;
+        let mut tick = tokio::time::interval(CANCEL_CHECK_INTERVAL);
+        while worker_result.is_none() || borg_result.is_none() {
             tokio::select! {
                 biased;
-                said = &mut worker, if worked.is_none() => {
-                    let failed = said.as_ref().is_err_and(|e| !error_output::is_broken_pipe(e));
-                    worked = Some(said);
-                    if failed {
+                result = &mut worker, if worker_result.is_none() => {
+                    let has_failed = result.as_ref().is_err_and(|e| !error_output::is_broken_pipe(e));
+                    worker_result = Some(result);
+                    if has_failed {
                         break;
                     }
                 }
-                out = &mut child, if ran.is_none() => {
-                    line.end();
-                    let good = out.as_ref().is_ok_and(|out| out.status == 0);
-                    ran = Some(out);
-                    if !good {
+                output = &mut child, if borg_result.is_none() => {
+                    session.end();
+                    let succeeded = output.as_ref().is_ok_and(|output| output.status == 0);
+                    borg_result = Some(output);
+                    if !succeeded {
                         break;
                     }
                 }
-                _ = tick.tick() => if line.is_over() {
+                _ = tick.tick() => if session.is_cancelled() {
                     break;
                 }
             }
         }
-        line.end();
-        if worked.is_none() {
+        session.end();
+        if worker_result.is_none() {
             // It hears of the end by its pipes. A source that hangs is left behind.
-            worked = tokio::time::timeout(SETTLE, &mut worker).await.ok();
+            worker_result = tokio::time::timeout(WORKER_EXIT_TIMEOUT, &mut worker).await.ok();
         }
-        verdict(&verb, &self.url, worked, ran)
+        combine_results(&verb, &self.url, worker_result, borg_result)
     }
 }
 
 /// The first cause: our side's own error, then what Borg says, then that the two lost each other.
-fn verdict<T>(
+fn combine_results<T>(
     verb: &str,
     url: &str,
-    worked: Option<Result<T>>,
-    ran: Option<Result<ToolOutput>>,
+    worker_result: Option<Result<T>>,
+    borg_result: Option<Result<ToolOutput>>,
 ) -> Result<(T, ToolOutput)> {
-    match worked {
+    match worker_result {
         Some(Err(e)) if !error_output::is_broken_pipe(&e) => return Err(e),
         _ => {}
     }
-    match (worked, ran) {
+    match (worker_result, borg_result) {
         (_, Some(Err(e))) => Err(e),
-        (Some(worked), Some(Ok(out))) => {
-            error_output::judge(verb, url, &out)?;
-            Ok((worked?, out))
+        (Some(worker_result), Some(Ok(output))) => {
+            error_output::check_exit(verb, url, &output)?;
+            Ok((worker_result?, output))
         }
-        (None, Some(Ok(out))) => error_output::judge(verb, url, &out).and(Err(cancelled())),
+        (None, Some(Ok(output))) => {
+            error_output::check_exit(verb, url, &output).and(Err(cancelled()))
+        }
         (_, None) => Err(cancelled()),
     }
 }

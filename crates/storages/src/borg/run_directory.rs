@@ -14,52 +14,54 @@ use std::{
 pub struct RunDirectory {
     path: PathBuf,
     /// How ssh gets to the repository, where it is needed.
-    pub login: Option<Vec<String>>,
+    pub ssh_args: Option<Vec<String>>,
 }
 
-pub fn private_dir(path: &Path) -> Result<()> {
+pub fn create_private_dir(path: &Path) -> Result<()> {
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(|e| trouble("making", path, &e))
+        .map_err(|e| run_dir_error("making", path, &e))
 }
 
-pub fn trouble(doing: &str, path: &Path, e: &io::Error) -> Error {
-    Error::failed(ErrorCode::BorgRoom, format!("{doing} {}: {e}", path.display()))
+pub fn run_dir_error(action: &str, path: &Path, e: &io::Error) -> Error {
+    Error::failed(ErrorCode::BorgRoom, format!("{action} {}: {e}", path.display()))
 }
 
 impl RunDirectory {
     /// In `runs`, with what is needed to log in there.
     pub fn open(
-        runs: &Path,
+        runs_dir: &Path,
         address: &Address,
         host_key: &str,
         login: Option<&Secret>,
     ) -> Result<RunDirectory> {
-        let room = RunDirectory {
-            path: runs.join(format!("{:016x}", rand::random::<u64>())),
-            login: address.login(),
+        let run_dir = RunDirectory {
+            path: runs_dir.join(format!("{:016x}", rand::random::<u64>())),
+            ssh_args: address.ssh_args(),
         };
-        private_dir(&room.tree())?;
-        if let Some(known) = address.known_host(host_key) {
+        create_private_dir(&run_dir.tree())?;
+        if let Some(known_hosts) = address.known_hosts_line(host_key) {
             let key = login.ok_or_else(|| {
                 Error::invalid(
                     "ssh_key",
                     "a repository over SSH needs a private key; set one with --ssh-key-file",
                 )
             })?;
-            room.write("known_hosts", known.as_bytes())?;
+            run_dir.write("known_hosts", known_hosts.as_bytes())?;
             // ssh refuses a key file whose last line is not ended.
-            room.write("key", format!("{}\n", key.reveal().trim()).as_bytes())?;
+            run_dir.write("key", format!("{}\n", key.reveal().trim()).as_bytes())?;
         }
-        Ok(room)
+        Ok(run_dir)
     }
 
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
         let path = self.path.join(name);
-        let open = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        open.and_then(|mut file| file.write_all(content)).map_err(|e| trouble("writing", &path, &e))
+        let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        opened
+            .and_then(|mut file| file.write_all(content))
+            .map_err(|e| run_dir_error("writing", &path, &e))
     }
 
     /// Where Borg runs, and its pipes are one level above: `../paths`.
@@ -70,12 +72,12 @@ impl RunDirectory {
     /// What Borg left under a name, `../name` to it.
     pub fn read(&self, name: &str) -> Result<String> {
         let path = self.path.join(name);
-        fs::read_to_string(&path).map_err(|e| trouble("reading", &path, &e))
+        fs::read_to_string(&path).map_err(|e| run_dir_error("reading", &path, &e))
     }
 
     pub fn pipe(&self, name: &str) -> Result<PathBuf> {
         let path = self.path.join(name);
-        pipe::make(&path, 0o600).map_err(|e| trouble("making", &path, &e))?;
+        pipe::create(&path, 0o600).map_err(|e| run_dir_error("making", &path, &e))?;
         Ok(path)
     }
 }

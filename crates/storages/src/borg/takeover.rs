@@ -33,7 +33,7 @@ pub struct Takeovers {
 struct Takeover {
     at: Time,
     /// The address of the repository with the claims.
-    claims: String,
+    claims_url: String,
     is_claimed: bool,
     /// By the address of the repository.
     locks: HashMap<String, LockState>,
@@ -41,7 +41,7 @@ struct Takeover {
 
 #[derive(Clone, Copy, PartialEq)]
 enum LockState {
-    Met {
+    Seen {
         first: Instant,
         last: Instant,
     },
@@ -62,12 +62,17 @@ impl Takeovers {
     }
 
     /// This Mainstay took over `at` that time. `is_claimed` if the storage has its claim.
-    pub fn note(&self, address: &Address, claims: &str, at: Time, is_claimed: bool) {
-        let new = || Takeover { at, claims: claims.to_owned(), is_claimed, locks: HashMap::new() };
+    pub fn record(&self, address: &Address, claims_url: &str, at: Time, is_claimed: bool) {
+        let new_takeover = || Takeover {
+            at,
+            claims_url: claims_url.to_owned(),
+            is_claimed,
+            locks: HashMap::new(),
+        };
         let mut storages = self.storages.lock();
-        let takeover = storages.entry(address.url("")).or_insert_with(new);
+        let takeover = storages.entry(address.url("")).or_insert_with(new_takeover);
         if takeover.at != at {
-            *takeover = new();
+            *takeover = new_takeover();
         }
         takeover.is_claimed |= is_claimed;
     }
@@ -77,27 +82,27 @@ impl Takeovers {
         self.storages.lock().get(&address.url("")).is_some_and(|takeover| takeover.is_pending(url))
     }
 
-    pub fn note_cleared(&self, address: &Address, url: &str) {
+    pub fn record_cleared(&self, address: &Address, url: &str) {
         if let Some(takeover) = self.storages.lock().get_mut(&address.url("")) {
             takeover.locks.insert(url.to_owned(), LockState::Cleared);
         }
     }
 
     /// Notes that a write has met a lock, and returns whether to break it.
-    pub fn note_locked(&self, address: &Address, url: &str, now: Instant) -> bool {
+    pub fn record_locked(&self, address: &Address, url: &str, now: Instant) -> bool {
         let mut storages = self.storages.lock();
         let Some(takeover) = storages.get_mut(&address.url("")) else { return false };
         // The lock of the claims keeps the claim itself out. A run there takes only seconds.
-        let has_claims = url == takeover.claims;
+        let has_claims = url == takeover.claims_url;
         let is_fenced = takeover.is_claimed || has_claims;
         if !is_fenced || !takeover.is_pending(url) {
             return false;
         }
         let first = match takeover.locks.get(url) {
-            Some(&LockState::Met { first, last }) if now.duration_since(last) < MAX_GAP => first,
+            Some(&LockState::Seen { first, last }) if now.duration_since(last) < MAX_GAP => first,
             _ => now,
         };
-        takeover.locks.insert(url.to_owned(), LockState::Met { first, last: now });
+        takeover.locks.insert(url.to_owned(), LockState::Seen { first, last: now });
         now.duration_since(first) >= if has_claims { self.grace / 6 } else { self.grace }
     }
 }
@@ -116,35 +121,35 @@ mod tests {
     fn taken_over(days_ago: i64, is_claimed: bool) -> Takeovers {
         let takeovers = Takeovers::new(GRACE);
         let at = Time::from(jiff::Timestamp::now()).plus_days(-days_ago);
-        takeovers.note(&address(), CLAIMS, at, is_claimed);
+        takeovers.record(&address(), CLAIMS, at, is_claimed);
         takeovers
     }
 
     /// Whether a lock is broken when it is met again `after` that time.
-    fn breaks(takeovers: &Takeovers, url: &str, after: Duration) -> bool {
+    fn is_broken_after(takeovers: &Takeovers, url: &str, after: Duration) -> bool {
         let start = Instant::now();
-        assert!(!takeovers.note_locked(&address(), url, start));
-        takeovers.note_locked(&address(), url, start + after)
+        assert!(!takeovers.record_locked(&address(), url, start));
+        takeovers.record_locked(&address(), url, start + after)
     }
 
     #[test]
     fn only_a_lock_that_outlasts_the_claim_is_broken() {
-        assert!(breaks(&taken_over(0, true), URL, GRACE));
-        assert!(!breaks(&taken_over(0, true), URL, GRACE / 2));
-        assert!(!breaks(&taken_over(0, true), URL, MAX_GAP));
-        assert!(!breaks(&taken_over(0, false), URL, GRACE));
-        assert!(breaks(&taken_over(0, false), CLAIMS, GRACE));
-        assert!(!breaks(&taken_over(2, true), URL, GRACE));
-        assert!(!breaks(&Takeovers::new(GRACE), URL, GRACE));
+        assert!(is_broken_after(&taken_over(0, true), URL, GRACE));
+        assert!(!is_broken_after(&taken_over(0, true), URL, GRACE / 2));
+        assert!(!is_broken_after(&taken_over(0, true), URL, MAX_GAP));
+        assert!(!is_broken_after(&taken_over(0, false), URL, GRACE));
+        assert!(is_broken_after(&taken_over(0, false), CLAIMS, GRACE));
+        assert!(!is_broken_after(&taken_over(2, true), URL, GRACE));
+        assert!(!is_broken_after(&Takeovers::new(GRACE), URL, GRACE));
     }
 
     #[test]
     fn a_lock_after_the_first_write_is_respected() {
         let takeovers = taken_over(0, true);
         assert!(takeovers.is_pending(&address(), URL));
-        takeovers.note_cleared(&address(), URL);
+        takeovers.record_cleared(&address(), URL);
         assert!(!takeovers.is_pending(&address(), URL));
-        assert!(!breaks(&takeovers, URL, GRACE));
-        assert!(breaks(&takeovers, "/srv/p/c.log", GRACE));
+        assert!(!is_broken_after(&takeovers, URL, GRACE));
+        assert!(is_broken_after(&takeovers, "/srv/p/c.log", GRACE));
     }
 }

@@ -3,9 +3,9 @@
 
 use super::{
     address::Address,
-    archives::{BorgArchive, LIST, all_of},
-    child::{Borg, Call, Input, LOCK_TIMEOUT, QUICK, reads, words},
+    archives::{BorgArchive, LIST_ARGS, parse_archives},
     error_output,
+    process::{Borg, Input, Invocation, LOCK_TIMEOUT, SHORT_TIMEOUT, is_read_only_verb, join_args},
 };
 use crate::pool::Pool;
 use mainstay_drivers::runtime::ToolOutput;
@@ -28,12 +28,17 @@ fn is_locked(outcome: &Result<()>) -> bool {
 
 impl UnencryptedRepo {
     /// Runs the command, and retries while another process uses the repository.
-    pub async fn run(&self, head: &[&str], tail: &[String], stdin: &str) -> Result<ToolOutput> {
-        let begun = Instant::now();
+    pub async fn run(
+        &self,
+        options: &[&str],
+        operands: &[String],
+        stdin: &str,
+    ) -> Result<ToolOutput> {
+        let start = Instant::now();
         loop {
-            match self.run_once(head, tail, stdin).await {
-                Err(e) if e.code == error_output::LOCKED && begun.elapsed() < LOCK_TIMEOUT => {}
-                done => return done,
+            match self.run_once(options, operands, stdin).await {
+                Err(e) if e.code == error_output::LOCKED && start.elapsed() < LOCK_TIMEOUT => {}
+                result => return result,
             }
         }
     }
@@ -42,66 +47,67 @@ impl UnencryptedRepo {
     /// lost machine may have locked them.
     pub async fn run_once(
         &self,
-        head: &[&str],
-        tail: &[String],
+        options: &[&str],
+        operands: &[String],
         stdin: &str,
     ) -> Result<ToolOutput> {
-        let turn = self.borg.turn(&self.url);
-        let _alone = turn.lock().await;
-        let verb = head[0];
-        if !reads(verb) || !self.borg.bypasses_lock(&self.address, &self.url) {
-            let out = self.exec(head, tail, stdin).await?;
-            let outcome = error_output::judge(verb, &self.url, &out);
+        let mutex = self.borg.repository_mutex(&self.url);
+        let _guard = mutex.lock().await;
+        let verb = options[0];
+        if !is_read_only_verb(verb) || !self.borg.bypasses_lock(&self.address, &self.url) {
+            let output = self.exec(options, operands, stdin).await?;
+            let outcome = error_output::check_exit(verb, &self.url, &output);
             self.clear_old_lock(verb, &outcome).await?;
-            if !reads(verb) || !is_locked(&outcome) {
-                return outcome.map(|()| out);
+            if !is_read_only_verb(verb) || !is_locked(&outcome) {
+                return outcome.map(|()| output);
             }
         }
-        let head = [head, &["--bypass-lock"][..]].concat();
-        let out = self.exec(&head, tail, stdin).await?;
-        error_output::judge(verb, &self.url, &out).map(|()| out)
+        let options = [options, &["--bypass-lock"][..]].concat();
+        let output = self.exec(&options, operands, stdin).await?;
+        error_output::check_exit(verb, &self.url, &output).map(|()| output)
     }
 
     /// After a run with this outcome, breaks the lock of a replaced Mainstay if that is due. It
     /// needs no passphrase, so it serves any repository. No run of this process may have the lock.
     pub async fn clear_old_lock(&self, verb: &str, outcome: &Result<()>) -> Result<()> {
-        if reads(verb) {
+        if is_read_only_verb(verb) {
             return Ok(());
         }
         let takeovers = &self.borg.takeovers;
-        if is_locked(outcome) && takeovers.note_locked(&self.address, &self.url, Instant::now()) {
-            let out = self.exec(&["break-lock"], std::slice::from_ref(&self.url), "").await?;
-            error_output::judge("break-lock", &self.url, &out)?;
+        if is_locked(outcome) && takeovers.record_locked(&self.address, &self.url, Instant::now()) {
+            let output = self.exec(&["break-lock"], std::slice::from_ref(&self.url), "").await?;
+            error_output::check_exit("break-lock", &self.url, &output)?;
             tracing::warn!("the lock that the replaced Mainstay left on {} was broken", self.url);
         } else if outcome.is_err() {
             return Ok(());
         }
-        takeovers.note_cleared(&self.address, &self.url);
+        takeovers.record_cleared(&self.address, &self.url);
         Ok(())
     }
 
-    async fn exec(&self, head: &[&str], tail: &[String], stdin: &str) -> Result<ToolOutput> {
-        let room = self.borg.room(&self.pool, &self.address, self.login.clone()).await?;
-        let call = Call {
-            room,
-            args: words(head, tail),
+    async fn exec(&self, options: &[&str], operands: &[String], stdin: &str) -> Result<ToolOutput> {
+        let run_dir =
+            self.borg.new_run_directory(&self.pool, &self.address, self.login.clone()).await?;
+        let invocation = Invocation {
+            run_dir,
+            args: join_args(options, operands),
             input: Input::Bytes(stdin.into()),
-            timeout: QUICK,
+            timeout: SHORT_TIMEOUT,
             background: false,
         };
-        self.borg.exec(call).await
+        self.borg.exec(invocation).await
     }
 
     /// One that is there is done.
-    pub async fn make(&self) -> Result<()> {
-        let made = self
+    pub async fn create(&self) -> Result<()> {
+        let created = self
             .run(
                 &["init", "--make-parent-dirs", "--encryption=none"],
                 std::slice::from_ref(&self.url),
                 "",
             )
             .await;
-        match made {
+        match created {
             Err(e)
                 if e.internal_detail
                     .as_deref()
@@ -109,12 +115,12 @@ impl UnencryptedRepo {
             {
                 Ok(())
             }
-            done => done.map(drop),
+            result => result.map(drop),
         }
     }
 
     pub async fn archives(&self) -> Result<Vec<BorgArchive>> {
-        all_of(&self.run(&LIST, std::slice::from_ref(&self.url), "").await?)
+        parse_archives(&self.run(&LIST_ARGS, std::slice::from_ref(&self.url), "").await?)
     }
 
     pub fn archive(&self, name: &str) -> String {

@@ -6,15 +6,15 @@
 //! stored parts beside the backups.
 
 use super::{
-    archives::{self, LIST, PART, PENDING, all_of},
-    child::{LONG, QUICK},
+    archives::{self, LIST_ARGS, PENDING_PREFIX, WAL_PREFIX, parse_archives},
     error_output::{self, NO_REPOSITORY},
     labels::Labels,
+    maintenance,
+    process::{LONG_TIMEOUT, SHORT_TIMEOUT},
     put, read,
-    repo::{LogState, Repo},
-    upkeep,
+    repo::{Repo, WalState},
 };
-use crate::{pool::PoolLane, rate_limiter::PIECE};
+use crate::{pool::PoolLane, rate_limiter::PIECE_BYTES};
 use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
@@ -26,40 +26,40 @@ use tokio::sync::Mutex;
 
 pub const SUFFIX: &str = ".log";
 /// Each upload stores the last chunk again, and each chunk is an entry in the index.
-const CHUNKS: Chunking = Chunking::Fixed(256 << 10);
+const CHUNKING: Chunking = Chunking::Fixed(256 << 10);
 /// The largest of these chunks is as large as the smallest of the usual ones.
-const OTHER_CHUNKS: Chunking = Chunking::Fixed(32 << 10);
+const ALTERNATIVE_CHUNKING: Chunking = Chunking::Fixed(32 << 10);
 /// Each change adds two files to the repository, and only a compaction removes them.
 const DELETIONS_PER_COMPACTION: usize = 30;
-const DELETIONS_AT_ONCE: usize = 50;
+const DELETION_BATCH: usize = 50;
 /// The traffic of a part up to this size is charged to the bandwidth afterwards, as most of its
 /// bytes are never sent.
-const UNPACED_BYTES: u64 = 128 << 20;
+const MAX_UNTHROTTLED_BYTES: u64 = 128 << 20;
 
-pub struct Log {
+pub struct WalArchive {
     pub repo: Repo,
-    state: Arc<Mutex<LogState>>,
+    state: Arc<Mutex<WalState>>,
     labels: Labels,
 }
 
 /// A server may allow its key only for the repositories that an earlier version used.
-fn is_refusal(e: &Error) -> bool {
+fn is_forbidden(e: &Error) -> bool {
     e.code == ErrorCode::Forbidden
 }
 
-fn is_absence(e: &Error) -> bool {
-    e.code == NO_REPOSITORY || is_refusal(e)
+fn is_missing(e: &Error) -> bool {
+    e.code == NO_REPOSITORY || is_forbidden(e)
 }
 
-impl Log {
-    pub fn beside(backups: &Repo) -> Log {
+impl WalArchive {
+    pub fn new(backups: &Repo) -> WalArchive {
         let url = format!("{}{SUFFIX}", backups.url);
-        let site = backups.site.log.get_or_init(Arc::default).clone();
-        let labels = Labels::new(backups.borg.labels(), &url);
-        Log {
-            state: site.parts.clone(),
+        let state = backups.state.wal.get_or_init(Arc::default).clone();
+        let labels = Labels::new(backups.borg.labels_dir(), &url);
+        WalArchive {
+            state: state.wal_state.clone(),
             labels,
-            repo: Repo { url, site, is_log: true, chunking: CHUNKS, ..backups.clone() },
+            repo: Repo { url, state, is_wal: true, chunking: CHUNKING, ..backups.clone() },
         }
     }
 
@@ -69,15 +69,15 @@ impl Log {
 
     /// Reads only the manifest, whereas a list with comments reads every archive.
     async fn read_names(&self) -> Result<Vec<String>> {
-        if !self.repo.address.may_hold(&self.repo.url) {
-            return Err(error_output::no_repository(&self.repo.url));
+        if !self.repo.address.may_exist(&self.repo.url) {
+            return Err(error_output::no_repository_error(&self.repo.url));
         }
-        let out = self.repo.run(&["list", "--short"], self.url(), QUICK).await?;
-        Ok(String::from_utf8_lossy(&out.stdout).lines().map(String::from).collect())
+        let output = self.repo.run(&["list", "--short"], self.url(), SHORT_TIMEOUT).await?;
+        Ok(String::from_utf8_lossy(&output.stdout).lines().map(String::from).collect())
     }
 
     /// The caller puts them back when its change has succeeded.
-    async fn take_names(&self, state: &mut LogState) -> Result<Vec<String>> {
+    async fn take_names(&self, state: &mut WalState) -> Result<Vec<String>> {
         match state.names.take() {
             Some(names) => Ok(names),
             None => self.read_names().await,
@@ -89,7 +89,7 @@ impl Log {
         let mut state = self.state.lock().await;
         match self.take_names(&mut state).await {
             Ok(names) => state.names = Some(names),
-            Err(e) if is_refusal(&e) => {
+            Err(e) if is_forbidden(&e) => {
                 if !std::mem::replace(&mut state.is_refused, true) {
                     tracing::warn!(
                         "the WAL archive is stored with the backups and waits for them, until the server allows this path: {e}"
@@ -100,9 +100,11 @@ impl Log {
             Err(e) if e.code == NO_REPOSITORY => {
                 // Without `--make-parent-dirs`, nothing is written where a disk is not mounted.
                 let mut init = vec!["init", "--encryption=repokey-blake2"];
-                init.extend(upkeep::is_append_only_here(backups).then_some("--append-only"));
-                self.repo.run(&init, self.url(), QUICK).await?;
-                self.repo.set_aside().await;
+                init.extend(
+                    maintenance::is_append_only_locally(backups).then_some("--append-only"),
+                );
+                self.repo.run(&init, self.url(), SHORT_TIMEOUT).await?;
+                self.repo.create_reserve().await;
                 state.names = Some(vec![]);
             }
             Err(e) => return Err(e),
@@ -118,17 +120,20 @@ impl Log {
     ) -> Result<StoredSnapshot> {
         let mut state = self.state.lock().await;
         let mut names = self.take_names(&mut state).await?;
-        let name = self.repo.name_of(&label.backup);
+        let name = self.repo.archive_name(&label.backup);
         if names.contains(&name) {
-            return put::already(&self.repo, label).await;
+            return put::existing_snapshot(&self.repo, label).await;
         }
         let unfinished: Vec<String> =
-            names.extract_if(.., |name| name.starts_with(PENDING)).collect();
-        upkeep::drop_archives(&self.repo, &unfinished).await?;
-        let is_paced = source.expected_bytes().is_none_or(|bytes| bytes > UNPACED_BYTES);
-        let repo = if is_paced { self.repo.clone() } else { self.unpaced() };
-        let repo =
-            Repo { chunking: if state.has_other_chunks { OTHER_CHUNKS } else { CHUNKS }, ..repo };
+            names.extract_if(.., |name| name.starts_with(PENDING_PREFIX)).collect();
+        maintenance::delete_archives(&self.repo, &unfinished).await?;
+        let is_throttled =
+            source.expected_bytes().is_none_or(|bytes| bytes > MAX_UNTHROTTLED_BYTES);
+        let repo = if is_throttled { self.repo.clone() } else { self.unthrottled() };
+        let repo = Repo {
+            chunking: if state.has_other_chunks { ALTERNATIVE_CHUNKING } else { CHUNKING },
+            ..repo
+        };
         let written = put::write(&repo, label, source, progress).await;
         // Borg would refer to a damaged chunk again at every attempt, and the archive would never
         // go on.
@@ -142,32 +147,32 @@ impl Log {
         names.push(name);
         state.names = Some(names);
         drop(state);
-        if !is_paced {
+        if !is_throttled {
             // On this host, what earlier uploads wrote is not counted again.
             let read_back =
-                if self.repo.address.is_far() { compressed_bytes } else { stored.added_bytes };
-            self.charge(stored.added_bytes + read_back, progress).await;
+                if self.repo.address.is_remote() { compressed_bytes } else { stored.added_bytes };
+            self.wait_for_bandwidth(stored.added_bytes + read_back, progress).await;
         }
         Ok(stored)
     }
 
-    fn unpaced(&self) -> Repo {
-        Repo { pace: Arc::default(), ..self.repo.clone() }
+    fn unthrottled(&self) -> Repo {
+        Repo { limiter: Arc::default(), ..self.repo.clone() }
     }
 
     /// Waits for as long as these bytes take at the storage's bandwidth.
-    async fn charge(&self, bytes: u64, progress: &Progress) {
+    async fn wait_for_bandwidth(&self, bytes: u64, progress: &Progress) {
         progress.start_phase("waiting for bandwidth");
         progress.set_total(bytes);
-        for at in (0..bytes).step_by(PIECE) {
-            let piece = (bytes - at).min(PIECE as u64);
-            self.repo.pace.pass(piece as usize, || {}).await;
+        for offset in (0..bytes).step_by(PIECE_BYTES) {
+            let piece = (bytes - offset).min(PIECE_BYTES as u64);
+            self.repo.limiter.acquire(piece as usize, || {}).await;
             progress.add(piece);
         }
     }
 
-    pub async fn alone<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let _alone = self.state.lock().await;
+    pub async fn exclusively<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let _guard = self.state.lock().await;
         work.await
     }
 
@@ -178,50 +183,52 @@ impl Log {
         depth: ScrubDepth,
         progress: &Progress,
     ) -> Result<u64> {
-        let bytes = self.alone(read::verify(&self.unpaced(), snapshot, depth, progress)).await?;
-        self.charge(bytes, progress).await;
+        let bytes =
+            self.exclusively(read::verify(&self.unthrottled(), snapshot, depth, progress)).await?;
+        self.wait_for_bandwidth(bytes, progress).await;
         Ok(bytes)
     }
 
     pub async fn list(&self) -> Result<Vec<Snapshot>> {
-        let _alone = self.state.lock().await;
+        let _guard = self.state.lock().await;
         let names = match self.read_names().await {
-            Err(e) if is_absence(&e) => return Ok(vec![]),
+            Err(e) if is_missing(&e) => return Ok(vec![]),
             names => names?,
         };
         let labels = self.labels.clone();
-        let there = names.clone();
-        let mut known =
-            self.repo.pool.run(PoolLane::Ask, move |_| Ok(labels.retain(&there))).await?;
-        if let Some(first) =
-            names.iter().position(|name| archives::is_part(name) && !known.contains_key(name))
+        let listed = names.clone();
+        let mut snapshots =
+            self.repo.pool.run(PoolLane::Quick, move |_| Ok(labels.retain(&listed))).await?;
+        if let Some(first) = names
+            .iter()
+            .position(|name| archives::is_wal_part(name) && !snapshots.contains_key(name))
         {
             let newest = [format!("--last={}", names.len() - first), self.repo.url.clone()];
-            for snapshot in
-                archives::published(&all_of(&self.repo.run(&LIST, &newest, QUICK).await?)?)?
-            {
+            for snapshot in archives::published(&parse_archives(
+                &self.repo.run(&LIST_ARGS, &newest, SHORT_TIMEOUT).await?,
+            )?)? {
                 self.labels.write(&snapshot);
-                known.insert(snapshot.id.clone(), snapshot);
+                snapshots.insert(snapshot.id.clone(), snapshot);
             }
         }
-        Ok(known.into_values().collect())
+        Ok(snapshots.into_values().collect())
     }
 
     /// Also in an append-only repository, where the data stays until somebody compacts it on the
     /// server. Otherwise every upload would stay in the manifest, which Borg writes anew at each
     /// change.
     pub async fn delete(&self, snapshots: &[String]) -> Result<()> {
-        for some in snapshots.chunks(DELETIONS_AT_ONCE) {
+        for batch in snapshots.chunks(DELETION_BATCH) {
             let mut state = self.state.lock().await;
             let mut names = match self.take_names(&mut state).await {
                 Err(e) if e.code == NO_REPOSITORY => return Ok(()),
                 names => names?,
             };
-            let there: Vec<String> = names.extract_if(.., |name| some.contains(name)).collect();
-            upkeep::drop_archives(&self.repo, &there).await?;
-            there.iter().for_each(|name| self.labels.remove(name));
+            let existing: Vec<String> = names.extract_if(.., |name| batch.contains(name)).collect();
+            maintenance::delete_archives(&self.repo, &existing).await?;
+            existing.iter().for_each(|name| self.labels.remove(name));
             state.names = Some(names);
-            state.deletions += there.len();
+            state.deletions += existing.len();
             if state.deletions >= DELETIONS_PER_COMPACTION {
                 state.deletions = 0;
                 if let Err(e) = self.compact().await {
@@ -236,8 +243,8 @@ impl Log {
     }
 
     async fn compact(&self) -> Result<u64> {
-        let freed = upkeep::compact_once(&self.repo).await?;
-        self.repo.set_aside().await;
+        let freed = maintenance::compact_once(&self.repo).await?;
+        self.repo.create_reserve().await;
         Ok(freed.unwrap_or(0))
     }
 
@@ -248,41 +255,41 @@ impl Log {
     pub async fn usage(&self) -> Result<StorageUsage> {
         let usage = async {
             let snapshots =
-                self.read_names().await?.iter().filter(|name| name.starts_with(PART)).count()
+                self.read_names().await?.iter().filter(|name| name.starts_with(WAL_PREFIX)).count()
                     as u64;
             Ok(StorageUsage {
-                repository_bytes: upkeep::stored_bytes(&self.repo).await?,
+                repository_bytes: maintenance::stored_bytes(&self.repo).await?,
                 snapshots,
             })
         };
         Ok(self.if_present(usage).await?.unwrap_or_default())
     }
 
-    pub async fn key_export(&self) -> Result<Option<Secret>> {
-        self.if_present(self.repo.key_export()).await
+    pub async fn export_key(&self) -> Result<Option<Secret>> {
+        self.if_present(self.repo.export_key()).await
     }
 
     /// `None` if the cluster never had a WAL archive here.
     async fn if_present<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
-        if !self.repo.address.may_hold(&self.repo.url) {
+        if !self.repo.address.may_exist(&self.repo.url) {
             return Ok(None);
         }
-        match self.alone(work).await {
-            Err(e) if is_absence(&e) => Ok(None),
-            done => done.map(Some),
+        match self.exclusively(work).await {
+            Err(e) if is_missing(&e) => Ok(None),
+            result => result.map(Some),
         }
     }
 
     pub async fn destroy(&self) -> Result<()> {
         let mut state = self.state.lock().await;
-        *state = LogState::default();
+        *state = WalState::default();
         self.labels.remove_all();
-        if !self.repo.address.is_far() {
-            return upkeep::destroy_here(&self.repo).await;
+        if !self.repo.address.is_remote() {
+            return maintenance::destroy_local(&self.repo).await;
         }
-        match self.repo.run(&["delete", "--force"], self.url(), LONG).await {
-            Err(e) if is_absence(&e) => Ok(()),
-            done => done.map(drop),
+        match self.repo.run(&["delete", "--force"], self.url(), LONG_TIMEOUT).await {
+            Err(e) if is_missing(&e) => Ok(()),
+            result => result.map(drop),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The health check of a reflink storage. It clones a test file from the databases' directory into
 //! the storage.
 
-use crate::backends::{check, local::trouble};
+use crate::backends::{check, local::io_error};
 use mainstay_drivers::storage::StorageReport;
 use mainstay_model::{Error, ErrorCode, Result, backup::Check};
 use rustix::{
@@ -15,22 +15,23 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const CAN: &str = "Btrfs supports this, and XFS with reflink (the default since 2019)";
+const SUPPORTED_FILE_SYSTEMS: &str =
+    "Btrfs supports this, and XFS with reflink (the default since 2019)";
 
 /// `nodes` is where the databases' files lie, where that is known.
-pub fn check(path: &Path, nodes: Option<&Path>) -> StorageReport {
+pub fn check(path: &Path, nodes_dir: Option<&Path>) -> StorageReport {
     let mut report = check::check(path);
     if report.rows.iter().any(Check::failed) {
         return report;
     }
-    let shared = share(nodes.unwrap_or(path), path);
-    report.rows.push(match shared {
+    let outcome = test_reflink(nodes_dir.unwrap_or(path), path);
+    report.rows.push(match outcome {
         Ok(()) => Check::new(
             "reflink",
             true,
             format!(
                 "{} can share disk blocks between the database files and {}",
-                kind_of(path),
+                file_system_name(path),
                 path.display()
             ),
         ),
@@ -49,67 +50,74 @@ pub fn check(path: &Path, nodes: Option<&Path>) -> StorageReport {
 }
 
 /// A file of the databases' directory, kept here and read back.
-fn share(from: &Path, to: &Path) -> Result<()> {
-    let source = probe(from);
-    let target = probe(to);
-    let outcome = exercise(&source, &target, from, to);
-    for left in [&source, &target] {
-        let _ = fs::remove_file(left);
+fn test_reflink(source_dir: &Path, target_dir: &Path) -> Result<()> {
+    let source = probe_path(source_dir);
+    let target = probe_path(target_dir);
+    let outcome = clone_and_compare(&source, &target, source_dir, target_dir);
+    for path in [&source, &target] {
+        let _ = fs::remove_file(path);
     }
     outcome
 }
 
-fn probe(dir: &Path) -> PathBuf {
+fn probe_path(dir: &Path) -> PathBuf {
     dir.join(format!(".probe-{:016x}", rand::random::<u64>()))
 }
 
-fn exercise(source: &Path, target: &Path, from: &Path, to: &Path) -> Result<()> {
+fn clone_and_compare(
+    source: &Path,
+    target: &Path,
+    source_dir: &Path,
+    target_dir: &Path,
+) -> Result<()> {
     let content: Vec<u8> = (0..256 << 10).map(|_| rand::random()).collect();
-    let new = |path: &Path| -> Result<File> {
+    let create = |path: &Path| -> Result<File> {
         let opened =
             OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path);
-        opened.map_err(|e| trouble("creating", path, e))
+        opened.map_err(|e| io_error("creating", path, e))
     };
-    let mut original = new(source)?;
-    original.write_all(&content).map_err(|e| trouble("writing", source, e))?;
-    let mut copy = new(target)?;
-    ioctl_ficlone(&copy, &original).map_err(|e| refused(e, from, to))?;
-    let mut there = Vec::new();
-    copy.read_to_end(&mut there).map_err(|e| trouble("reading", target, e))?;
-    match there == content {
+    let mut original = create(source)?;
+    original.write_all(&content).map_err(|e| io_error("writing", source, e))?;
+    let mut copy = create(target)?;
+    ioctl_ficlone(&copy, &original).map_err(|e| clone_error(e, source_dir, target_dir))?;
+    let mut read_back = Vec::new();
+    copy.read_to_end(&mut read_back).map_err(|e| io_error("reading", target, e))?;
+    match read_back == content {
         true => Ok(()),
         false => Err(Error::integrity(format!(
             "{} returned different data than was shared; check the disk",
-            to.display()
+            target_dir.display()
         ))),
     }
 }
 
-fn refused(e: Errno, from: &Path, to: &Path) -> Error {
-    let here = kind_of(to);
-    let there = kind_of(from);
-    let why = match e {
+fn clone_error(e: Errno, source_dir: &Path, target_dir: &Path) -> Error {
+    let target_fs = file_system_name(target_dir);
+    let source_fs = file_system_name(source_dir);
+    let reason = match e {
         Errno::XDEV => format!(
-            "the databases are on another file system ({there}, at {}) than {} ({here}); choose a directory on their file system",
-            from.display(),
-            to.display()
+            "the databases are on another file system ({source_fs}, at {}) than {} ({target_fs}); choose a directory on their file system",
+            source_dir.display(),
+            target_dir.display()
         ),
         Errno::OPNOTSUPP | Errno::NOTTY | Errno::NOSYS => format!(
-            "{here} cannot share disk blocks between files. {CAN}. Move the data directory to such a file system, or use another kind of \
+            "{target_fs} cannot share disk blocks between files. {SUPPORTED_FILE_SYSTEMS}. Move the data directory to such a file system, or use another kind of \
              storage"
         ),
         Errno::INVAL => format!(
-            "{here} does not share these disk blocks (XFS without reflink, or Btrfs with chattr +C on one of the directories). {CAN}"
+            "{target_fs} does not share these disk blocks (XFS without reflink, or Btrfs with chattr +C on one of the directories). {SUPPORTED_FILE_SYSTEMS}"
         ),
-        other => format!("{here} does not share disk blocks between files: {other}. {CAN}"),
+        other => format!(
+            "{target_fs} does not share disk blocks between files: {other}. {SUPPORTED_FILE_SYSTEMS}"
+        ),
     };
-    Error::failed(ErrorCode::NotShared, why)
+    Error::failed(ErrorCode::NotShared, reason)
 }
 
 /// As people call it.
-fn kind_of(path: &Path) -> String {
-    let Ok(found) = statfs(path) else { return "the file system".into() };
-    let known = [
+fn file_system_name(path: &Path) -> String {
+    let Ok(stats) = statfs(path) else { return "the file system".into() };
+    let names = [
         (0xEF53, "ext4"),
         (0x9123_683E, "Btrfs"),
         (0x5846_5342, "XFS"),
@@ -120,8 +128,8 @@ fn kind_of(path: &Path) -> String {
         (0xF2F5_2010, "F2FS"),
         (0xCA45_1A4E, "bcachefs"),
     ];
-    let magic = u64::from_ne_bytes(found.f_type.to_ne_bytes()) & 0xFFFF_FFFF;
-    known
+    let magic = u64::from_ne_bytes(stats.f_type.to_ne_bytes()) & 0xFFFF_FFFF;
+    names
         .iter()
         .find(|(number, _)| *number == magic)
         .map_or_else(|| format!("this file system ({magic:#x})"), |(_, name)| (*name).into())

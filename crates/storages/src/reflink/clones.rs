@@ -2,8 +2,8 @@
 
 use super::directory::Staging;
 use crate::{
-    backends::local::trouble,
-    source::{Tally, plain},
+    backends::local::io_error,
+    source::{Tally, validate_path},
 };
 use mainstay_drivers::storage::Reflinker;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
@@ -20,30 +20,30 @@ use std::{
 
 /// The files of one snapshot that were kept and did not come as entries yet.
 pub struct Clones {
-    files: PathBuf,
+    files_dir: PathBuf,
     tally: Arc<Tally>,
     /// `None` when the snapshot takes no more.
-    kept: Mutex<Option<HashSet<PathBuf>>>,
+    unclaimed: Mutex<Option<HashSet<PathBuf>>>,
 }
 
 impl Clones {
     pub fn new(staging: &Staging, tally: &Arc<Tally>) -> Arc<Self> {
         Arc::new(Clones {
-            files: staging.files(),
+            files_dir: staging.files_dir(),
             tally: tally.clone(),
-            kept: Mutex::new(Some(HashSet::new())),
+            unclaimed: Mutex::new(Some(HashSet::new())),
         })
     }
 
     /// Whether this file is there already.
-    pub fn take(&self, path: &Path) -> bool {
-        self.kept.lock().as_mut().is_some_and(|kept| kept.remove(path))
+    pub fn claim(&self, path: &Path) -> bool {
+        self.unclaimed.lock().as_mut().is_some_and(|unclaimed| unclaimed.remove(path))
     }
 
     /// Returns when nothing can be kept any more: the directory may go. What was kept and never
     /// came as an entry is in no list and must not be in the snapshot.
     pub fn close(&self) -> Result<()> {
-        match self.kept.lock().take().unwrap_or_default().into_iter().next() {
+        match self.unclaimed.lock().take().unwrap_or_default().into_iter().next() {
             None => Ok(()),
             Some(path) => Err(Error::integrity(format!(
                 "{} was opened for the backup, but is missing in it",
@@ -52,29 +52,31 @@ impl Clones {
         }
     }
 
-    fn share(&self, path: &Path, file: &File, size: u64) -> Result<File> {
-        plain(path).map_err(|why| {
+    fn clone_file(&self, path: &Path, file: &File, size: u64) -> Result<File> {
+        validate_path(path).map_err(|reason| {
             Error::failed(
                 ErrorCode::SourceInvalid,
-                format!("the source opened an invalid entry \"{}\": {why}", path.display()),
+                format!("the source opened an invalid entry \"{}\": {reason}", path.display()),
             )
         })?;
-        let at = self.files.join(path);
-        let named = |e| trouble("keeping", &at, e);
-        let copy = new_file(&self.files, path).map_err(named)?;
-        ioctl_ficlone(&copy, file).map_err(|e| unshared(&at, e))?;
-        copy.set_len(size).map_err(named)?;
+        let full_path = self.files_dir.join(path);
+        let to_error = |e| io_error("keeping", &full_path, e);
+        let copy = create_file(&self.files_dir, path).map_err(to_error)?;
+        ioctl_ficlone(&copy, file).map_err(|e| clone_error(&full_path, e))?;
+        copy.set_len(size).map_err(to_error)?;
         Ok(copy)
     }
 }
 
 impl Reflinker for Clones {
     fn reflink(&self, path: &Path, file: File, size: u64) -> File {
-        let mut kept = self.kept.lock();
-        let Some(open) = kept.as_mut().filter(|_| !self.tally.is_over()) else { return file };
-        match self.share(path, &file, size) {
+        let mut unclaimed = self.unclaimed.lock();
+        let Some(paths) = unclaimed.as_mut().filter(|_| !self.tally.is_stopped()) else {
+            return file;
+        };
+        match self.clone_file(path, &file, size) {
             Ok(copy) => {
-                open.insert(path.to_owned());
+                paths.insert(path.to_owned());
                 copy
             }
             Err(e) => {
@@ -86,12 +88,16 @@ impl Reflinker for Clones {
 }
 
 /// A file that was not there, with the directories on its way.
-pub fn new_file(root: &Path, path: &Path) -> io::Result<File> {
-    let at = root.join(path);
-    let open = || OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&at);
+pub fn create_file(root: &Path, path: &Path) -> io::Result<File> {
+    let full_path = root.join(path);
+    let open =
+        || OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&full_path);
     match open() {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            DirBuilder::new().recursive(true).mode(0o700).create(at.parent().unwrap_or(root))?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(full_path.parent().unwrap_or(root))?;
             open()
         }
         other => other,
@@ -99,11 +105,11 @@ pub fn new_file(root: &Path, path: &Path) -> io::Result<File> {
 }
 
 /// Why blocks are not shared, and what to do about it.
-fn unshared(at: &Path, e: Errno) -> Error {
-    let shown = at.display();
-    let why = match e {
+fn clone_error(full_path: &Path, e: Errno) -> Error {
+    let path = full_path.display();
+    let reason = match e {
         Errno::NOSPC | Errno::DQUOT => {
-            return Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, format!("storing {shown}: no space left; free some space"));
+            return Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, format!("storing {path}: no space left; free some space"));
         }
         Errno::XDEV => "the database files are on another file system; add a snapshot storage on that file system".to_owned(),
         Errno::OPNOTSUPP | Errno::NOTTY | Errno::NOSYS => {
@@ -116,5 +122,5 @@ fn unshared(at: &Path, e: Errno) -> Error {
         }
         other => other.to_string(),
     };
-    Error::failed(ErrorCode::NotShared, format!("storing {shown}: {why}"))
+    Error::failed(ErrorCode::NotShared, format!("storing {path}: {reason}"))
 }

@@ -4,7 +4,7 @@
 use crate::{
     backends::{
         LocalObjects, Objects,
-        local::{free, make_dir, sync_dir, trouble},
+        local::{free_bytes, io_error, make_dir, sync_dir},
     },
     record::{self, ListedFile, Record},
 };
@@ -27,7 +27,7 @@ use std::{
     sync::Arc,
 };
 
-const NAMED: &str = "snapshots";
+const PUBLISHED: &str = "snapshots";
 const TMP: &str = "tmp";
 pub const FILES: &str = "files";
 /// Written last before a snapshot gets its name: what record and list must hash to.
@@ -64,12 +64,12 @@ impl SnapshotDirectory {
     }
 
     pub fn exists(&self) -> bool {
-        self.root.join(NAMED).is_dir()
+        self.root.join(PUBLISHED).is_dir()
     }
 
     /// Makes the empty layout. Done already is done.
     pub fn create(&self) -> Result<()> {
-        make_dir(&self.root.join(NAMED))?;
+        make_dir(&self.root.join(PUBLISHED))?;
         make_dir(&self.root.join(TMP))?;
         sync_dir(&self.root)?;
         self.root.parent().map_or(Ok(()), sync_dir)
@@ -79,21 +79,21 @@ impl SnapshotDirectory {
         self.root.display().to_string()
     }
 
-    pub fn free(&self) -> Result<u64> {
-        free(&self.root)
+    pub fn free_bytes(&self) -> Result<u64> {
+        free_bytes(&self.root)
     }
 
     pub fn destroy(&self) -> Result<()> {
         LocalObjects::new(self.root.clone(), Arc::default()).destroy()
     }
 
-    pub fn snapshot(&self, id: &str) -> PathBuf {
-        self.root.join(NAMED).join(id)
+    pub fn snapshot_path(&self, id: &str) -> PathBuf {
+        self.root.join(PUBLISHED).join(id)
     }
 
     /// Its directory, for a snapshot that is there.
-    pub fn found(&self, id: &str) -> Result<PathBuf> {
-        let path = self.snapshot(id);
+    pub fn find(&self, id: &str) -> Result<PathBuf> {
+        let path = self.snapshot_path(id);
         match is_id(id) && path.is_dir() {
             true => Ok(path),
             false => Err(Error::not_found("snapshot", id)),
@@ -101,29 +101,33 @@ impl SnapshotDirectory {
     }
 
     /// The record as the seal has it.
-    pub fn record(&self, id: &str) -> Result<Record> {
-        self.sealed(&self.found(id)?).map(|(record, _)| record)
+    pub fn read_record(&self, id: &str) -> Result<Record> {
+        self.read_sealed_record(&self.find(id)?).map(|(record, _)| record)
     }
 
-    fn sealed(&self, dir: &Path) -> Result<(Record, Seal)> {
-        let broken =
+    fn read_sealed_record(&self, dir: &Path) -> Result<(Record, Seal)> {
+        let unreadable =
             |e| Error::integrity(format!("{} is not readable: {e}", dir.join(SEAL).display()));
-        let seal: Seal = serde_json::from_slice(&read(&dir.join(SEAL))?).map_err(broken)?;
-        let record = Record::from_json(&hashed(&dir.join(record::NAME), &seal.record_sha256)?)?;
+        let seal: Seal = serde_json::from_slice(&read(&dir.join(SEAL))?).map_err(unreadable)?;
+        let record =
+            Record::from_json(&read_verified(&dir.join(record::NAME), &seal.record_sha256)?)?;
         Ok((record, seal))
     }
 
-    pub fn whole(&self, id: &str) -> Result<LoadedSnapshot> {
-        let dir = self.found(id)?;
-        let (record, seal) = self.sealed(&dir)?;
-        let files = record::from_lines(&hashed(&dir.join(record::LIST), &seal.list_sha256)?, id)?;
+    pub fn load(&self, id: &str) -> Result<LoadedSnapshot> {
+        let dir = self.find(id)?;
+        let (record, seal) = self.read_sealed_record(&dir)?;
+        let files = record::from_lines(
+            &read_verified(&dir.join(record::FILE_LIST), &seal.list_sha256)?,
+            id,
+        )?;
         match files
             .iter()
             .find(|f| f.entry.path.components().any(|c| !matches!(c, Component::Normal(_))))
         {
-            Some(odd) => Err(Error::integrity(format!(
+            Some(invalid) => Err(Error::integrity(format!(
                 "snapshot {id} lists \"{}\", which is not a path in it",
-                odd.entry.path.display()
+                invalid.entry.path.display()
             ))),
             None => Ok(LoadedSnapshot { record, seal, files }),
         }
@@ -131,24 +135,26 @@ impl SnapshotDirectory {
 
     /// Oldest first. Unreadable snapshots are left out.
     pub fn list(&self) -> Result<Vec<Snapshot>> {
-        let mut found = Vec::new();
+        let mut snapshots = Vec::new();
         for id in self.ids()? {
-            match self.sealed(&self.snapshot(&id)) {
-                Ok((record, _)) => {
-                    found.push(Snapshot { id, time: record.label.created_at, label: record.label })
-                }
+            match self.read_sealed_record(&self.snapshot_path(&id)) {
+                Ok((record, _)) => snapshots.push(Snapshot {
+                    id,
+                    time: record.label.created_at,
+                    label: record.label,
+                }),
                 Err(e) => tracing::warn!("{e}"),
             }
         }
-        found.sort_by(|a, b| {
+        snapshots.sort_by(|a, b| {
             (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
         });
-        Ok(found)
+        Ok(snapshots)
     }
 
     fn ids(&self) -> Result<Vec<String>> {
-        let named = self.root.join(NAMED);
-        let entries = fs::read_dir(&named).map_err(|e| trouble("listing", &named, e))?;
+        let dir = self.root.join(PUBLISHED);
+        let entries = fs::read_dir(&dir).map_err(|e| io_error("listing", &dir, e))?;
         Ok(entries
             .flatten()
             .filter_map(|e| e.file_name().into_string().ok())
@@ -158,15 +164,15 @@ impl SnapshotDirectory {
 
     /// Loses its name first: what is interrupted never looks like a snapshot. Absent is done.
     pub fn delete(&self, id: &str) -> Result<()> {
-        let Ok(path) = self.found(id) else { return Ok(()) };
-        let aside = self.root.join(TMP).join(format!("removed-{:016x}", rand::random::<u64>()));
+        let Ok(path) = self.find(id) else { return Ok(()) };
+        let renamed = self.root.join(TMP).join(format!("removed-{:016x}", rand::random::<u64>()));
         make_dir(&self.root.join(TMP))?;
         // Every upload of WAL sweeps, and would otherwise join in removing a large snapshot.
-        let held = File::open(&path).map_err(|e| trouble("removing", &path, e))?;
-        let _ = flock(&held, FlockOperation::NonBlockingLockExclusive);
-        fs::rename(&path, &aside).map_err(|e| trouble("removing", &path, e))?;
-        sync_dir(&self.root.join(NAMED))?;
-        fs::remove_dir_all(&aside).map_err(|e| trouble("removing", &aside, e))
+        let lock = File::open(&path).map_err(|e| io_error("removing", &path, e))?;
+        let _ = flock(&lock, FlockOperation::NonBlockingLockExclusive);
+        fs::rename(&path, &renamed).map_err(|e| io_error("removing", &path, e))?;
+        sync_dir(&self.root.join(PUBLISHED))?;
+        fs::remove_dir_all(&renamed).map_err(|e| io_error("removing", &renamed, e))
     }
 
     /// Deletes unfinished snapshots in `tmp`.
@@ -174,12 +180,12 @@ impl SnapshotDirectory {
         let tmp = self.root.join(TMP);
         let entries = match fs::read_dir(&tmp) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            other => other.map_err(|e| trouble("listing", &tmp, e))?,
+            other => other.map_err(|e| io_error("listing", &tmp, e))?,
         };
-        for left in entries.flatten().map(|e| e.path()) {
-            let Ok(held) = File::open(&left) else { continue };
-            if flock(&held, FlockOperation::NonBlockingLockExclusive).is_ok() {
-                fs::remove_dir_all(&left).map_err(|e| trouble("removing", &left, e))?;
+        for path in entries.flatten().map(|e| e.path()) {
+            let Ok(lock) = File::open(&path) else { continue };
+            if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
+                fs::remove_dir_all(&path).map_err(|e| io_error("removing", &path, e))?;
             }
         }
         Ok(())
@@ -191,8 +197,9 @@ impl SnapshotDirectory {
         let mut usage = StorageUsage::default();
         for id in self.ids()? {
             usage.snapshots += 1;
-            usage.repository_bytes +=
-                self.sealed(&self.snapshot(&id)).map_or(0, |(_, seal)| seal.added_bytes);
+            usage.repository_bytes += self
+                .read_sealed_record(&self.snapshot_path(&id))
+                .map_or(0, |(_, seal)| seal.added_bytes);
         }
         Ok(usage)
     }
@@ -201,31 +208,31 @@ impl SnapshotDirectory {
     pub fn stage(&self, has_few_files: bool) -> Result<Staging> {
         make_dir(&self.root.join(TMP))?;
         let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
-        let named = |e| trouble("creating", &path, e);
-        DirBuilder::new().mode(0o700).create(&path).map_err(named)?;
-        let held = File::open(&path).map_err(named)?;
-        flock(&held, FlockOperation::NonBlockingLockExclusive).map_err(|e| named(e.into()))?;
+        let to_error = |e| io_error("creating", &path, e);
+        DirBuilder::new().mode(0o700).create(&path).map_err(to_error)?;
+        let lock = File::open(&path).map_err(to_error)?;
+        flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|e| to_error(e.into()))?;
         make_dir(&path.join(FILES))?;
-        Ok(Staging { path, held, has_few_files, published: false })
+        Ok(Staging { path, lock, has_few_files, published: false })
     }
 
     /// Gives it its name; `false` where that is taken.
     pub fn publish(&self, mut staging: Staging, id: &str) -> Result<bool> {
         staging.sync()?;
-        let path = self.snapshot(id);
+        let path = self.snapshot_path(id);
         match renameat_with(CWD, &staging.path, CWD, &path, RenameFlags::NOREPLACE) {
             Ok(()) => staging.published = true,
             Err(rustix::io::Errno::EXIST) => return Ok(false),
-            Err(e) => return Err(trouble("naming", &path, e.into())),
+            Err(e) => return Err(io_error("naming", &path, e.into())),
         }
-        sync_dir(&self.root.join(NAMED)).map(|()| true)
+        sync_dir(&self.root.join(PUBLISHED)).map(|()| true)
     }
 }
 
 /// A snapshot on its way. Gone with its owner unless it was published.
 pub struct Staging {
     pub path: PathBuf,
-    held: File,
+    lock: File,
     /// They are synced one by one: a sync of the file system waits for all that databases and
     /// restores have written.
     has_few_files: bool,
@@ -233,7 +240,7 @@ pub struct Staging {
 }
 
 impl Staging {
-    pub fn files(&self) -> PathBuf {
+    pub fn files_dir(&self) -> PathBuf {
         self.path.join(FILES)
     }
 
@@ -241,15 +248,15 @@ impl Staging {
         let synced = if self.has_few_files {
             sync_tree(&self.path)
         } else {
-            rustix::fs::syncfs(&self.held).map_err(io::Error::from)
+            rustix::fs::syncfs(&self.lock).map_err(io::Error::from)
         };
-        synced.map_err(|e| trouble("syncing", &self.path, e))
+        synced.map_err(|e| io_error("syncing", &self.path, e))
     }
 
     /// What the snapshot says of itself; the seal last.
-    pub fn seal(&self, record: &[u8], list: &[u8], seal: &Seal) -> Result<()> {
+    pub fn write_metadata(&self, record: &[u8], list: &[u8], seal: &Seal) -> Result<()> {
         write(&self.path.join(record::NAME), record)?;
-        write(&self.path.join(record::LIST), list)?;
+        write(&self.path.join(record::FILE_LIST), list)?;
         write(&self.path.join(SEAL), &serde_json::to_vec_pretty(seal).map_err(Error::internal)?)
     }
 }
@@ -261,7 +268,7 @@ impl Drop for Staging {
         {
             tracing::warn!(
                 "data of an unfinished snapshot stays until the next prune: {}",
-                trouble("removing", &self.path, e)
+                io_error("removing", &self.path, e)
             );
         }
     }
@@ -280,7 +287,7 @@ fn sync_tree(dir: &Path) -> io::Result<()> {
 }
 
 /// The name of a backup's snapshot, which is always the same.
-pub fn id_of(backup: &str) -> String {
+pub fn snapshot_id(backup: &str) -> String {
     hex::encode(Sha256::digest(backup))
 }
 
@@ -289,17 +296,17 @@ fn is_id(name: &str) -> bool {
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    let named = |e| trouble("writing", path, e);
+    let to_error = |e| io_error("writing", path, e);
     let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(named)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(named)
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(to_error)?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(to_error)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|e| trouble("reading", path, e))
+    fs::read(path).map_err(|e| io_error("reading", path, e))
 }
 
-fn hashed(path: &Path, sha256: &str) -> Result<Vec<u8>> {
+fn read_verified(path: &Path, sha256: &str) -> Result<Vec<u8>> {
     let bytes = read(path)?;
     match hex::encode(Sha256::digest(&bytes)) == sha256 {
         true => Ok(bytes),
@@ -311,47 +318,52 @@ fn hashed(path: &Path, sha256: &str) -> Result<Vec<u8>> {
 }
 
 /// The directory a snapshot's files lie in, once, for many of them.
-pub struct Tree {
+pub struct FileTree {
     root: OwnedFd,
-    shown: PathBuf,
+    path: PathBuf,
 }
 
-impl Tree {
+impl FileTree {
     pub fn open(path: PathBuf) -> Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let root = rustix::fs::open(&path, flags, Mode::empty())
-            .map_err(|e| trouble("opening", &path, e.into()))?;
-        Ok(Tree { root, shown: path })
+            .map_err(|e| io_error("opening", &path, e.into()))?;
+        Ok(FileTree { root, path })
     }
 
     /// Opens a file of the snapshot. Links are not followed, as an attacker with write access could
     /// redirect the read.
-    pub fn file(&self, path: &Path) -> Result<File> {
-        let beneath = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        let opened =
-            openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), beneath);
-        opened.map(File::from).map_err(|e| self.trouble("reading", path, e.into()))
+    pub fn open_file(&self, path: &Path) -> Result<File> {
+        let resolve_flags = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        let opened = openat2(
+            &self.root,
+            path,
+            OFlags::RDONLY | OFlags::CLOEXEC,
+            Mode::empty(),
+            resolve_flags,
+        );
+        opened.map(File::from).map_err(|e| self.io_error("reading", path, e.into()))
     }
 
     pub fn size(&self, path: &Path) -> Result<u64> {
         let stat = statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)
-            .map_err(|e| self.trouble("reading", path, e.into()))?;
+            .map_err(|e| self.io_error("reading", path, e.into()))?;
         Ok(stat.st_size.unsigned_abs())
     }
 
-    pub fn trouble(&self, doing: &str, path: &Path, e: io::Error) -> Error {
-        trouble(doing, &self.shown.join(path), e)
+    pub fn io_error(&self, action: &str, path: &Path, e: io::Error) -> Error {
+        io_error(action, &self.path.join(path), e)
     }
 
-    pub fn damaged(&self, path: &Path, why: &str) -> Error {
+    pub fn damaged(&self, path: &Path, reason: &str) -> Error {
         Error::integrity(format!(
-            "{} is damaged: {why}; delete this snapshot and make a new one",
-            self.shown.join(path).display()
+            "{} is damaged: {reason}; delete this snapshot and make a new one",
+            self.path.join(path).display()
         ))
     }
 }
 
 /// Whether a repository is not there, rather than unreadable.
-pub fn missing(e: &Error) -> bool {
+pub fn is_not_found(e: &Error) -> bool {
     e.kind == ErrorKind::NotFound
 }

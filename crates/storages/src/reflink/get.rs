@@ -1,7 +1,7 @@
 //! Restores and verifies reflink snapshots. Every restored file is checked against its hash,
 //! whether it is cloned or copied.
 
-use super::directory::{FILES, SnapshotDirectory, Tree};
+use super::directory::{FILES, FileTree, SnapshotDirectory};
 use crate::{
     record::ListedFile,
     source::cancelled,
@@ -23,12 +23,12 @@ use std::{
 };
 
 /// So many shared files may wait for their check. Each is open meanwhile.
-const OPEN_FILES: usize = 64;
+const MAX_OPEN_FILES: usize = 64;
 
 /// Reads to the end, into `to`; size and hash.
-pub fn drain(
+pub fn read_and_hash(
     file: &mut dyn Read,
-    mut to: impl FnMut(&[u8]) -> io::Result<()>,
+    mut consume: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<(u64, String)> {
     let mut size = 0;
     let mut hash = Context::new(&SHA256);
@@ -40,20 +40,20 @@ pub fn drain(
             other => other?,
         };
         hash.update(&block[..read]);
-        to(&block[..read])?;
+        consume(&block[..read])?;
         size += read as u64;
     }
 }
 
 /// A running read of a snapshot.
 struct SnapshotRead {
-    tree: Tree,
+    tree: FileTree,
     progress: Progress,
     abandoned: Arc<AtomicBool>,
 }
 
 impl SnapshotRead {
-    fn going_on(&self) -> Result<()> {
+    fn ensure_running(&self) -> Result<()> {
         match self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
             true => Err(cancelled()),
             false => Ok(()),
@@ -61,27 +61,28 @@ impl SnapshotRead {
     }
 
     /// Reads `file`, which is the listed one or shares its blocks, and holds it against the list.
-    fn hold(
+    fn verify_file(
         &self,
         listed: &ListedFile,
         mut file: &File,
-        mut to: impl FnMut(&[u8]) -> io::Result<()>,
+        mut consume: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<u64> {
         let path = &listed.entry.path;
-        let mut failed = None;
-        let over = || io::Error::other("cancelled");
-        let read = drain(&mut file, |bytes| {
-            self.going_on().map_err(|_| over())?;
+        let mut write_error = None;
+        let stopped = || io::Error::other("cancelled");
+        let read = read_and_hash(&mut file, |bytes| {
+            self.ensure_running().map_err(|_| stopped())?;
             self.progress.add(bytes.len() as u64);
-            to(bytes).inspect_err(|e| failed = Some(io::Error::new(e.kind(), e.to_string())))
+            consume(bytes)
+                .inspect_err(|e| write_error = Some(io::Error::new(e.kind(), e.to_string())))
         });
-        self.going_on()?;
-        if let Some(e) = failed {
+        self.ensure_running()?;
+        if let Some(e) = write_error {
             return Err(e.into());
         }
-        let (size, sha256) = read.map_err(|e| self.tree.trouble("reading", path, e))?;
+        let (size, sha256) = read.map_err(|e| self.tree.io_error("reading", path, e))?;
         match &listed.sha256 {
-            Some(wanted) if *wanted == sha256 => Ok(size),
+            Some(expected) if *expected == sha256 => Ok(size),
             _ => Err(self.tree.damaged(path, "its content has changed")),
         }
     }
@@ -95,25 +96,25 @@ pub fn get(
     abandoned: Arc<AtomicBool>,
 ) -> Result<()> {
     progress.start_phase("restoring");
-    let whole = snapshot_dir.whole(snapshot)?;
-    let reading = Arc::new(SnapshotRead {
-        tree: Tree::open(snapshot_dir.snapshot(snapshot).join(FILES))?,
+    let loaded = snapshot_dir.load(snapshot)?;
+    let reader = Arc::new(SnapshotRead {
+        tree: FileTree::open(snapshot_dir.snapshot_path(snapshot).join(FILES))?,
         progress: progress.clone(),
         abandoned,
     });
-    let checker = reading.clone();
+    let checker = reader.clone();
     let mut checks =
-        Workers::new(processors(), OPEN_FILES, move |(listed, shared): &(ListedFile, File)| {
-            checker.hold(listed, shared, |_| Ok(()))
+        Workers::new(processors(), MAX_OPEN_FILES, move |(listed, clone): &(ListedFile, File)| {
+            checker.verify_file(listed, clone, |_| Ok(()))
         })?;
-    for listed in whole.files.into_iter().filter(|f| sink.wants(&f.entry)) {
-        reading.going_on()?;
+    for listed in loaded.files.into_iter().filter(|f| sink.wants(&f.entry)) {
+        reader.ensure_running()?;
         match &listed.entry.kind {
             SnapshotEntryKind::Dir => sink.create_dir(&listed.entry)?,
             SnapshotEntryKind::Symlink { target } => sink.create_symlink(&listed.entry, target)?,
             SnapshotEntryKind::File { .. } => {
-                if let Some(shared) = give(&reading, &listed, sink)? {
-                    checks.push((listed, shared))?;
+                if let Some(clone) = restore_file(&reader, &listed, sink)? {
+                    checks.push((listed, clone))?;
                 }
             }
         }
@@ -124,20 +125,20 @@ pub fn get(
 
 /// Returns the sink's file if that shares the blocks. The caller checks that file, as it is the one
 /// that will be used.
-fn give(
-    reading: &SnapshotRead,
+fn restore_file(
+    reader: &SnapshotRead,
     listed: &ListedFile,
     sink: &dyn SnapshotSink,
 ) -> Result<Option<File>> {
-    let file = reading.tree.file(&listed.entry.path)?;
-    let mut out = sink.create_file(&listed.entry)?;
-    let mut shared = out.reflink_from(&file)?;
-    match &mut shared {
-        Some(shared) => shared.rewind()?,
-        None => _ = reading.hold(listed, &file, |bytes| out.write(bytes))?,
+    let file = reader.tree.open_file(&listed.entry.path)?;
+    let mut target = sink.create_file(&listed.entry)?;
+    let mut clone = target.reflink_from(&file)?;
+    match &mut clone {
+        Some(clone) => clone.rewind()?,
+        None => _ = reader.verify_file(listed, &file, |bytes| target.write(bytes))?,
     }
-    out.finish()?;
-    Ok(shared)
+    target.finish()?;
+    Ok(clone)
 }
 
 pub fn verify(
@@ -148,24 +149,24 @@ pub fn verify(
     abandoned: Arc<AtomicBool>,
 ) -> Result<u64> {
     progress.start_phase("verifying");
-    let whole = snapshot_dir.whole(snapshot)?;
-    let reading = SnapshotRead {
-        tree: Tree::open(snapshot_dir.snapshot(snapshot).join(FILES))?,
+    let loaded = snapshot_dir.load(snapshot)?;
+    let reader = SnapshotRead {
+        tree: FileTree::open(snapshot_dir.snapshot_path(snapshot).join(FILES))?,
         progress: progress.clone(),
         abandoned,
     };
-    progress.set_total(whole.record.data_bytes);
-    let mut read = 0;
-    for listed in &whole.files {
+    progress.set_total(loaded.record.data_bytes);
+    let mut read_bytes = 0;
+    for listed in &loaded.files {
         let SnapshotEntryKind::File { size } = listed.entry.kind else { continue };
-        reading.going_on()?;
+        reader.ensure_running()?;
         let path = &listed.entry.path;
-        if reading.tree.size(path)? != size {
-            return Err(reading.tree.damaged(path, "its size has changed"));
+        if reader.tree.size(path)? != size {
+            return Err(reader.tree.damaged(path, "its size has changed"));
         }
         if depth != ScrubDepth::Structure {
-            read += reading.hold(listed, &reading.tree.file(path)?, |_| Ok(()))?;
+            read_bytes += reader.verify_file(listed, &reader.tree.open_file(path)?, |_| Ok(()))?;
         }
     }
-    Ok(read)
+    Ok(read_bytes)
 }

@@ -24,7 +24,7 @@ pub use check::check;
 pub use directory::SnapshotDirectory;
 
 use crate::{
-    backends::quoted,
+    backends::shell_quote,
     pool::{Pool, PoolLane},
 };
 use async_trait::async_trait;
@@ -77,8 +77,8 @@ impl Storage for Snapshots {
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
         let snapshot = snapshot.to_owned();
-        self.run(PoolLane::Ask, move |snapshot_dir, _| {
-            Ok(snapshot_dir.whole(&snapshot)?.files.into_iter().map(|f| f.entry).collect())
+        self.run(PoolLane::Quick, move |snapshot_dir, _| {
+            Ok(snapshot_dir.load(&snapshot)?.files.into_iter().map(|f| f.entry).collect())
         })
         .await
     }
@@ -91,7 +91,7 @@ impl Storage for Snapshots {
     ) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::reading(&progress), move |snapshot_dir, abandoned| {
+        self.run(PoolLane::for_reading(&progress), move |snapshot_dir, abandoned| {
             get::get(snapshot_dir, &snapshot, sink.as_ref(), &progress, abandoned)
         })
         .await
@@ -99,33 +99,33 @@ impl Storage for Snapshots {
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         let snapshot = snapshot.to_owned();
-        self.run(PoolLane::Ask, move |snapshot_dir, _| {
-            snapshot_dir.record(&snapshot).map(|r| (r.label, r.facts))
+        self.run(PoolLane::Quick, move |snapshot_dir, _| {
+            snapshot_dir.read_record(&snapshot).map(|record| (record.label, record.facts))
         })
         .await
     }
 
     async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
         let snapshot = snapshot.to_owned();
-        let described = |r: crate::Record| SnapshotDescription {
-            label: r.label,
-            facts: r.facts,
-            data_bytes: r.data_bytes,
+        let described = |record: crate::Record| SnapshotDescription {
+            label: record.label,
+            facts: record.facts,
+            data_bytes: record.data_bytes,
         };
-        self.run(PoolLane::Ask, move |snapshot_dir, _| {
-            snapshot_dir.record(&snapshot).map(described)
+        self.run(PoolLane::Quick, move |snapshot_dir, _| {
+            snapshot_dir.read_record(&snapshot).map(described)
         })
         .await
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.list()).await
+        self.run(PoolLane::Quick, |snapshot_dir, _| snapshot_dir.list()).await
     }
 
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::Quiet, move |snapshot_dir, abandoned| {
+        self.run(PoolLane::Background, move |snapshot_dir, abandoned| {
             get::verify(snapshot_dir, &snapshot, depth, &progress, abandoned)
         })
         .await
@@ -133,7 +133,7 @@ impl Storage for Snapshots {
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         let ids = snapshots.to_vec();
-        self.run(PoolLane::Ask, move |snapshot_dir, _| {
+        self.run(PoolLane::Quick, move |snapshot_dir, _| {
             ids.iter().try_for_each(|id| snapshot_dir.delete(id))
         })
         .await
@@ -142,15 +142,15 @@ impl Storage for Snapshots {
     /// A snapshot's space comes back with the snapshot. What is left are the remnants of
     /// interrupted work.
     async fn prune(&self) -> Result<u64> {
-        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.sweep().map(|()| 0)).await
+        self.run(PoolLane::Quick, |snapshot_dir, _| snapshot_dir.sweep().map(|()| 0)).await
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.usage()).await
+        self.run(PoolLane::Quick, |snapshot_dir, _| snapshot_dir.usage()).await
     }
 
     async fn free_bytes(&self) -> Result<Option<u64>> {
-        self.run(PoolLane::Ask, |snapshot_dir, _| snapshot_dir.free().map(Some)).await
+        self.run(PoolLane::Quick, |snapshot_dir, _| snapshot_dir.free_bytes().map(Some)).await
     }
 
     fn uses_reflinks(&self) -> bool {
@@ -158,13 +158,13 @@ impl Storage for Snapshots {
     }
 
     fn manual_commands(&self, snapshot: &str, _key_file: &str, target: &str) -> Vec<String> {
-        let files = self.snapshot_dir.snapshot(snapshot).join(directory::FILES);
+        let files = self.snapshot_dir.snapshot_path(snapshot).join(directory::FILES);
         vec![
-            format!("mkdir -p -m 700 {}", quoted(target)),
+            format!("mkdir -p -m 700 {}", shell_quote(target)),
             format!(
                 "cp -a --reflink=auto {}/. {}/",
-                quoted(&files.display().to_string()),
-                quoted(target)
+                shell_quote(&files.display().to_string()),
+                shell_quote(target)
             ),
         ]
     }

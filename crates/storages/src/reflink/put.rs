@@ -2,14 +2,14 @@
 //! be cloned, then seals and publishes it.
 
 use super::{
-    clones::{Clones, new_file},
-    directory::{FILES, Seal, SnapshotDirectory, Staging, Tree, id_of, missing},
-    get::drain,
+    clones::{Clones, create_file},
+    directory::{FILES, FileTree, Seal, SnapshotDirectory, Staging, is_not_found, snapshot_id},
+    get::read_and_hash,
 };
 use crate::{
-    backends::local::{make_dir, trouble},
+    backends::local::{io_error, make_dir},
     record::{self, ListedFile, Record},
-    source::{FileTicket, PathOrderCheck, Tally, UnopenedFile, admit_label},
+    source::{FileTicket, PathOrderCheck, Tally, UnopenedFile, validate_label},
 };
 use mainstay_drivers::{
     progress::Progress,
@@ -35,32 +35,32 @@ pub fn put(
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<StoredSnapshot> {
-    admit_label(label)?;
-    let id = id_of(label.backup.as_str());
-    if let Some(stored) = already(snapshot_dir, &id)? {
+    validate_label(label)?;
+    let id = snapshot_id(label.backup.as_str());
+    if let Some(stored) = find_published(snapshot_dir, &id)? {
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
     let staging = snapshot_dir.stage(label.kind == WAL_KIND)?;
     let clones = Clones::new(&staging, &tally);
-    let filled = SnapshotWriter::new(&staging, &tally, &clones).run(label, source, progress);
+    let snapshot = SnapshotWriter::new(&staging, &tally, &clones).run(label, source, progress);
     let closed = clones.close();
     // What went wrong with keeping comes to light as a source that broke off; the tally knows
     // better.
-    let filled = filled.map_err(|e| tally.verdict().err().unwrap_or(e))?;
+    let snapshot = snapshot.map_err(|e| tally.ensure_running().err().unwrap_or(e))?;
     closed?;
-    finish(snapshot_dir, staging, &id, filled, progress, &tally)
+    verify_and_publish(snapshot_dir, staging, &id, snapshot, progress, &tally)
 }
 
 /// The same backup, published by an earlier call whose reply was lost.
-fn already(snapshot_dir: &SnapshotDirectory, id: &str) -> Result<Option<StoredSnapshot>> {
-    match snapshot_dir.whole(id) {
-        Err(e) if missing(&e) => Ok(None),
-        found => found.map(|whole| Some(stored(id, whole.record, whole.seal))),
+fn find_published(snapshot_dir: &SnapshotDirectory, id: &str) -> Result<Option<StoredSnapshot>> {
+    match snapshot_dir.load(id) {
+        Err(e) if is_not_found(&e) => Ok(None),
+        found => found.map(|loaded| Some(stored_snapshot(id, loaded.record, loaded.seal))),
     }
 }
 
-fn stored(id: &str, record: Record, seal: Seal) -> StoredSnapshot {
+fn stored_snapshot(id: &str, record: Record, seal: Seal) -> StoredSnapshot {
     StoredSnapshot {
         snapshot: id.to_owned(),
         facts: record.facts,
@@ -115,16 +115,16 @@ impl<'a> SnapshotWriter<'a> {
         source.offer_reflinker(self.clones.clone());
         while let Some(entry) = source.next() {
             let entry = entry?;
-            self.order.admit(&entry)?;
-            self.tally.verdict()?;
-            self.entry(entry)?;
+            self.order.check_entry(&entry)?;
+            self.tally.ensure_running()?;
+            self.add_entry(entry)?;
         }
-        self.tally.verdict()?;
+        self.tally.ensure_running()?;
         let facts = source.finish()?;
-        self.tally.verdict()?;
+        self.tally.ensure_running()?;
         for (path, target) in &self.links {
-            let at = self.staging.files().join(path);
-            symlink(target, &at).map_err(|e| trouble("linking", &at, e))?;
+            let full_path = self.staging.files_dir().join(path);
+            symlink(target, &full_path).map_err(|e| io_error("linking", &full_path, e))?;
         }
         let data_bytes = self.tally.bytes();
         let files = self.tally.files();
@@ -139,11 +139,11 @@ impl<'a> SnapshotWriter<'a> {
         Ok(WrittenSnapshot { record, files: self.files, written: self.written })
     }
 
-    fn entry(&mut self, entry: SourceEntry) -> Result<()> {
+    fn add_entry(&mut self, entry: SourceEntry) -> Result<()> {
         let SourceEntry { path, mode, mtime, kind } = entry;
         let (kind, sha256) = match kind {
             SourceEntryKind::Dir => {
-                make_dir(&self.staging.files().join(&path))?;
+                make_dir(&self.staging.files_dir().join(&path))?;
                 (SnapshotEntryKind::Dir, None)
             }
             SourceEntryKind::Symlink { target } => {
@@ -152,14 +152,14 @@ impl<'a> SnapshotWriter<'a> {
                 (SnapshotEntryKind::Symlink { target }, None)
             }
             SourceEntryKind::File { may_vanish, open, .. } => {
-                let pending = UnopenedFile {
+                let file = UnopenedFile {
                     path: path.clone(),
                     may_vanish,
                     open,
-                    kept: 0,
+                    reused_bytes: 0,
                     ticket: FileTicket::new(self.tally),
                 };
-                let Some((size, sha256)) = self.file(pending)? else { return Ok(()) };
+                let Some((size, sha256)) = self.store_file(file)? else { return Ok(()) };
                 (SnapshotEntryKind::File { size }, Some(sha256))
             }
         };
@@ -171,46 +171,47 @@ impl<'a> SnapshotWriter<'a> {
     }
 
     /// What was kept is read from where it lies; anything else is written.
-    fn file(&mut self, pending: UnopenedFile) -> Result<Option<(u64, String)>> {
-        let path = pending.path.clone();
-        let echo = |e: std::io::Error| self.tally.verdict().err().unwrap_or_else(|| e.into());
-        let Some(mut reader) = pending.open().map_err(echo)? else { return Ok(None) };
-        if self.clones.take(&path) {
-            return drain(&mut reader, |_| Ok(())).map(Some).map_err(echo);
+    fn store_file(&mut self, file: UnopenedFile) -> Result<Option<(u64, String)>> {
+        let path = file.path.clone();
+        let first_error =
+            |e: std::io::Error| self.tally.ensure_running().err().unwrap_or_else(|| e.into());
+        let Some(mut reader) = file.open().map_err(first_error)? else { return Ok(None) };
+        if self.clones.claim(&path) {
+            return read_and_hash(&mut reader, |_| Ok(())).map(Some).map_err(first_error);
         }
-        let at = self.staging.files().join(&path);
-        let mut out =
-            new_file(&self.staging.files(), &path).map_err(|e| trouble("writing", &at, e))?;
-        let mut failed = None;
-        let read = drain(&mut reader, |bytes| {
-            let refused = |e: &std::io::Error| {
-                failed = Some(trouble("writing", &at, std::io::Error::from(e.kind())))
+        let full_path = self.staging.files_dir().join(&path);
+        let mut target = create_file(&self.staging.files_dir(), &path)
+            .map_err(|e| io_error("writing", &full_path, e))?;
+        let mut write_error = None;
+        let read = read_and_hash(&mut reader, |bytes| {
+            let record_error = |e: &std::io::Error| {
+                write_error = Some(io_error("writing", &full_path, std::io::Error::from(e.kind())))
             };
-            out.write_all(bytes).inspect_err(refused)
+            target.write_all(bytes).inspect_err(record_error)
         });
-        if let Some(e) = failed {
+        if let Some(e) = write_error {
             self.tally.fail(e.clone());
             return Err(e);
         }
         self.written.push(self.files.len());
-        read.map(Some).map_err(echo)
+        read.map(Some).map_err(first_error)
     }
 }
 
-fn finish(
+fn verify_and_publish(
     snapshot_dir: &SnapshotDirectory,
     staging: Staging,
     id: &str,
-    filled: WrittenSnapshot,
+    snapshot: WrittenSnapshot,
     progress: &Progress,
     tally: &Tally,
 ) -> Result<StoredSnapshot> {
     progress.start_phase("verifying");
     staging.sync()?;
-    let (check, bytes) = read_back(&staging, &filled, progress, tally)?;
-    let record = filled.record.to_json()?;
-    let list = record::to_lines(&filled.files)?;
-    let mut checks = filled.record.checks.clone();
+    let (check, bytes) = read_back(&staging, &snapshot, progress, tally)?;
+    let record = snapshot.record.to_json()?;
+    let list = record::to_lines(&snapshot.files)?;
+    let mut checks = snapshot.record.checks.clone();
     checks.push(check);
     let seal = Seal {
         version: 1,
@@ -220,11 +221,11 @@ fn finish(
         verified_at: Time::from(jiff::Timestamp::now()),
         checks,
     };
-    staging.seal(&record, &list, &seal)?;
-    tally.verdict()?;
+    staging.write_metadata(&record, &list, &seal)?;
+    tally.ensure_running()?;
     match snapshot_dir.publish(staging, id)? {
-        true => Ok(stored(id, filled.record, seal)),
-        false => already(snapshot_dir, id)?
+        true => Ok(stored_snapshot(id, snapshot.record, seal)),
+        false => find_published(snapshot_dir, id)?
             .ok_or_else(|| Error::internal("no name is free for the snapshot")),
     }
 }
@@ -232,40 +233,40 @@ fn finish(
 /// Sizes of all, content of what was written; what was kept was read from where it lies.
 fn read_back(
     staging: &Staging,
-    filled: &WrittenSnapshot,
+    snapshot: &WrittenSnapshot,
     progress: &Progress,
     tally: &Tally,
 ) -> Result<(Check, u64)> {
-    let tree = Tree::open(staging.path.join(FILES))?;
-    let mut kept = 0;
-    for listed in &filled.files {
+    let tree = FileTree::open(staging.path.join(FILES))?;
+    let mut file_count = 0;
+    for listed in &snapshot.files {
         let SnapshotEntryKind::File { size } = listed.entry.kind else { continue };
-        kept += 1;
+        file_count += 1;
         if tree.size(&listed.entry.path)? != size {
             return Err(tree.damaged(&listed.entry.path, "its length differs from the source"));
         }
     }
     let mut bytes = 0;
-    for listed in filled.written.iter().map(|n| &filled.files[*n]) {
-        tally.verdict()?;
+    for listed in snapshot.written.iter().map(|n| &snapshot.files[*n]) {
+        tally.ensure_running()?;
         let path = &listed.entry.path;
-        let mut file = tree.file(path)?;
+        let mut file = tree.open_file(path)?;
         // From the disk, not from what is still in memory.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         let (size, sha256) =
-            drain(&mut file, |_| Ok(())).map_err(|e| tree.trouble("reading", path, e))?;
+            read_and_hash(&mut file, |_| Ok(())).map_err(|e| tree.io_error("reading", path, e))?;
         if listed.sha256.as_deref() != Some(sha256.as_str()) {
             return Err(tree.damaged(path, "it returned different data than was written"));
         }
         bytes += size;
         progress.add(size);
     }
-    let wrote = filled.written.len();
-    let shared = kept - filled.written.len();
+    let written_count = snapshot.written.len();
+    let cloned_count = file_count - snapshot.written.len();
     let detail = format!(
         "{} stored as shared disk blocks; {}, {bytes} bytes, written, read back and identical",
-        pluralize(shared, "file"),
-        pluralize(wrote, "file")
+        pluralize(cloned_count, "file"),
+        pluralize(written_count, "file")
     );
     Ok((Check::new("read_back", true, detail), bytes))
 }

@@ -5,9 +5,9 @@
 use super::{
     blobs::Blobs,
     chunker,
+    crypto::{BlobId, hash},
     packer::Packer,
     repo::Repo,
-    seal::{BlobId, hash},
     spool::Spool,
 };
 use crate::{
@@ -25,7 +25,7 @@ use std::{
 };
 
 /// Chunks without content would never fill a batch.
-const MOST_IN_BATCH: usize = 1024;
+const MAX_CHUNKS_PER_BATCH: usize = 1024;
 
 /// Chunks of one or several files.
 struct Batch {
@@ -37,7 +37,7 @@ struct ChunkRange {
     /// Where the content is in the batch.
     range: Range<usize>,
     /// What the source says, if it has cut the chunk itself.
-    claim: Option<ChunkHeader>,
+    source_header: Option<ChunkHeader>,
 }
 
 struct Chunk {
@@ -67,11 +67,11 @@ pub struct Archiver<'a> {
     workers: Workers<Batch, Vec<Chunk>>,
     batch: Batch,
     /// The buffer of a batch that is done.
-    unused: Vec<u8>,
+    spare_buffer: Vec<u8>,
     /// The bytes of the batch that were read and are in no chunk yet.
     uncut: Range<usize>,
     /// How many chunks were cut, and the IDs of those that came back from the workers.
-    count: u64,
+    chunk_count: u64,
     ids: Spool,
 }
 
@@ -80,26 +80,27 @@ impl<'a> Archiver<'a> {
         let chunker = chunker::from_config(&repo.config)?;
         let blobs = blobs.clone();
         let threads = processors();
-        let workers = Workers::new(threads, 2 * threads + 4, move |batch| seal(&blobs, batch))?
-            .with_spare_processor()?;
+        let workers =
+            Workers::new(threads, 2 * threads + 4, move |batch| seal_batch(&blobs, batch))?
+                .with_spare_processor()?;
         let batch = Batch { bytes: vec![0; chunker.buffer_size()], chunks: vec![] };
         Ok(Archiver {
             chunker,
             packer,
             workers,
             batch,
-            unused: vec![],
+            spare_buffer: vec![],
             uncut: 0..0,
-            count: 0,
+            chunk_count: 0,
             ids: Spool::new(repo.scratch.as_deref()),
         })
     }
 
     /// Reads a file to its end. Returns its size, and where the IDs of its chunks will be in the
     /// result of [`Archiver::finish`].
-    pub fn file(&mut self, reader: &mut impl Read) -> Result<(u64, Range<u64>)> {
+    pub fn add_file(&mut self, reader: &mut impl Read) -> Result<(u64, Range<u64>)> {
         let mut size = 0;
-        let first = self.count;
+        let first = self.chunk_count;
         loop {
             if self.uncut.end == self.batch.bytes.len() {
                 self.submit()?;
@@ -125,30 +126,30 @@ impl<'a> Archiver<'a> {
     }
 
     /// Does the same for a file that its source has cut.
-    pub fn chunked_file(&mut self, reader: &mut CountingReader) -> Result<(u64, Range<u64>)> {
-        let first = self.count;
+    pub fn add_chunked_file(&mut self, reader: &mut CountingReader) -> Result<(u64, Range<u64>)> {
+        let first = self.chunk_count;
         let mut size = 0;
-        while let Some(head) = reader.next_chunk()? {
-            if !(1..=self.chunker.max_size()).contains(&(head.size as usize)) {
+        while let Some(header) = reader.next_chunk()? {
+            if !(1..=self.chunker.max_size()).contains(&(header.size as usize)) {
                 return Err(invalid_chunk("has an invalid size"));
             }
-            let length = if head.has_content { head.size as usize } else { 0 };
+            let length = if header.has_content { header.size as usize } else { 0 };
             if self.uncut.end + length > self.batch.bytes.len()
-                || self.batch.chunks.len() >= MOST_IN_BATCH
+                || self.batch.chunks.len() >= MAX_CHUNKS_PER_BATCH
             {
                 self.submit()?;
                 self.batch.bytes.resize(length.max(self.batch.bytes.len()), 0);
             }
             self.uncut.end += length;
             reader.read_exact(&mut self.batch.bytes[self.uncut.clone()])?;
-            self.cut(length, Some(head));
-            size += u64::from(head.size);
+            self.cut(length, Some(header));
+            size += u64::from(header.size);
         }
         Ok((size, self.ids_since(first)))
     }
 
     fn ids_since(&self, first: u64) -> Range<u64> {
-        first * size_of::<BlobId>() as u64..self.count * size_of::<BlobId>() as u64
+        first * size_of::<BlobId>() as u64..self.chunk_count * size_of::<BlobId>() as u64
     }
 
     /// The IDs of all chunks.
@@ -161,28 +162,28 @@ impl<'a> Archiver<'a> {
         Ok(self.ids)
     }
 
-    fn cut(&mut self, length: usize, claim: Option<ChunkHeader>) {
+    fn cut(&mut self, length: usize, source_header: Option<ChunkHeader>) {
         self.batch
             .chunks
-            .push(ChunkRange { range: self.uncut.start..self.uncut.start + length, claim });
+            .push(ChunkRange { range: self.uncut.start..self.uncut.start + length, source_header });
         self.uncut.start += length;
-        self.count += 1;
+        self.chunk_count += 1;
     }
 
     /// Passes the batch on, and begins the next one with what is not cut yet.
     fn submit(&mut self) -> Result<()> {
         let rest = &self.batch.bytes[self.uncut.clone()];
         let size = self.chunker.buffer_size().max(2 * rest.len());
-        let mut bytes = if self.unused.len() >= size {
-            std::mem::take(&mut self.unused)
+        let mut bytes = if self.spare_buffer.len() >= size {
+            std::mem::take(&mut self.spare_buffer)
         } else {
             vec![0; size]
         };
         bytes[..rest.len()].copy_from_slice(rest);
         self.uncut = 0..rest.len();
         let batch = std::mem::replace(&mut self.batch, Batch { bytes, chunks: vec![] });
-        let Some((done, chunks)) = self.workers.push(batch)? else { return Ok(()) };
-        self.unused = Arc::into_inner(done)
+        let Some((finished_batch, chunks)) = self.workers.push(batch)? else { return Ok(()) };
+        self.spare_buffer = Arc::into_inner(finished_batch)
             .map(|batch| batch.bytes)
             .filter(|bytes| bytes.len() == self.chunker.buffer_size())
             .unwrap_or_default();
@@ -208,20 +209,20 @@ impl<'a> Archiver<'a> {
     }
 }
 
-fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
+fn seal_batch(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
     let mut chunks = Vec::<Chunk>::new();
     let mut previous = &[][..];
-    for ChunkRange { range, claim } in &batch.chunks {
+    for ChunkRange { range, source_header } in &batch.chunks {
         let plain = &batch.bytes[range.clone()];
-        let chunk = match (claim, chunks.last()) {
-            (Some(head), _) if !head.has_content => find_left_out(blobs, head)?,
+        let chunk = match (source_header, chunks.last()) {
+            (Some(header), _) if !header.has_content => find_omitted(blobs, header)?,
             // Files of databases have long runs of zeros.
             (_, Some(last)) if plain == previous => {
                 Chunk { id: last.id, size: last.size, content: ChunkContent::Stored }
             }
             _ => seal_if_new(blobs, plain)?,
         };
-        if claim.is_some_and(|head| head.id != chunk.id) {
+        if source_header.is_some_and(|header| header.id != chunk.id) {
             return Err(invalid_chunk("does not match its hash"));
         }
         chunks.push(chunk);
@@ -235,27 +236,30 @@ fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
     let id = hash(plain);
     let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
     let content = if is_new {
-        ChunkContent::Sealed(blobs.repo.seal.close_blob(plain)?)
+        ChunkContent::Sealed(blobs.repo.cipher.seal_blob(plain)?)
     } else {
         ChunkContent::Stored
     };
     Ok(Chunk { id, size: plain.len() as u32, content })
 }
 
-fn find_left_out(blobs: &Blobs, head: &ChunkHeader) -> Result<Chunk> {
+fn find_omitted(blobs: &Blobs, header: &ChunkHeader) -> Result<Chunk> {
     let is_stored = blobs
         .index
-        .find(BlobType::Data, &head.id)?
-        .is_some_and(|(_, blob)| blob.size() == u64::from(head.size));
+        .find(BlobType::Data, &header.id)?
+        .is_some_and(|(_, blob)| blob.size() == u64::from(header.size));
     Ok(Chunk {
-        id: head.id,
-        size: head.size,
+        id: header.id,
+        size: header.size,
         content: if is_stored { ChunkContent::Stored } else { ChunkContent::Earlier },
     })
 }
 
-fn invalid_chunk(why: &str) -> Error {
+fn invalid_chunk(reason: &str) -> Error {
     let advice =
         "the backup was discarded, so make a new one, and check that host if it happens again";
-    Error::failed(ErrorCode::SourceInvalid, format!("a chunk from the node's host {why}; {advice}"))
+    Error::failed(
+        ErrorCode::SourceInvalid,
+        format!("a chunk from the node's host {reason}; {advice}"),
+    )
 }

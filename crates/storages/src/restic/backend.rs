@@ -15,12 +15,12 @@ pub struct Backend {
 }
 
 impl Backend {
-    pub fn plain(objects: &Arc<dyn Objects>) -> RepositoryBackends {
+    pub fn backends(objects: &Arc<dyn Objects>) -> RepositoryBackends {
         RepositoryBackends::new(Arc::new(Backend { objects: objects.clone() }), None)
     }
 }
 
-fn wrapped(e: Error) -> Box<RusticError> {
+fn to_rustic(e: Error) -> Box<RusticError> {
     RusticError::with_source(ErrorKind::Backend, e.message.clone(), e)
 }
 
@@ -30,12 +30,15 @@ impl ReadBackend for Backend {
     }
 
     fn list_with_size(&self, tpe: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let objects = self.objects.list(tpe).map_err(wrapped)?;
-        Ok(objects.into_iter().map(|o| (o.id, u32::try_from(o.size).unwrap_or(u32::MAX))).collect())
+        let objects = self.objects.list(tpe).map_err(to_rustic)?;
+        Ok(objects
+            .into_iter()
+            .map(|object| (object.id, u32::try_from(object.size).unwrap_or(u32::MAX)))
+            .collect())
     }
 
     fn read_full(&self, tpe: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.objects.read(tpe, id).map_err(wrapped)
+        self.objects.read(tpe, id).map_err(to_rustic)
     }
 
     fn read_partial(
@@ -46,7 +49,7 @@ impl ReadBackend for Backend {
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
-        self.objects.read_at(tpe, id, offset.into(), length as usize).map_err(wrapped)
+        self.objects.read_at(tpe, id, offset.into(), length as usize).map_err(to_rustic)
     }
 
     fn warmup_path(&self, tpe: FileType, id: &Id) -> String {
@@ -56,7 +59,7 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     fn create(&self) -> RusticResult<()> {
-        self.objects.create().map_err(wrapped)
+        self.objects.create().map_err(to_rustic)
     }
 
     fn write_bytes(
@@ -66,27 +69,27 @@ impl WriteBackend for Backend {
         _cacheable: bool,
         content: BytesList,
     ) -> RusticResult<()> {
-        self.objects.write(tpe, id, content.slice()).map_err(wrapped)
+        self.objects.write(tpe, id, content.slice()).map_err(to_rustic)
     }
 
     fn remove(&self, tpe: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
-        self.objects.remove(tpe, id).map_err(wrapped)
+        self.objects.remove(tpe, id).map_err(to_rustic)
     }
 }
 
 /// Our own error from inside the library's, or the library's words in one of ours.
 #[expect(clippy::boxed_local, reason = "the library's errors come boxed")]
-pub fn unwrapped(doing: &str, e: Box<RusticError>) -> Error {
+pub fn from_rustic(action: &str, e: Box<RusticError>) -> Error {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(&*e);
-    while let Some(this) = cause {
-        if let Some(own) = this.downcast_ref::<Error>() {
-            return own.clone().context(doing);
+    while let Some(error) = cause {
+        if let Some(inner) = error.downcast_ref::<Error>() {
+            return inner.clone().context(action);
         }
-        cause = this.source();
+        cause = error.source();
     }
-    Error::integrity(format!("{doing}: {}", e.display_log()))
+    Error::integrity(format!("{action}: {}", e.display_log()))
 }
 
-pub fn options() -> RepositoryOptions {
+pub fn repository_options() -> RepositoryOptions {
     RepositoryOptions::default().no_cache(true)
 }

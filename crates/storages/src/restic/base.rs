@@ -9,51 +9,51 @@ use mainstay_model::{ErrorCode, Result};
 use std::{collections::HashMap, path::Path};
 
 /// What is wrong when something that was there a moment ago is gone: read it all.
-pub const LOST: ErrorCode = ErrorCode::BaseLost;
+pub const BASE_LOST: ErrorCode = ErrorCode::BaseLost;
 
 /// Every file whose pieces are all there. Of one that lacks a piece nothing is said, so it is read.
-pub fn base(
+pub fn load(
     repo: &Repo,
     cache: &ReadCache,
     snapshot: &str,
-    lists: &[String],
+    manifest_paths: &[String],
 ) -> Result<BaseSnapshot> {
-    let mut watch = Stopwatch::start();
+    let mut stopwatch = Stopwatch::start();
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
-    watch.lap("read the index for the base");
-    let record = snapshots::record(&blobs, &found)?;
+    stopwatch.lap("read the index for the base");
+    let record = snapshots::read_record(&blobs, &found)?;
     let mut base =
         BaseSnapshot { facts: record.facts, files: HashMap::new(), manifests: HashMap::new() };
     let largest = blobs.walk(&found.file.tree, |path, node, content| {
         let Some(entry) = nodes::entry(path, node) else { return Ok(()) };
         let SnapshotEntryKind::File { size } = entry.kind else { return Ok(()) };
-        if lists.iter().any(|list| Path::new(list) == entry.path) {
-            base.manifests.insert(entry.path.clone(), blobs.read(content.clone())?);
+        if manifest_paths.iter().any(|manifest| Path::new(manifest) == entry.path) {
+            base.manifests.insert(entry.path.clone(), blobs.read_file(content.clone())?);
         }
-        if let Some(chunk_size) = whole(&blobs, content, size) {
+        if let Some(chunk_size) = reusable_chunk_size(&blobs, content, size) {
             base.files.insert(entry.path, BaseFile { size, mtime: entry.mtime, chunk_size });
         }
         Ok(())
     })?;
-    watch.lap("list the files of the base");
-    cache.keep_base_index(blobs.index);
+    stopwatch.lap("list the files of the base");
+    cache.store_base_index(blobs.index);
     if let Some((id, tree)) = largest {
-        cache.keep_base_tree(id, tree);
+        cache.store_base_tree(id, tree);
     }
     Ok(base)
 }
 
 /// `Some` for a file that is there from its beginning to its end, with the size of its pieces where
 /// there are several, and all but the last are alike.
-fn whole(blobs: &Blobs, content: FileChunks, size: u64) -> Option<Option<u64>> {
-    let mut chunks = ChunkFinder::new(&blobs.index);
+fn reusable_chunk_size(blobs: &Blobs, content: FileChunks, size: u64) -> Option<Option<u64>> {
+    let mut finder = ChunkFinder::new(&blobs.index);
     let mut total = 0;
     let mut count = 0;
     let mut first = None;
     let mut are_alike = true;
     for id in content {
-        let length = chunks.find(&id.ok()?).ok()??.1.size();
+        let length = finder.find(&id.ok()?).ok()??.1.size();
         let first = *first.get_or_insert(length);
         are_alike &= total == count * first && length <= first;
         (total, count) = (total + length, count + 1);

@@ -1,12 +1,12 @@
 //! Reads blobs through the index, and verifies each against its hash.
 
 use super::{
-    checked_read::{ADVICE, SLICE},
+    checked_read::{ADVICE, MAX_READ_BYTES},
     chunk_finder::ChunkFinder,
+    crypto::{BlobId, blob_id},
     index::{Index, Pack, PackHealth, Scope},
     nodes,
     repo::Repo,
-    seal::{BlobId, raw},
     table::IndexBlob,
     trees::{FileChunks, Tree},
     window::Windows,
@@ -31,14 +31,14 @@ pub struct Blobs {
     pub index: Index,
     /// Read when no copy that `index` names could be read: a prune may have moved the blob, or an
     /// index file may be damaged.
-    later: Mutex<Option<Arc<Index>>>,
+    newer_index: Mutex<Option<Arc<Index>>>,
     windows: Windows,
 }
 
 impl Blobs {
     /// Reads the index as it is in the place now.
     pub fn open(repo: &Repo) -> Result<Self> {
-        Ok(Blobs::new(repo, Index::read(repo, Scope::Named)?))
+        Ok(Blobs::new(repo, Index::read(repo, Scope::Indexed)?))
     }
 
     /// Does the same, with less work if there is an `earlier` index of this repository.
@@ -53,23 +53,23 @@ impl Blobs {
         Blobs {
             repo: repo.clone(),
             index,
-            later: Mutex::default(),
+            newer_index: Mutex::default(),
             windows: Windows::new(repo.objects.clone()),
         }
     }
 
     /// A copy that counts as good. An error says why there is none.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<(&Pack, IndexBlob)> {
-        self.index.find(kind, id)?.ok_or_else(|| self.lost(&self.index, kind, id))
+        self.index.find(kind, id)?.ok_or_else(|| self.lost_error(&self.index, kind, id))
     }
 
     /// Does the same for the next chunk of a file.
     pub fn find_next<'a>(
         &self,
-        chunks: &mut ChunkFinder<'a>,
+        finder: &mut ChunkFinder<'a>,
         id: &BlobId,
     ) -> Result<(&'a Pack, IndexBlob)> {
-        chunks.find(id)?.ok_or_else(|| self.lost(&self.index, BlobType::Data, id))
+        finder.find(id)?.ok_or_else(|| self.lost_error(&self.index, BlobType::Data, id))
     }
 
     /// The copy that is the most likely to be readable, whether it counts as good or not.
@@ -77,17 +77,17 @@ impl Blobs {
         self.with_any_copy(kind, id, |pack, blob| Ok((*pack, *blob)))
     }
 
-    fn lost(&self, index: &Index, kind: BlobType, id: &BlobId) -> Error {
+    fn lost_error(&self, index: &Index, kind: BlobType, id: &BlobId) -> Error {
         let objects = &self.repo.objects;
-        let state =
-            |pack: &Pack| if pack.standing == PackHealth::Missing { "missing" } else { "damaged" };
+        let describe =
+            |pack: &Pack| if pack.health == PackHealth::Missing { "missing" } else { "damaged" };
         let packs = index
             .copies(kind, id)
             .unwrap_or_default()
             .into_iter()
             .map(|row| &index.packs[row.pack as usize]);
         let mut causes: Vec<_> = packs
-            .map(|pack| format!("{} ({})", objects.name(FileType::Pack, &pack.id), state(pack)))
+            .map(|pack| format!("{} ({})", objects.name(FileType::Pack, &pack.id), describe(pack)))
             .collect();
         causes.extend(
             index
@@ -112,24 +112,24 @@ impl Blobs {
         id: &BlobId,
         open: impl Fn(&Id, &IndexBlob) -> Result<T>,
     ) -> Result<T> {
-        let earlier = self.later.lock().clone();
+        let known = self.newer_index.lock().clone();
         let failure =
-            match self.try_copies(earlier.as_deref().unwrap_or(&self.index), kind, id, &open) {
+            match self.try_copies(known.as_deref().unwrap_or(&self.index), kind, id, &open) {
                 Err(e) if !e.is_transient() && self.index.scope != Scope::Everything => e,
-                done => return done,
+                result => return result,
             };
-        let later = {
-            let mut later = self.later.lock();
+        let newer = {
+            let mut newer = self.newer_index.lock();
             // Another thread may have read it in the meantime.
-            match later
+            match newer
                 .clone()
-                .filter(|later| earlier.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, later)))
+                .filter(|newer| known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, newer)))
             {
                 Some(index) => index,
-                None => later.insert(Arc::new(Index::read(&self.repo, Scope::Everything)?)).clone(),
+                None => newer.insert(Arc::new(Index::read(&self.repo, Scope::Everything)?)).clone(),
             }
         };
-        self.try_copies(&later, kind, id, &open)
+        self.try_copies(&newer, kind, id, &open)
             .map_err(|e| if e.kind == ErrorKind::Integrity { failure } else { e })
     }
 
@@ -143,7 +143,7 @@ impl Blobs {
         let mut failure: Option<Error> = None;
         for row in index.copies(kind, id)? {
             let pack = &index.packs[row.pack as usize];
-            if pack.standing == PackHealth::Missing {
+            if pack.health == PackHealth::Missing {
                 continue;
             }
             match open(&pack.id, &row.blob) {
@@ -151,28 +151,26 @@ impl Blobs {
                 Err(e) if !e.is_transient() => {
                     failure = failure.filter(|first| first.kind != ErrorKind::Integrity).or(Some(e))
                 }
-                done => return done,
+                result => return result,
             }
         }
-        Err(failure.unwrap_or_else(|| self.lost(index, kind, id)))
+        Err(failure.unwrap_or_else(|| self.lost_error(index, kind, id)))
     }
 
-    pub fn sealed(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
+    pub fn read_sealed(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(blob.length as usize);
-        for at in (u64::from(blob.offset)..blob.end()).step_by(SLICE as usize) {
-            bytes.extend_from_slice(
-                &self
-                    .repo
-                    .reading(|| self.windows.read(pack, at, SLICE.min(blob.end() - at) as usize))?,
-            );
+        for offset in (u64::from(blob.offset)..blob.end()).step_by(MAX_READ_BYTES as usize) {
+            bytes.extend_from_slice(&self.repo.track_read(|| {
+                self.windows.read(pack, offset, MAX_READ_BYTES.min(blob.end() - offset) as usize)
+            })?);
         }
         Ok(bytes)
     }
 
     pub fn tree(&self, id: &TreeId) -> Result<Tree> {
-        let tree = self.with_any_copy(BlobType::Tree, &raw(id), |pack, blob| {
-            let mut sealed = self.sealed(pack, blob)?;
-            let tree = self.repo.seal.open_in_place(&mut sealed).and_then(|text| {
+        let tree = self.with_any_copy(BlobType::Tree, &blob_id(id), |pack, blob| {
+            let mut sealed = self.read_sealed(pack, blob)?;
+            let tree = self.repo.cipher.open_in_place(&mut sealed).and_then(|text| {
                 let scratch = self.repo.scratch.as_deref();
                 let Some(size) = blob.uncompressed_length else {
                     return Tree::parse_bytes(text, &blob.id, scratch);
@@ -183,7 +181,7 @@ impl Blobs {
                 }
                 Tree::parse(zstd::Decoder::with_buffer(text)?.take(size.into()), &blob.id, scratch)
             });
-            tree.map_err(|e| self.repo.found_damaged(pack, &e.message))
+            tree.map_err(|e| self.repo.report_damage(pack, &e.message))
         })?;
         if let Some((node, _)) =
             tree.nodes().find(|(node, _)| !nodes::is_plain_name(Path::new(&node.name())))
@@ -197,43 +195,43 @@ impl Blobs {
     }
 
     /// The content of this copy.
-    pub fn plain(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
+    pub fn read_plain(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
         let mut plain = vec![0; blob.size() as usize];
-        self.repo.open_blob(pack, blob, &self.sealed(pack, blob)?, &mut plain)?;
+        self.repo.open_blob(pack, blob, &self.read_sealed(pack, blob)?, &mut plain)?;
         Ok(plain)
     }
 
     /// The content of a chunk, from any good copy.
-    pub fn data(&self, id: &BlobId) -> Result<Vec<u8>> {
-        self.with_any_copy(BlobType::Data, id, |pack, blob| self.plain(pack, blob))
+    pub fn read_chunk(&self, id: &BlobId) -> Result<Vec<u8>> {
+        self.with_any_copy(BlobType::Data, id, |pack, blob| self.read_plain(pack, blob))
     }
 
     /// The bytes of a small file.
-    pub fn read(&self, content: FileChunks) -> Result<Vec<u8>> {
-        let mut all = Vec::new();
+    pub fn read_file(&self, content: FileChunks) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
         for id in content {
-            all.append(&mut self.data(&id?)?);
+            bytes.append(&mut self.read_chunk(&id?)?);
         }
-        Ok(all)
+        Ok(bytes)
     }
 
     /// Does the same without fetching the megabytes around it, for a file whose neighbours in the
     /// pack nobody reads.
-    pub fn read_alone(&self, content: FileChunks) -> Result<Vec<u8>> {
+    pub fn read_file_exactly(&self, content: FileChunks) -> Result<Vec<u8>> {
         let repo = &self.repo;
         let open = |pack: &Id, blob: &IndexBlob| -> Result<Vec<u8>> {
             let offset = u64::from(blob.offset);
             let length = blob.length as usize;
             let sealed =
-                repo.reading(|| repo.objects.read_at(FileType::Pack, pack, offset, length))?;
+                repo.track_read(|| repo.objects.read_at(FileType::Pack, pack, offset, length))?;
             let mut plain = vec![0; blob.size() as usize];
             repo.open_blob(pack, blob, &sealed, &mut plain).map(|()| plain)
         };
-        let mut all = Vec::new();
+        let mut bytes = Vec::new();
         for id in content {
-            all.append(&mut self.with_any_copy(BlobType::Data, &id?, open)?);
+            bytes.append(&mut self.with_any_copy(BlobType::Data, &id?, open)?);
         }
-        Ok(all)
+        Ok(bytes)
     }
 
     /// Every node below `root` in path order, directories before what they hold. Iterative, so that
@@ -244,14 +242,14 @@ impl Blobs {
         mut visit: impl FnMut(PathBuf, &Node, FileChunks) -> Result<()>,
     ) -> Result<Option<(TreeId, Tree)>> {
         let mut largest: Option<(TreeId, Tree)> = None;
-        let mut open = vec![(PathBuf::new(), *root, self.tree(root)?, 0)];
-        while let Some((dir, _, tree, place)) = open.last_mut() {
-            let Some((node, content)) = tree.get(*place) else {
-                let finished = open.pop().map(|(_, id, tree, _)| (id, tree));
+        let mut stack = vec![(PathBuf::new(), *root, self.tree(root)?, 0)];
+        while let Some((dir, _, tree, position)) = stack.last_mut() {
+            let Some((node, content)) = tree.get(*position) else {
+                let finished = stack.pop().map(|(_, id, tree, _)| (id, tree));
                 largest = largest.into_iter().chain(finished).max_by_key(|(_, tree)| tree.chunks());
                 continue;
             };
-            *place += 1;
+            *position += 1;
             let path = dir.join(node.name());
             visit(path.clone(), node, content)?;
             if node.is_dir() {
@@ -261,7 +259,7 @@ impl Blobs {
                         path.display()
                     ))
                 })?;
-                open.push((path, subtree, self.tree(&subtree)?, 0));
+                stack.push((path, subtree, self.tree(&subtree)?, 0));
             }
         }
         Ok(largest)

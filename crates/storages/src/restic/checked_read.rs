@@ -1,6 +1,6 @@
 //! Reads objects and compares them with the hash in their name.
 
-use super::seal::{HashingStream, name_of};
+use super::crypto::{HashingStream, object_id};
 use crate::backends::Objects;
 use bytes::Bytes;
 use mainstay_model::{Error, Result};
@@ -8,27 +8,32 @@ use rustic_core::{FileType, Id};
 use std::io::{self, Write};
 
 /// The most that one request reads. A pack of data fits into it.
-pub const SLICE: u64 = 24 << 20;
+pub const MAX_READ_BYTES: u64 = 24 << 20;
 pub const ADVICE: &str = "Check the disk and run `mainstay storage repair`, or restore another backup. A new backup stores the data again";
 
 /// The error for an object whose bytes are wrong.
-pub fn damaged(name: &str, why: &str) -> Error {
+pub fn damaged_error(name: &str, reason: &str) -> Error {
     Error::integrity(format!(
-        "{name} is damaged: {why}. Backups that use it may be damaged. {ADVICE}"
+        "{name} is damaged: {reason}. Backups that use it may be damaged. {ADVICE}"
     ))
 }
 
 /// Reads an object from its place and holds it against the name it was stored under, in slices.
 pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -> Result<()> {
     let mut hashing = HashingStream::new(io::sink());
-    let slice = if objects.is_far() { SLICE } else { 1 << 20 };
+    let read_bytes = if objects.is_remote() { MAX_READ_BYTES } else { 1 << 20 };
     objects.drop_cached(kind, id);
-    for at in (0..size).step_by(slice as usize) {
-        hashing.write_all(&objects.read_at(kind, id, at, slice.min(size - at) as usize)?)?;
+    for offset in (0..size).step_by(read_bytes as usize) {
+        hashing.write_all(&objects.read_at(
+            kind,
+            id,
+            offset,
+            read_bytes.min(size - offset) as usize,
+        )?)?;
     }
     match Id::new(hashing.finish().1) == *id {
         true => Ok(()),
-        false => Err(damaged(&objects.name(kind, id), "its content does not match its hash")),
+        false => Err(damaged_error(&objects.name(kind, id), "its content does not match its hash")),
     }
 }
 
@@ -36,8 +41,8 @@ pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -
 pub fn read_object(objects: &dyn Objects, kind: FileType, id: &Id) -> Result<Bytes> {
     objects.drop_cached(kind, id);
     let bytes = objects.read(kind, id)?;
-    match name_of(&bytes) == *id {
+    match object_id(&bytes) == *id {
         true => Ok(bytes),
-        false => Err(damaged(&objects.name(kind, id), "its content does not match its hash")),
+        false => Err(damaged_error(&objects.name(kind, id), "its content does not match its hash")),
     }
 }

@@ -2,29 +2,29 @@
 //! the row after the last one is tried before the index is searched.
 
 use super::{
+    crypto::BlobId,
     index::{Index, Pack, PackHealth},
-    seal::BlobId,
     table::{IndexBlob, Row},
 };
 use mainstay_model::Result;
 use rustic_core::repofile::BlobType;
 
 /// The rows of a large index are in a file, so several are read at once.
-const MOST_AHEAD: u32 = 256;
+const MAX_READ_AHEAD: u32 = 256;
 
 pub struct ChunkFinder<'a> {
     index: &'a Index,
     /// The number of the row after the last one that was found.
-    next: u32,
+    next_row: u32,
     /// How many chunks were in adjacent rows up to there. As many rows are read ahead.
-    run: u32,
+    run_length: u32,
     /// The rows from `next` on, as far as they were read.
     ahead: std::vec::IntoIter<Row>,
 }
 
 impl<'a> ChunkFinder<'a> {
     pub fn new(index: &'a Index) -> ChunkFinder<'a> {
-        ChunkFinder { index, next: 0, run: 0, ahead: vec![].into_iter() }
+        ChunkFinder { index, next_row: 0, run_length: 0, ahead: vec![].into_iter() }
     }
 
     /// A copy of the chunk in a sound pack.
@@ -34,21 +34,21 @@ impl<'a> ChunkFinder<'a> {
         let is_wanted = |row: &Row| {
             row.blob.id == *id
                 && row.blob.kind == BlobType::Data
-                && pack_of(row).standing == PackHealth::Sound
+                && pack_of(row).health == PackHealth::Sound
         };
         if self.ahead.as_slice().is_empty() {
-            let end = index.table.len().min(self.next + self.run);
-            self.ahead = index.table.rows(self.next..end)?.into_iter();
+            let end = index.table.len().min(self.next_row + self.run_length);
+            self.ahead = index.table.rows(self.next_row..end)?.into_iter();
         }
         let mut found = self.ahead.next().filter(is_wanted);
         if found.is_none() {
-            self.run = 0;
+            self.run_length = 0;
             self.ahead = vec![].into_iter();
             found = index.table.find(BlobType::Data, id)?.into_iter().find(is_wanted);
         }
         let Some(row) = found else { return Ok(None) };
-        self.next = row.number + 1;
-        self.run = MOST_AHEAD.min(self.run + 1);
+        self.next_row = row.number + 1;
+        self.run_length = MAX_READ_AHEAD.min(self.run_length + 1);
         Ok(Some((&index.packs[row.pack as usize], row.blob)))
     }
 }

@@ -5,7 +5,7 @@ use mainstay_drivers::chunks::ChunkerParams;
 use mainstay_model::{Error, Result};
 use rustic_core::repofile::{self, ConfigFile};
 
-pub fn rule(config: &ConfigFile) -> Option<ChunkerParams> {
+pub fn params(config: &ConfigFile) -> Option<ChunkerParams> {
     let average = config.chunk_size();
     Some(match config.chunker() {
         repofile::Chunker::FixedSize => {
@@ -21,8 +21,8 @@ pub fn rule(config: &ConfigFile) -> Option<ChunkerParams> {
 }
 
 pub fn from_config(config: &ConfigFile) -> Result<Chunker> {
-    let chunker = rule(config)
-        .and_then(|rule| Chunker::new(rule.min, rule.average, rule.max, rule.polynomial));
+    let chunker = params(config)
+        .and_then(|params| Chunker::new(params.min, params.average, params.max, params.polynomial));
     chunker.ok_or_else(|| {
         Error::integrity("the repository's config has an invalid chunk size or polynomial")
     })

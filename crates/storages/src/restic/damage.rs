@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
 use std::collections::{HashMap, HashSet};
 
-const LATELY: SignedDuration = SignedDuration::from_hours(1);
+const RECENTLY: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Default)]
 pub struct Damage {
@@ -14,9 +14,9 @@ pub struct Damage {
     /// The packs that were read and found good since the last damage. `None` if no pack is doubted.
     sound: Option<HashSet<Id>>,
     /// When packs were last read whole and found good.
-    pub read: HashMap<Id, Timestamp>,
+    pub read_at: HashMap<Id, Timestamp>,
     /// Files of any kind that were seen damaged or missing.
-    noticed: HashSet<Id>,
+    seen: HashSet<Id>,
     /// Whether one of them was seen for the first time since all snapshots were last checked.
     pub is_new: bool,
 }
@@ -26,51 +26,51 @@ impl Damage {
     pub fn insert(&mut self, pack: Id) -> bool {
         let is_new = self.known.insert(pack);
         if is_new {
-            self.doubt_all();
+            self.suspect_all();
             self.is_new = true;
         }
         is_new
     }
 
-    pub fn notice(&mut self, files: impl Iterator<Item = Id>) {
-        files.for_each(|file| self.is_new |= self.noticed.insert(file));
+    pub fn record_seen(&mut self, files: impl Iterator<Item = Id>) {
+        files.for_each(|file| self.is_new |= self.seen.insert(file));
     }
 
-    pub fn doubt_all(&mut self) {
+    pub fn suspect_all(&mut self) {
         self.sound = Some(HashSet::new());
     }
 
-    pub fn has(&self, pack: &Id) -> bool {
+    pub fn contains(&self, pack: &Id) -> bool {
         self.known.contains(pack)
     }
 
     /// Whether there was damage since the pack was last read.
-    pub fn doubts(&self, pack: &Id) -> bool {
+    pub fn is_suspect(&self, pack: &Id) -> bool {
         self.sound.as_ref().is_some_and(|sound| !sound.contains(pack))
     }
 
-    pub fn note_sound(&mut self, pack: Id) {
+    pub fn record_sound(&mut self, pack: Id) {
         if let Some(sound) = &mut self.sound {
             sound.insert(pack);
         }
     }
 
-    pub fn note_read(&mut self, pack: Id, now: Timestamp) {
-        self.note_sound(pack);
-        self.read.insert(pack, now);
+    pub fn record_read(&mut self, pack: Id, now: Timestamp) {
+        self.record_sound(pack);
+        self.read_at.insert(pack, now);
     }
 
     /// Whether the pack need not be read again at once, for another snapshot that needs it too.
-    pub fn was_read_lately(&self, pack: &Id, now: Timestamp) -> bool {
-        self.read
+    pub fn was_read_recently(&self, pack: &Id, now: Timestamp) -> bool {
+        self.read_at
             .get(pack)
-            .is_some_and(|at| (SignedDuration::ZERO..LATELY).contains(&now.duration_since(*at)))
+            .is_some_and(|at| (SignedDuration::ZERO..RECENTLY).contains(&now.duration_since(*at)))
     }
 
     /// Frees the memory for packs that were deleted.
     pub fn retain(&mut self, exists: impl Fn(&Id) -> bool) {
-        self.read.retain(|id, _| exists(id));
-        self.noticed.retain(&exists);
+        self.read_at.retain(|id, _| exists(id));
+        self.seen.retain(&exists);
         self.sound.iter_mut().for_each(|sound| sound.retain(&exists));
     }
 }

@@ -2,7 +2,7 @@
 //! another installation know of it. A disk that fails is often read-only or full; then the marker
 //! is kept on this host until the storage takes it.
 
-use super::{checked_read::damaged, repo::Repo, seal::hash, table::IndexBlob};
+use super::{checked_read::damaged_error, crypto::hash, repo::Repo, table::IndexBlob};
 use crate::backends::{
     DAMAGED,
     local::{make_dir, sync_dir},
@@ -24,7 +24,7 @@ impl Repo {
                 self.remove_local_marker(pack);
             }
         }
-        let mut damage = self.site.damage.lock();
+        let mut damage = self.state.damage.lock();
         for pack in stored.chain(local) {
             if !damage.cleared.contains(&pack) {
                 damage.insert(pack);
@@ -34,11 +34,11 @@ impl Repo {
     }
 
     /// From now on nothing is built on this pack, and nothing that needs it counts as good.
-    pub fn note_damaged(&self, pack: &Id) {
+    pub fn mark_damaged(&self, pack: &Id) {
         {
-            let mut damage = self.site.damage.lock();
+            let mut damage = self.state.damage.lock();
             damage.cleared.remove(pack);
-            damage.read.remove(pack);
+            damage.read_at.remove(pack);
             if !damage.insert(*pack) {
                 return;
             }
@@ -57,7 +57,7 @@ impl Repo {
     /// For a pack that is good again, or deleted.
     pub fn clear_damage(&self, pack: &Id) {
         {
-            let mut damage = self.site.damage.lock();
+            let mut damage = self.state.damage.lock();
             damage.known.remove(pack);
             damage.cleared.insert(*pack);
         }
@@ -68,9 +68,9 @@ impl Repo {
     }
 
     /// Notes that a pack's bytes are wrong, and returns the error for it.
-    pub fn found_damaged(&self, pack: &Id, why: &str) -> Error {
-        self.note_damaged(pack);
-        damaged(&self.objects.name(FileType::Pack, pack), why)
+    pub fn report_damage(&self, pack: &Id, reason: &str) -> Error {
+        self.mark_damaged(pack);
+        damaged_error(&self.objects.name(FileType::Pack, pack), reason)
     }
 
     /// `plain` has the blob's size.
@@ -81,14 +81,14 @@ impl Repo {
         sealed: &[u8],
         plain: &mut [u8],
     ) -> Result<()> {
-        self.seal
+        self.cipher
             .open_blob(sealed, blob.uncompressed_length.is_some(), &blob.id, plain)
-            .map_err(|e| self.found_damaged(pack, &e.message))
+            .map_err(|e| self.report_damage(pack, &e.message))
     }
 
     fn local_dir(&self) -> Option<PathBuf> {
         // An old version of an overwritten pack is good, although the current one is not.
-        let view = if self.objects.is_past() { "-past" } else { "" };
+        let view = if self.objects.is_past_view() { "-past" } else { "" };
         let name =
             format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));
         Some(self.state_dir.as_ref()?.join(DAMAGED).join(name))

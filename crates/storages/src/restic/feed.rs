@@ -20,8 +20,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-const AHEAD: usize = 16;
-const TICK: Duration = Duration::from_millis(100);
+const QUEUE_LENGTH: usize = 16;
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The ticket is given back when the entry was read.
 type Item = (SourceEntry, FileTicket);
@@ -39,13 +39,15 @@ impl SourceFeed {
         label: SnapshotLabel,
         tally: &Arc<Tally>,
     ) -> Result<SourceFeed> {
-        let (sender, items) = sync_channel(AHEAD);
-        let shared = tally.clone();
+        let (sender, items) = sync_channel(QUEUE_LENGTH);
+        let thread_tally = tally.clone();
         let thread = thread::Builder::new().name("backup source".into()).spawn(move || {
-            let drained = catch_unwind(AssertUnwindSafe(|| drain(source, label, &sender, &shared)));
-            drained
+            let result = catch_unwind(AssertUnwindSafe(|| {
+                send_entries(source, label, &sender, &thread_tally)
+            }));
+            result
                 .unwrap_or_else(|_| Err(Error::internal("the source panicked")))
-                .map_err(|e| shared.fail(e))
+                .map_err(|e| thread_tally.fail(e))
                 .ok()
                 .flatten()
         })?;
@@ -54,8 +56,8 @@ impl SourceFeed {
 
     /// `None` at the end, and after an error.
     pub fn next(&self) -> Option<Item> {
-        while !self.tally.is_over() {
-            match self.items.recv_timeout(TICK) {
+        while !self.tally.is_stopped() {
+            match self.items.recv_timeout(CANCEL_CHECK_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
                 received => return received.ok(),
             }
@@ -67,7 +69,7 @@ impl SourceFeed {
     /// things away. One that hangs is left behind: it goes when what it waits for does.
     pub fn finish(self) -> Result<Record> {
         drop(self.items);
-        if let Err(e) = self.tally.verdict() {
+        if let Err(e) = self.tally.ensure_running() {
             let start = Instant::now();
             while !self.thread.is_finished() && start.elapsed() < Duration::from_secs(5) {
                 thread::sleep(Duration::from_millis(5));
@@ -83,17 +85,17 @@ impl SourceFeed {
 }
 
 /// `Ok(None)` when it was told to stop.
-fn drain(
+fn send_entries(
     mut source: Box<dyn SnapshotSource>,
     label: SnapshotLabel,
     sender: &SyncSender<Item>,
     tally: &Arc<Tally>,
 ) -> Result<Option<Record>> {
-    let mut order = PathOrderCheck::on_a_base(source.base_snapshot().is_some());
+    let mut order = PathOrderCheck::with_base(source.base_snapshot().is_some());
     while let Some(entry) = source.next() {
         let entry = entry?;
-        order.admit(&entry)?;
-        if tally.is_over() || sender.send((entry, FileTicket::new(tally))).is_err() {
+        order.check_entry(&entry)?;
+        if tally.is_stopped() || sender.send((entry, FileTicket::new(tally))).is_err() {
             return Ok(None);
         }
     }

@@ -32,12 +32,12 @@ use std::{
 
 /// A batch ends with this many bytes to fetch, or this many steps.
 const BATCH_BYTES: u64 = 1 << 20;
-const FAR_BATCH_BYTES: u64 = 4 << 20;
+const REMOTE_BATCH_BYTES: u64 = 4 << 20;
 const BATCH_STEPS: usize = 4096;
 /// A hole up to this size is read over rather than around.
-const HOLE: u64 = 64 << 10;
+const MAX_GAP_BYTES: u64 = 64 << 10;
 /// So much is decoded and written at once. It still is in the processor's cache then.
-const PART_BYTES: u64 = 1 << 20;
+const SLICE_BYTES: u64 = 1 << 20;
 
 /// How much of one snapshot is under way at a time.
 #[derive(Clone, Copy)]
@@ -45,26 +45,26 @@ struct Limits {
     readers: usize,
     decoders: usize,
     batch_bytes: u64,
-    batch_stretches: usize,
+    batch_ranges: usize,
 }
 
 /// Several parts are fetched at once. A part that was uploaded bit by bit lies in many small packs,
 /// and one reader fetches the stretches of a batch one after the other.
-const OF_WAL_PART: Limits =
-    Limits { readers: 4, decoders: 1, batch_bytes: BATCH_BYTES, batch_stretches: 4 };
+const WAL_PART_LIMITS: Limits =
+    Limits { readers: 4, decoders: 1, batch_bytes: BATCH_BYTES, batch_ranges: 4 };
 
 /// The snapshot's entries in path order, our own file left out.
 pub fn entries(repo: &Repo, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
     let found = snapshots::get(repo, snapshot)?;
     let mut entries = Vec::new();
     Blobs::open(repo)?.walk(&found.file.tree, |path, node, _| {
-        entries.extend(nodes::entry(path, node).filter(|e| !is_ours(e)));
+        entries.extend(nodes::entry(path, node).filter(|e| !is_record(e)));
         Ok(())
     })?;
     Ok(entries)
 }
 
-fn is_ours(entry: &SnapshotEntry) -> bool {
+fn is_record(entry: &SnapshotEntry) -> bool {
     entry.path == Path::new(record::NAME)
 }
 
@@ -74,26 +74,26 @@ pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Resul
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
     blobs.walk(&found.file.tree, |path, node, content| {
-        let Some(entry) =
-            nodes::entry(path, node).filter(|e| node.is_file() && !is_ours(e) && sink.wants(e))
+        let Some(entry) = nodes::entry(path, node)
+            .filter(|entry| node.is_file() && !is_record(entry) && sink.wants(entry))
         else {
             return Ok(());
         };
-        let mut list = vec![];
+        let mut checksums = vec![];
         for id in content {
             let (_, blob) = blobs.locate(BlobType::Data, &id?)?;
-            ChunkChecksum { size: blob.size() as u32, sha256: blob.id }.append_to(&mut list);
+            ChunkChecksum { size: blob.size() as u32, sha256: blob.id }.append_to(&mut checksums);
         }
-        let mut out = sink.create_file(&entry)?;
-        out.write(&list)?;
-        Ok(out.finish()?)
+        let mut target = sink.create_file(&entry)?;
+        target.write(&checksums)?;
+        Ok(target.finish()?)
     })?;
     Ok(())
 }
 
 type Ranges = BTreeMap<PathBuf, Vec<Range<u64>>>;
 
-fn length(ranges: &[Range<u64>]) -> u64 {
+fn total_length(ranges: &[Range<u64>]) -> u64 {
     ranges.iter().map(|range| range.end.saturating_sub(range.start)).fold(0, u64::saturating_add)
 }
 
@@ -107,7 +107,7 @@ fn covers(ranges: &[Range<u64>], offset: u64) -> bool {
 pub fn get(
     repo: &Repo,
     snapshot: &str,
-    only: Option<&Ranges>,
+    selection: Option<&Ranges>,
     sink: &dyn SnapshotSink,
     progress: &Progress,
     abandoned: &AtomicBool,
@@ -115,23 +115,23 @@ pub fn get(
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Arc::new(Blobs::open(repo)?);
     progress.start_phase("restoring");
-    let whole = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
-    progress.set_total(only.map_or(whole, |only| {
-        only.values().map(|ranges| length(ranges)).fold(0, u64::saturating_add)
+    let total_bytes = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
+    progress.set_total(selection.map_or(total_bytes, |selection| {
+        selection.values().map(|ranges| total_length(ranges)).fold(0, u64::saturating_add)
     }));
     let limits = Limits {
         readers: repo.readers(),
         decoders: processors(),
-        batch_bytes: if repo.objects.is_far() { FAR_BATCH_BYTES } else { BATCH_BYTES },
-        batch_stretches: usize::MAX,
+        batch_bytes: if repo.objects.is_remote() { REMOTE_BATCH_BYTES } else { BATCH_BYTES },
+        batch_ranges: usize::MAX,
     };
-    let writer = Writer { sink, only, progress, abandoned, file: None };
-    stream(repo, &blobs, &found.file.tree, limits, writer)
+    let writer = Writer { sink, selection, progress, abandoned, file: None };
+    restore_tree(repo, &blobs, &found.file.tree, limits, writer)
 }
 
 /// Does the same for one of many parts of a WAL archive. They share one index, which grows with the
 /// database and may be larger than a part.
-pub fn wal_part(
+pub fn get_wal_part(
     repo: &Repo,
     cache: &ReadCache,
     snapshot: &str,
@@ -141,37 +141,40 @@ pub fn wal_part(
 ) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = cache.blobs_for(repo, &found)?;
-    let writer = Writer { sink, only: None, progress, abandoned, file: None };
-    stream(repo, &blobs, &found.file.tree, OF_WAL_PART, writer)
+    let writer = Writer { sink, selection: None, progress, abandoned, file: None };
+    restore_tree(repo, &blobs, &found.file.tree, WAL_PART_LIMITS, writer)
 }
 
-fn stream(
+fn restore_tree(
     repo: &Repo,
     blobs: &Arc<Blobs>,
     root: &TreeId,
     limits: Limits,
     writer: Writer,
 ) -> Result<()> {
-    let Writer { sink, only, .. } = writer;
+    let Writer { sink, selection, .. } = writer;
     let Limits { readers, decoders, .. } = limits;
-    let source = repo.clone();
-    let opener = blobs.clone();
+    let reader_repo = repo.clone();
+    let decoder_blobs = blobs.clone();
     let fetch = move |batch: &Batch| {
-        batch.stretches.iter().map(|(pack, bytes)| fetch(&source, pack, bytes)).collect()
+        batch.ranges.iter().map(|(pack, bytes)| fetch(&reader_repo, pack, bytes)).collect()
     };
     let mut pipeline = Pipeline {
         batch: Batch::default(),
         limits,
         fetchers: Workers::new(readers, readers, fetch)?,
-        decoders: Workers::new(decoders, 2 * decoders + 2, move |part| decode(&opener, part))?,
+        decoders: Workers::new(decoders, 2 * decoders + 2, move |slice| {
+            decode(&decoder_blobs, slice)
+        })?,
         writer,
     };
     blobs.walk(root, |path, node, content| {
-        let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && sink.wants(e)) else {
+        let Some(entry) = nodes::entry(path, node).filter(|e| !is_record(e) && sink.wants(e))
+        else {
             return Ok(());
         };
-        let ranges = only.and_then(|only| only.get(&entry.path));
-        if node.is_file() && only.is_some() && ranges.is_none() {
+        let ranges = selection.and_then(|selection| selection.get(&entry.path));
+        if node.is_file() && selection.is_some() && ranges.is_none() {
             return Ok(());
         }
         pipeline.batch.steps.push(Step::Entry(entry));
@@ -194,7 +197,7 @@ fn stream(
 type Fetched = Option<Bytes>;
 
 fn fetch(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
-    match repo.reading(|| {
+    match repo.track_read(|| {
         repo.objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize)
     }) {
         Err(e) if e.is_transient() => Err(e),
@@ -213,9 +216,9 @@ enum Step {
 #[derive(Default)]
 struct Batch {
     steps: Vec<Step>,
-    stretches: Vec<(Id, Range<u64>)>,
+    ranges: Vec<(Id, Range<u64>)>,
     /// The number of each pack's last stretch.
-    last: HashMap<Id, usize>,
+    last_range: HashMap<Id, usize>,
     bytes: u64,
 }
 
@@ -223,17 +226,18 @@ impl Batch {
     fn add(&mut self, pack: Id, blob: IndexBlob) {
         let start = u64::from(blob.offset);
         let is_near = |number: &usize| {
-            (self.stretches[*number].1.start..=self.stretches[*number].1.end + HOLE)
+            (self.ranges[*number].1.start..=self.ranges[*number].1.end + MAX_GAP_BYTES)
                 .contains(&start)
         };
-        let number = self.last.get(&pack).copied().filter(is_near).unwrap_or(self.stretches.len());
-        if number == self.stretches.len() {
-            self.stretches.push((pack, start..start));
-            self.last.insert(pack, number);
+        let number =
+            self.last_range.get(&pack).copied().filter(is_near).unwrap_or(self.ranges.len());
+        if number == self.ranges.len() {
+            self.ranges.push((pack, start..start));
+            self.last_range.insert(pack, number);
         }
-        let stretch = &mut self.stretches[number].1;
-        self.bytes += blob.end().saturating_sub(stretch.end);
-        stretch.end = stretch.end.max(blob.end());
+        let range = &mut self.ranges[number].1;
+        self.bytes += blob.end().saturating_sub(range.end);
+        range.end = range.end.max(blob.end());
         self.steps.push(Step::Blob(blob, number));
     }
 }
@@ -253,38 +257,41 @@ impl BatchSlice {
 }
 
 /// The content of all blobs of the part, each checked.
-fn decode(blobs: &Blobs, part: &BatchSlice) -> Result<Vec<u8>> {
+fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     let mut packs = vec![];
     let mut stored = vec![];
-    for step in part.steps() {
+    for step in slice.steps() {
         let Step::Blob(blob, number) = step else { continue };
-        let (pack, stretch) = &part.batch.stretches[*number];
-        let from = (u64::from(blob.offset) - stretch.start) as usize;
-        let fetched = part.fetched[*number].as_ref();
+        let (pack, range) = &slice.batch.ranges[*number];
+        let start = (u64::from(blob.offset) - range.start) as usize;
+        let fetched = slice.fetched[*number].as_ref();
         packs.push(pack);
-        stored.push((blob, fetched.map(|bytes| &bytes[from..][..blob.length as usize])));
+        stored.push((blob, fetched.map(|bytes| &bytes[start..][..blob.length as usize])));
     }
-    let mut plain = vec![0; part.size as usize];
-    let mut at = 0;
+    let mut plain = vec![0; slice.size as usize];
+    let mut offset = 0;
     let mut next = 0;
     while let Some(&(blob, sealed)) = stored.get(next) {
-        if let Some(size) = lanes::open_group(&blobs.repo.seal, &stored[next..], &mut plain[at..]) {
-            at += size;
+        if let Some(size) =
+            lanes::open_group(&blobs.repo.cipher, &stored[next..], &mut plain[offset..])
+        {
+            offset += size;
             next += LANES;
             continue;
         }
         let size = blob.size() as usize;
         // Files of databases have long runs of zeros.
         if next > 0 && stored[next - 1].0.id == blob.id {
-            plain.copy_within(at - size..at, at);
+            plain.copy_within(offset - size..offset, offset);
         } else {
-            let into = &mut plain[at..at + size];
+            let target = &mut plain[offset..offset + size];
             let pack = packs[next];
-            if sealed.is_none_or(|sealed| blobs.repo.open_blob(pack, blob, sealed, into).is_err()) {
-                into.copy_from_slice(&blobs.data(&blob.id)?);
+            if sealed.is_none_or(|sealed| blobs.repo.open_blob(pack, blob, sealed, target).is_err())
+            {
+                target.copy_from_slice(&blobs.read_chunk(&blob.id)?);
             }
         }
-        at += size;
+        offset += size;
         next += 1;
     }
     Ok(plain)
@@ -302,7 +309,7 @@ impl Pipeline<'_> {
     /// Passes the batch on if it is full.
     fn advance(&mut self) -> Result<()> {
         if self.batch.bytes >= self.limits.batch_bytes
-            || self.batch.stretches.len() >= self.limits.batch_stretches
+            || self.batch.ranges.len() >= self.limits.batch_ranges
             || self.batch.steps.len() >= BATCH_STEPS
         {
             self.fetch()
@@ -325,8 +332,8 @@ impl Pipeline<'_> {
             if let Step::Blob(blob, _) = step {
                 size += blob.size();
             }
-            if size >= PART_BYTES || number + 1 == batch.steps.len() {
-                let part = BatchSlice {
+            if size >= SLICE_BYTES || number + 1 == batch.steps.len() {
+                let slice = BatchSlice {
                     batch: batch.clone(),
                     fetched: fetched.clone(),
                     steps: first..number + 1,
@@ -334,8 +341,8 @@ impl Pipeline<'_> {
                 };
                 (first, size) = (number + 1, 0);
                 self.decoders
-                    .push(part)?
-                    .map_or(Ok(()), |(part, plain)| self.writer.write(&part, &plain))?;
+                    .push(slice)?
+                    .map_or(Ok(()), |(slice, plain)| self.writer.write(&slice, &plain))?;
             }
         }
         Ok(())
@@ -346,77 +353,77 @@ impl Pipeline<'_> {
         while let Some((batch, fetched)) = self.fetchers.pop()? {
             self.decode(&batch, fetched)?;
         }
-        while let Some((part, plain)) = self.decoders.pop()? {
-            self.writer.write(&part, &plain)?;
+        while let Some((slice, plain)) = self.decoders.pop()? {
+            self.writer.write(&slice, &plain)?;
         }
-        self.writer.close()
+        self.writer.finish_file()
     }
 }
 
 struct OpenFile {
     entry: SnapshotEntry,
-    out: Box<dyn FileSink>,
+    target: Box<dyn FileSink>,
     written: u64,
 }
 
 struct Writer<'a> {
     sink: &'a dyn SnapshotSink,
-    only: Option<&'a Ranges>,
+    selection: Option<&'a Ranges>,
     progress: &'a Progress,
     abandoned: &'a AtomicBool,
     file: Option<OpenFile>,
 }
 
 impl Writer<'_> {
-    fn write(&mut self, part: &BatchSlice, plain: &[u8]) -> Result<()> {
+    fn write(&mut self, slice: &BatchSlice, plain: &[u8]) -> Result<()> {
         if self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire) {
             return Err(cancelled());
         }
         let mut unwritten = 0..0;
-        for step in part.steps() {
+        for step in slice.steps() {
             match step {
                 Step::Blob(blob, _) => unwritten.end += blob.size() as usize,
                 Step::Entry(entry) => {
-                    self.data(&plain[unwritten.clone()])?;
+                    self.write_data(&plain[unwritten.clone()])?;
                     unwritten.start = unwritten.end;
-                    self.entry(entry.clone())?;
+                    self.start_entry(entry.clone())?;
                 }
             }
         }
-        self.data(&plain[unwritten])
+        self.write_data(&plain[unwritten])
     }
 
-    fn entry(&mut self, entry: SnapshotEntry) -> Result<()> {
-        self.close()?;
-        let named = |e| write_error(&entry.path, e);
+    fn start_entry(&mut self, entry: SnapshotEntry) -> Result<()> {
+        self.finish_file()?;
+        let to_error = |e| write_error(&entry.path, e);
         match &entry.kind {
-            SnapshotEntryKind::Dir => self.sink.create_dir(&entry).map_err(named),
+            SnapshotEntryKind::Dir => self.sink.create_dir(&entry).map_err(to_error),
             SnapshotEntryKind::Symlink { target } => {
-                self.sink.create_symlink(&entry, target).map_err(named)
+                self.sink.create_symlink(&entry, target).map_err(to_error)
             }
             SnapshotEntryKind::File { .. } => {
-                let out = self.sink.create_file(&entry).map_err(named)?;
-                self.file = Some(OpenFile { entry, out, written: 0 });
+                let target = self.sink.create_file(&entry).map_err(to_error)?;
+                self.file = Some(OpenFile { entry, target, written: 0 });
                 Ok(())
             }
         }
     }
 
-    fn data(&mut self, bytes: &[u8]) -> Result<()> {
+    fn write_data(&mut self, bytes: &[u8]) -> Result<()> {
         if bytes.is_empty() {
             return Ok(());
         }
         let open = self.file.as_mut().ok_or_else(|| Error::internal("data without a file"))?;
-        open.out.write(bytes).map_err(|e| write_error(&open.entry.path, e))?;
+        open.target.write(bytes).map_err(|e| write_error(&open.entry.path, e))?;
         open.written += bytes.len() as u64;
         self.progress.add(bytes.len() as u64);
         Ok(())
     }
 
-    fn close(&mut self) -> Result<()> {
-        let Some(OpenFile { entry, out, written }) = self.file.take() else { return Ok(()) };
-        let is_complete = match self.only.and_then(|only| only.get(&entry.path)) {
-            Some(ranges) => length(ranges) == written,
+    fn finish_file(&mut self) -> Result<()> {
+        let Some(OpenFile { entry, target, written }) = self.file.take() else { return Ok(()) };
+        let is_complete = match self.selection.and_then(|selection| selection.get(&entry.path)) {
+            Some(ranges) => total_length(ranges) == written,
             None => entry.kind == SnapshotEntryKind::File { size: written },
         };
         if !is_complete {
@@ -425,7 +432,7 @@ impl Writer<'_> {
                 entry.path.display()
             )));
         }
-        out.finish().map_err(|e| write_error(&entry.path, e))
+        target.finish().map_err(|e| write_error(&entry.path, e))
     }
 }
 

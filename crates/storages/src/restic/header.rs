@@ -5,7 +5,7 @@ use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 
 /// So much of a pack's end is read at first. It holds the header of a full pack of database pages.
-const GUESS: u64 = 64 << 10;
+const INITIAL_READ_BYTES: u64 = 64 << 10;
 const COMPRESSED: u8 = 2;
 const TREE: u8 = 1;
 
@@ -55,15 +55,15 @@ pub fn read(repo: &Repo, pack: &Id, size: u64) -> Result<Vec<IndexBlob>> {
     };
     let read_end = |length: u64| {
         let offset = size.checked_sub(length).ok_or_else(invalid)?;
-        repo.reading(|| repo.objects.read_at(FileType::Pack, pack, offset, length as usize))
+        repo.track_read(|| repo.objects.read_at(FileType::Pack, pack, offset, length as usize))
     };
-    let mut end = read_end(GUESS.min(size))?;
+    let mut end = read_end(INITIAL_READ_BYTES.min(size))?;
     let length = u32::from_le_bytes(*end.last_chunk().ok_or_else(invalid)?) as usize + 4;
     if length > end.len() {
         end = read_end(length as u64)?;
     }
     let blobs =
-        decode(&repo.seal.open(&end[end.len() - length..end.len() - 4])?).ok_or_else(invalid)?;
+        decode(&repo.cipher.open(&end[end.len() - length..end.len() - 4])?).ok_or_else(invalid)?;
     let is_whole = blobs.last().is_some_and(|last| last.end() + length as u64 == size);
     if is_whole { Ok(blobs) } else { Err(invalid()) }
 }
@@ -100,8 +100,8 @@ mod tests {
         for seed in 0..2000 {
             let mut rng = StdRng::seed_from_u64(seed);
             let mut changed = header[..rng.random_range(1..=header.len())].to_vec();
-            let at = rng.random_range(0..changed.len());
-            changed[at] = rng.random();
+            let offset = rng.random_range(0..changed.len());
+            changed[offset] = rng.random();
             assert!(decode(&changed).is_none_or(|blobs| encode(&blobs) == changed), "seed {seed}");
         }
     }

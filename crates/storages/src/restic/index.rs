@@ -4,11 +4,11 @@
 //! written first, which is why the files are listed again until none has vanished.
 
 use super::{
+    crypto::{BlobId, object_id},
     header,
-    index_files::SMALL,
+    index_files::SMALL_INDEX_BYTES,
     index_format::{IndexFile, IndexPack},
     repo::Repo,
-    seal::{BlobId, name_of},
     table::{IndexBlob, Row, Table},
 };
 use crate::workers::Workers;
@@ -20,14 +20,14 @@ use std::{
     ops::Range,
 };
 
-const MOST_LISTINGS: usize = 20;
+const MAX_LISTINGS: usize = 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// What the small index files name. The packs are not listed.
     SmallFiles,
     /// What restic would find.
-    Named,
+    Indexed,
     /// Also the packs that wait for their deletion, and those that no index file names.
     Everything,
 }
@@ -38,7 +38,7 @@ pub enum PackHealth {
     /// Only these packs count as good, and only they are built on.
     Sound,
     /// It is marked for deletion, or no index file names it.
-    Unnamed,
+    Unindexed,
     Damaged,
     Missing,
 }
@@ -46,7 +46,7 @@ pub enum PackHealth {
 pub struct Pack {
     pub id: Id,
     pub size: u64,
-    pub standing: PackHealth,
+    pub health: PackHealth,
     /// The index file that has it in one of its two lists.
     pub file: Option<Id>,
     pub is_marked: bool,
@@ -64,13 +64,13 @@ pub struct Index {
     pub damaged_files: Vec<Id>,
     /// Files that name a pack which another file names too.
     pub redundant_files: HashSet<Id>,
-    numbers: HashMap<Id, usize>,
+    pack_numbers: HashMap<Id, usize>,
 }
 
 impl Index {
     fn empty(repo: &Repo, scope: Scope) -> Index {
         let table = Table::new(repo.scratch.as_deref());
-        let (files, redundant_files, numbers) = Default::default();
+        let (files, redundant_files, pack_numbers) = Default::default();
         Index {
             scope,
             table,
@@ -78,7 +78,7 @@ impl Index {
             files,
             damaged_files: vec![],
             redundant_files,
-            numbers,
+            pack_numbers,
         }
     }
 
@@ -99,22 +99,23 @@ impl Index {
     /// still has its hash is not parsed again.
     pub fn reread(mut self, repo: &Repo) -> Result<Index> {
         let scope = self.scope;
-        if scope != Scope::Named || !self.damaged_files.is_empty() || !self.is_intact(repo)? {
+        if scope != Scope::Indexed || !self.damaged_files.is_empty() || !self.is_intact(repo)? {
             drop(self);
             return Index::read(repo, scope);
         }
-        self.packs.iter_mut().for_each(|pack| pack.standing = PackHealth::Sound);
+        self.packs.iter_mut().for_each(|pack| pack.health = PackHealth::Sound);
         Index::complete(self, repo)
     }
 
     /// Whether the storage still has all files that were read, with the same content.
     fn is_intact(&self, repo: &Repo) -> Result<bool> {
-        let source = repo.clone();
+        let reader_repo = repo.clone();
         let readers = repo.readers().min(self.files.len());
-        let check = move |id: &Id| match source.reading(|| source.objects.read(FileType::Index, id))
+        let check = move |id: &Id| match reader_repo
+            .track_read(|| reader_repo.objects.read(FileType::Index, id))
         {
             Err(e) if e.is_transient() => Err(e),
-            read => Ok(read.is_ok_and(|bytes| name_of(&bytes) == *id)),
+            read => Ok(read.is_ok_and(|bytes| object_id(&bytes) == *id)),
         };
         let mut is_intact = true;
         Workers::new(readers, readers, check)?.for_each(self.files.keys().copied(), |is_same| {
@@ -127,25 +128,26 @@ impl Index {
     /// Adds the files that `index` lacks, and finds the health of all packs.
     fn complete(mut index: Index, repo: &Repo) -> Result<Index> {
         let scope = index.scope;
-        let uploads = repo.site.uploads.watch();
+        let uploads = repo.state.uploads.watch();
         let mut failures = HashMap::new();
         let mut listed = index.read_new_files(repo, &mut failures)?;
         // A pack is written before its index file, so all that are named by now must be in this
         // listing.
-        let named = index.packs.len();
+        let indexed_count = index.packs.len();
         let stored =
             if scope == Scope::SmallFiles { vec![] } else { repo.objects.list(FileType::Pack)? };
         for round in 0.. {
-            let before = std::mem::replace(&mut listed, index.read_new_files(repo, &mut failures)?);
-            if before.is_subset(&listed) {
+            let previous =
+                std::mem::replace(&mut listed, index.read_new_files(repo, &mut failures)?);
+            if previous.is_subset(&listed) {
                 break;
             }
-            if round == MOST_LISTINGS {
-                let why = format!(
+            if round == MAX_LISTINGS {
+                let message = format!(
                     "the index at {} keeps changing; try again later",
                     repo.objects.location()
                 );
-                return Err(Error::unavailable(ErrorCode::RepositoryChanged, why));
+                return Err(Error::unavailable(ErrorCode::RepositoryChanged, message));
             }
         }
         for (id, e) in failures.into_iter().filter(|(id, _)| listed.contains(id)) {
@@ -158,25 +160,25 @@ impl Index {
         let sizes: HashMap<Id, u64> =
             stored.iter().map(|object| (object.id, object.size)).collect();
         if scope != Scope::SmallFiles {
-            index.compare(repo, named, &sizes);
+            index.compare_with_listing(repo, indexed_count, &sizes);
         }
         if scope == Scope::Everything {
-            let unnamed = sizes
+            let unindexed = sizes
                 .into_iter()
-                .filter(|(id, _)| !index.numbers.contains_key(id) && !uploads.has(id))
+                .filter(|(id, _)| !index.pack_numbers.contains_key(id) && !uploads.contains(id))
                 .collect();
-            index.read_headers(repo, unnamed)?;
+            index.read_headers(repo, unindexed)?;
         }
         let damaged = repo.load_damage()?;
         for pack in index.packs.iter_mut().filter(|pack| damaged.contains(&pack.id)) {
-            pack.standing = pack.standing.max(PackHealth::Damaged);
+            pack.health = pack.health.max(PackHealth::Damaged);
         }
         let missing = index
             .packs
             .iter()
-            .filter(|pack| pack.standing == PackHealth::Missing && !pack.is_marked)
+            .filter(|pack| pack.health == PackHealth::Missing && !pack.is_marked)
             .map(|pack| pack.id);
-        repo.site.damage.lock().notice(missing.chain(index.damaged_files.iter().copied()));
+        repo.state.damage.lock().record_seen(missing.chain(index.damaged_files.iter().copied()));
         index.table.freeze();
         Ok(index)
     }
@@ -188,17 +190,18 @@ impl Index {
         failures: &mut HashMap<Id, Error>,
     ) -> Result<HashSet<Id>> {
         let mut listed = repo.objects.list(FileType::Index)?;
-        listed.retain(|file| self.scope != Scope::SmallFiles || file.size < SMALL);
+        listed.retain(|file| self.scope != Scope::SmallFiles || file.size < SMALL_INDEX_BYTES);
         let is_new = |id: &Id| !self.files.contains_key(id) && !failures.contains_key(id);
-        let new: Vec<_> = listed
+        let new_files: Vec<_> = listed
             .iter()
             .filter(|file| is_new(&file.id))
             .map(|file| (file.id, file.size))
             .collect();
-        let source = repo.clone();
-        let readers = repo.readers().min(new.len());
-        let read = move |&(id, size): &(Id, u64)| Ok((id, size, IndexFile::read(&source, &id)));
-        Workers::new(readers, readers, read)?.for_each(new, |(id, size, file)| {
+        let reader_repo = repo.clone();
+        let readers = repo.readers().min(new_files.len());
+        let read =
+            move |&(id, size): &(Id, u64)| Ok((id, size, IndexFile::read(&reader_repo, &id)));
+        Workers::new(readers, readers, read)?.for_each(new_files, |(id, size, file)| {
             match file {
                 Err(e) if e.is_transient() => return Err(e),
                 Err(e) => drop(failures.insert(id, e)),
@@ -220,16 +223,16 @@ impl Index {
 
     /// A pack is marked for deletion only if no file names it as being in use.
     fn add(&mut self, pack: &IndexPack, file: Option<Id>, is_marked: bool) {
-        let earlier = self.numbers.get(&pack.id).copied();
-        if let Some(earlier) = earlier.map(|number| &self.packs[number]) {
-            let is_better = earlier.is_marked && !is_marked;
-            self.redundant_files.extend(if is_better { earlier.file } else { file });
+        let existing = self.pack_numbers.get(&pack.id).copied();
+        if let Some(existing) = existing.map(|number| &self.packs[number]) {
+            let is_better = existing.is_marked && !is_marked;
+            self.redundant_files.extend(if is_better { existing.file } else { file });
             if !is_better {
                 return;
             }
         }
-        let number = earlier.unwrap_or(self.packs.len());
-        let rows = earlier
+        let number = existing.unwrap_or(self.packs.len());
+        let rows = existing
             .map(|number| self.packs[number].rows.clone())
             .filter(|rows| !rows.is_empty())
             .unwrap_or_else(|| {
@@ -237,31 +240,29 @@ impl Index {
                 self.table.extend(number as u32, &pack.blobs);
                 first..self.table.len()
             });
-        let standing = if is_marked { PackHealth::Unnamed } else { PackHealth::Sound };
-        let new = Pack {
-            id: pack.id,
-            size: pack.size(),
-            standing,
-            file,
-            is_marked,
-            time: pack.time,
-            rows,
-        };
-        match earlier {
-            Some(number) => self.packs[number] = new,
-            None => self.packs.push(new),
+        let health = if is_marked { PackHealth::Unindexed } else { PackHealth::Sound };
+        let entry =
+            Pack { id: pack.id, size: pack.size(), health, file, is_marked, time: pack.time, rows };
+        match existing {
+            Some(number) => self.packs[number] = entry,
+            None => self.packs.push(entry),
         }
-        self.numbers.insert(pack.id, number);
+        self.pack_numbers.insert(pack.id, number);
     }
 
     /// Compares the packs with the storage's listing, which has to contain the first `named` of
     /// them.
-    fn compare(&mut self, repo: &Repo, named: usize, sizes: &HashMap<Id, u64>) {
+    fn compare_with_listing(
+        &mut self,
+        repo: &Repo,
+        indexed_count: usize,
+        sizes: &HashMap<Id, u64>,
+    ) {
         for (number, pack) in self.packs.iter_mut().enumerate() {
             match sizes.get(&pack.id) {
-                None if number < named => pack.standing = PackHealth::Missing,
+                None if number < indexed_count => pack.health = PackHealth::Missing,
                 Some(&size) if pack.rows.is_empty() => pack.size = size,
-                Some(&size) if size != pack.size => repo.note_damaged(&pack.id),
+                Some(&size) if size != pack.size => repo.mark_damaged(&pack.id),
                 _ => {}
             }
         }
@@ -269,16 +270,16 @@ impl Index {
 
     /// A pack whose header cannot be read is added without blobs.
     fn read_headers(&mut self, repo: &Repo, packs: Vec<(Id, u64)>) -> Result<()> {
-        let source = repo.clone();
+        let reader_repo = repo.clone();
         let readers = repo.readers().min(packs.len());
-        let read = move |&(id, size): &(Id, u64)| match header::read(&source, &id, size) {
+        let read = move |&(id, size): &(Id, u64)| match header::read(&reader_repo, &id, size) {
             Err(e) if e.kind != ErrorKind::Integrity => Err(e),
             blobs => Ok((IndexPack { id, blobs: blobs.unwrap_or_default(), time: None }, size)),
         };
         Workers::new(readers, readers, read)?.for_each(packs, |(pack, size)| {
             self.add(&pack, None, false);
             if let Some(added) = self.packs.last_mut() {
-                (added.size, added.standing) = (size, PackHealth::Unnamed);
+                (added.size, added.health) = (size, PackHealth::Unindexed);
             }
             Ok(())
         })
@@ -287,7 +288,7 @@ impl Index {
     /// All copies of a blob, the best first.
     pub fn copies(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
         let mut rows = self.table.find(kind, id)?;
-        rows.sort_by_key(|row| self.packs[row.pack as usize].standing);
+        rows.sort_by_key(|row| self.packs[row.pack as usize].health);
         Ok(rows)
     }
 
@@ -298,11 +299,11 @@ impl Index {
             .find(kind, id)?
             .into_iter()
             .map(|row| (&self.packs[row.pack as usize], row.blob));
-        Ok(copies.into_iter().find(|(pack, _)| pack.standing == PackHealth::Sound))
+        Ok(copies.into_iter().find(|(pack, _)| pack.health == PackHealth::Sound))
     }
 
     /// The pack as an index file has it.
-    pub fn entry(&self, pack: &Pack) -> Result<IndexPack> {
+    pub fn index_entry(&self, pack: &Pack) -> Result<IndexPack> {
         let blobs = pack
             .rows
             .clone()

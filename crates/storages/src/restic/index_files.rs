@@ -1,31 +1,32 @@
 //! Reads and writes index files.
 
 use super::{
-    checked_read::{damaged, read_object},
-    index_format::{IndexFile, IndexPack, MOST_BLOBS},
+    checked_read::{damaged_error, read_object},
+    crypto::object_id,
+    index_format::{IndexFile, IndexPack, MAX_BLOBS_PER_FILE},
     repo::Repo,
-    seal::name_of,
 };
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id};
 
 /// Files below this size are merged. A full one has more, as the IDs alone take 32 bytes for each
 /// blob.
-pub const SMALL: u64 = 1 << 20;
+pub const SMALL_INDEX_BYTES: u64 = 1 << 20;
 
 impl IndexFile {
     pub fn read(repo: &Repo, id: &Id) -> Result<IndexFile> {
-        let damaged = |why: &str| damaged(&repo.objects.name(FileType::Index, id), why);
-        let sealed = repo.reading(|| repo.objects.read(FileType::Index, id))?;
-        let plain = repo.seal.open_object(&sealed).map_err(|e| damaged(&e.message))?;
+        let damaged = |reason: &str| damaged_error(&repo.objects.name(FileType::Index, id), reason);
+        let sealed = repo.track_read(|| repo.objects.read(FileType::Index, id))?;
+        let plain = repo.cipher.open_object(&sealed).map_err(|e| damaged(&e.message))?;
         serde_json::from_slice(&plain).map_err(|e| damaged(&e.to_string()))
     }
 
     /// Returns its name and size. A file that does not read back is deleted again, as restic reads
     /// no repository with such a file.
     pub fn write(&self, repo: &Repo) -> Result<(Id, u64)> {
-        let sealed = repo.seal.close_object(&serde_json::to_vec(self).map_err(Error::internal)?)?;
-        let id = name_of(&sealed);
+        let sealed =
+            repo.cipher.seal_object(&serde_json::to_vec(self).map_err(Error::internal)?)?;
+        let id = object_id(&sealed);
         let size = sealed.len() as u64;
         let write = || {
             repo.objects
@@ -38,9 +39,9 @@ impl IndexFile {
             })
         };
         // Until it was read back, no merge or prune replaces it.
-        repo.site.uploads.begin(id);
+        repo.state.uploads.begin(id);
         let written = write();
-        repo.site.uploads.end([id].iter());
+        repo.state.uploads.end([id].iter());
         written.map(|_| (id, size))
     }
 }
@@ -60,7 +61,7 @@ impl<'a> IndexWriter<'a> {
     pub fn add(&mut self, pack: IndexPack, is_to_delete: bool) -> Result<()> {
         self.blobs += pack.blobs.len().max(1);
         if is_to_delete { &mut self.file.packs_to_delete } else { &mut self.file.packs }.push(pack);
-        if self.blobs >= MOST_BLOBS { self.flush() } else { Ok(()) }
+        if self.blobs >= MAX_BLOBS_PER_FILE { self.flush() } else { Ok(()) }
     }
 
     pub fn flush(&mut self) -> Result<()> {

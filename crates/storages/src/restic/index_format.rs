@@ -1,15 +1,15 @@
 //! The content of an index file.
 
-use super::{seal::OVERHEAD, table::IndexBlob};
+use super::{crypto::OVERHEAD, table::IndexBlob};
 use jiff::Timestamp;
 use rustic_core::Id;
 use serde::{Deserialize, Deserializer, Serialize};
 
-pub const MOST_BLOBS: usize = 50_000;
+pub const MAX_BLOBS_PER_FILE: usize = 50_000;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub struct IndexFile {
-    #[serde(default, deserialize_with = "or_default")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub packs: Vec<IndexPack>,
     /// Packs that no snapshot needed at their `time`. This list is rustic's; to restic they are
     /// files that no index names.
@@ -20,38 +20,38 @@ pub struct IndexFile {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct IndexPack {
     pub id: Id,
-    #[serde(default, deserialize_with = "or_default")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub blobs: Vec<IndexBlob>,
-    #[serde(default, deserialize_with = "any_time", skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "lenient_time", skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
 }
 
 /// restic writes an empty list as `null`.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     json: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(json)?.unwrap_or_default())
 }
 
 /// Another tool's way to write a time is no damage.
-fn any_time<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Timestamp>, D::Error> {
+fn lenient_time<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Timestamp>, D::Error> {
     Ok(Option::<String>::deserialize(json)?.and_then(|text| text.parse().ok()))
 }
 
 impl IndexPack {
     /// The blobs, the sealed header with a line for each, and the header's length.
     pub fn size(&self) -> u64 {
-        let with_line = |blob: &IndexBlob| {
+        let with_header_entry = |blob: &IndexBlob| {
             u64::from(blob.length) + if blob.uncompressed_length.is_some() { 41 } else { 37 }
         };
-        self.blobs.iter().map(with_line).sum::<u64>() + OVERHEAD as u64 + 4
+        self.blobs.iter().map(with_header_entry).sum::<u64>() + OVERHEAD as u64 + 4
     }
 }
 
 impl IndexFile {
     pub fn is_full(&self) -> bool {
         self.packs.iter().chain(&self.packs_to_delete).map(|pack| pack.blobs.len()).sum::<usize>()
-            >= MOST_BLOBS
+            >= MAX_BLOBS_PER_FILE
     }
 }
 

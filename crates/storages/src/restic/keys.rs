@@ -9,10 +9,10 @@
 //! use cheap parameters.
 
 use super::{
-    backend::{Backend, options, unwrapped},
+    backend::{Backend, from_rustic, repository_options},
     checked_read::read_object,
+    crypto::{Cipher, object_id},
     repo::Repo,
-    seal::{Seal, name_of},
 };
 use crate::backends::Objects;
 use mainstay_drivers::storage::RepositoryKeys;
@@ -25,51 +25,51 @@ use rustic_core::{
 use scrypt::Params;
 use std::collections::HashMap;
 
-const PREFIX: &str = "mainstay-";
-const LOG_N: u8 = 10;
+const USERNAME_PREFIX: &str = "mainstay-";
+const SCRYPT_LOG_N: u8 = 10;
 
 /// Writes a key file with which the password opens the master key.
-pub fn write(objects: &dyn Objects, master: &Seal, password: &Secret) -> Result<Id> {
+pub fn write(objects: &dyn Objects, cipher: &Cipher, password: &Secret) -> Result<Id> {
     let mut salt = vec![0; 64];
     rand::rng().fill_bytes(&mut salt);
-    let params = Params::new(LOG_N, Params::RECOMMENDED_R, Params::RECOMMENDED_P)
+    let params = Params::new(SCRYPT_LOG_N, Params::RECOMMENDED_R, Params::RECOMMENDED_P)
         .map_err(Error::internal)?;
     let mut derived = [0; 64];
     scrypt::scrypt(password.reveal().as_bytes(), &salt, &params, &mut derived)
         .map_err(Error::internal)?;
     let file = KeyFile {
         hostname: Some("mainstay".into()),
-        username: Some(format!("{PREFIX}{}", master.fingerprint(password.reveal()))),
+        username: Some(format!("{USERNAME_PREFIX}{}", cipher.fingerprint(password.reveal()))),
         created: Some(jiff::Zoned::now()),
         kdf: "scrypt".into(),
-        n: 1 << LOG_N,
+        n: 1 << SCRYPT_LOG_N,
         r: Params::RECOMMENDED_R,
         p: Params::RECOMMENDED_P,
-        data: Seal::from(derived)
-            .close(&serde_json::to_vec(&master.master()).map_err(Error::internal)?)?,
+        data: Cipher::from(derived)
+            .seal(&serde_json::to_vec(&cipher.master()).map_err(Error::internal)?)?,
         salt,
     };
     let bytes = serde_json::to_vec(&file).map_err(Error::internal)?;
-    let id = name_of(&bytes);
+    let id = object_id(&bytes);
     objects.write(FileType::Key, &id, &[bytes.into()])?;
     Ok(id)
 }
 
 /// Adds what is missing; with `exact`, then removes what is not in `keys`.
-pub fn ensure(repo: &Repo, keys: &RepositoryKeys, exact: bool) -> Result<()> {
-    let _one = repo.site.keys.lock();
-    let present = present(repo)?;
-    let mut keep = Vec::new();
+pub fn ensure(repo: &Repo, keys: &RepositoryKeys, removes_others: bool) -> Result<()> {
+    let _guard = repo.state.keys_lock.lock();
+    let existing = by_fingerprint(repo)?;
+    let mut wanted = Vec::new();
     for secret in std::iter::once(&keys.own).chain(&keys.recovery) {
-        let fingerprint = repo.seal.fingerprint(secret.reveal());
-        keep.push(match present.get(&fingerprint) {
+        let fingerprint = repo.cipher.fingerprint(secret.reveal());
+        wanted.push(match existing.get(&fingerprint) {
             Some(id) => *id,
             None => repo.with_reserve(|| add(repo, secret))?,
         });
     }
-    if !exact {
+    if !removes_others {
         // The library opens no repository with such a file. All keys have a good one by now.
-        for id in damaged(repo.objects.as_ref())? {
+        for id in damaged_files(repo.objects.as_ref())? {
             tracing::warn!(
                 "replacing the damaged key file {}",
                 repo.objects.name(FileType::Key, &id)
@@ -78,14 +78,15 @@ pub fn ensure(repo: &Repo, keys: &RepositoryKeys, exact: bool) -> Result<()> {
         }
         return Ok(());
     }
-    let all = repo.objects.list(FileType::Key)?;
-    all.iter()
-        .filter(|o| !keep.contains(&o.id))
-        .try_for_each(|o| repo.objects.remove(FileType::Key, &o.id))
+    let files = repo.objects.list(FileType::Key)?;
+    files
+        .iter()
+        .filter(|file| !wanted.contains(&file.id))
+        .try_for_each(|file| repo.objects.remove(FileType::Key, &file.id))
 }
 
 /// The key files whose content is not what their name says.
-pub fn damaged(objects: &dyn Objects) -> Result<Vec<Id>> {
+pub fn damaged_files(objects: &dyn Objects) -> Result<Vec<Id>> {
     let mut damaged = Vec::new();
     for object in objects.list(FileType::Key)? {
         match read_object(objects, FileType::Key, &object.id) {
@@ -97,13 +98,13 @@ pub fn damaged(objects: &dyn Objects) -> Result<Vec<Id>> {
 }
 
 /// The master key from any good key file that one of the passwords opens.
-pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<MasterKey>> {
+pub fn find_master_key(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<MasterKey>> {
     let unlock = |file: &KeyFile, password: &Secret| {
         let params =
             Params::new(u8::try_from(file.n.checked_ilog2()?).ok()?, file.r, file.p).ok()?;
         let mut derived = [0; 64];
         scrypt::scrypt(password.reveal().as_bytes(), &file.salt, &params, &mut derived).ok()?;
-        serde_json::from_slice(&Seal::from(derived).open(&file.data).ok()?).ok()
+        serde_json::from_slice(&Cipher::from(derived).open(&file.data).ok()?).ok()
     };
     for object in objects.list(FileType::Key)? {
         let file = match read_object(objects, FileType::Key, &object.id) {
@@ -123,39 +124,41 @@ pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<Mas
 }
 
 /// Opens the repository anew with the password, from the key files that lie in the place now.
-pub fn opens(repo: &Repo, secret: &Secret) -> Result<()> {
-    let doing = "opening the repository with a recovery key";
-    let backends = Backend::plain(&repo.objects);
-    let open =
-        || Repository::new(&options(), &backends)?.open(&Credentials::password(secret.reveal()));
+pub fn try_password(repo: &Repo, secret: &Secret) -> Result<()> {
+    let action = "opening the repository with a recovery key";
+    let backends = Backend::backends(&repo.objects);
+    let open = || {
+        Repository::new(&repository_options(), &backends)?
+            .open(&Credentials::password(secret.reveal()))
+    };
     let opened = open().map_err(|e| match e.is_incorrect_password() {
         true => Error::forbidden("the repository cannot be opened with this key")
             .with_code(ErrorCode::WrongKey),
-        false => unwrapped(doing, e),
+        false => from_rustic(action, e),
     })?;
-    match Seal::new(opened.key()).fingerprint("") == repo.seal.fingerprint("") {
+    match Cipher::new(opened.key()).fingerprint("") == repo.cipher.fingerprint("") {
         true => Ok(()),
         false => Err(Error::integrity("a key file has the master key of another repository")),
     }
 }
 
 /// Key files by fingerprint. One that is damaged opens nothing and counts as absent.
-fn present(repo: &Repo) -> Result<HashMap<String, Id>> {
-    let mut present = HashMap::new();
+fn by_fingerprint(repo: &Repo) -> Result<HashMap<String, Id>> {
+    let mut existing = HashMap::new();
     for object in repo.objects.list(FileType::Key)? {
-        let Ok(file) = key_file(repo, &object.id) else { continue };
-        match file.username.as_deref().and_then(|name| name.strip_prefix(PREFIX)) {
-            Some(fingerprint) => present.insert(fingerprint.to_owned(), object.id),
-            None if repo.opened.1 == Some(object.id) => {
-                present.insert(repo.opened.0.clone(), object.id)
+        let Ok(file) = read_key_file(repo, &object.id) else { continue };
+        match file.username.as_deref().and_then(|name| name.strip_prefix(USERNAME_PREFIX)) {
+            Some(fingerprint) => existing.insert(fingerprint.to_owned(), object.id),
+            None if repo.opened_with.1 == Some(object.id) => {
+                existing.insert(repo.opened_with.0.clone(), object.id)
             }
             None => None,
         };
     }
-    Ok(present)
+    Ok(existing)
 }
 
-fn key_file(repo: &Repo, id: &Id) -> Result<KeyFile> {
+fn read_key_file(repo: &Repo, id: &Id) -> Result<KeyFile> {
     let bytes = read_object(repo.objects.as_ref(), FileType::Key, id)?;
     serde_json::from_slice(&bytes)
         .map_err(|e| Error::integrity(format!("a key file is not readable: {e}")))
@@ -163,9 +166,9 @@ fn key_file(repo: &Repo, id: &Id) -> Result<KeyFile> {
 
 /// Writes a key file and opens it once: a recovery key that was never tried is none.
 fn add(repo: &Repo, password: &Secret) -> Result<Id> {
-    let id = write(repo.objects.as_ref(), &repo.seal, password)?;
-    key_file(repo, &id)?
+    let id = write(repo.objects.as_ref(), &repo.cipher, password)?;
+    read_key_file(repo, &id)?
         .key_from_password(&password.reveal())
-        .map_err(|e| unwrapped("adding a key to the repository", e))?;
+        .map_err(|e| from_rustic("adding a key to the repository", e))?;
     Ok(id)
 }

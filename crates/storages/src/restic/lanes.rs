@@ -2,7 +2,7 @@
 //! the processor's vectors hash that many at once.
 
 use super::{
-    seal::{Seal, hash},
+    crypto::{Cipher, hash},
     table::IndexBlob,
 };
 use mainstay_checksums::sha256::{LANES, digests};
@@ -13,7 +13,7 @@ pub type SealedBlob<'a> = (&'a IndexBlob, Option<&'a [u8]>);
 /// Opens the first [`LANES`] blobs into the beginning of `plain`, and returns their total size.
 /// The result is `None` unless all have one size and are good; the caller then opens the first
 /// one alone, which also finds and reports damage.
-pub fn open_group(seal: &Seal, blobs: &[SealedBlob], plain: &mut [u8]) -> Option<usize> {
+pub fn open_group(cipher: &Cipher, blobs: &[SealedBlob], plain: &mut [u8]) -> Option<usize> {
     let group = blobs.first_chunk::<LANES>()?;
     let size = group[0].0.size() as usize;
     // A repeated blob is cheaper to copy than to open.
@@ -22,8 +22,8 @@ pub fn open_group(seal: &Seal, blobs: &[SealedBlob], plain: &mut [u8]) -> Option
         return None;
     }
     let plain = plain.get_mut(..size * LANES)?;
-    for ((blob, sealed), into) in group.iter().zip(plain.chunks_exact_mut(size)) {
-        seal.unpack((*sealed)?, blob.uncompressed_length.is_some(), into).ok()?;
+    for ((blob, sealed), target) in group.iter().zip(plain.chunks_exact_mut(size)) {
+        cipher.unpack((*sealed)?, blob.uncompressed_length.is_some(), target).ok()?;
     }
     let one_by_one = || std::array::from_fn(|lane| hash(&plain[lane * size..][..size]));
     let found = digests(plain).unwrap_or_else(one_by_one);
@@ -38,11 +38,11 @@ mod tests {
 
     #[test]
     fn a_group_opens_only_if_each_blob_has_its_hash() {
-        let seal = Seal::new(MasterKey::new());
+        let cipher = Cipher::new(MasterKey::new());
         // The vectors take only the first size.
         for size in [4096, 1000] {
             let contents: Vec<Vec<u8>> = (0..LANES).map(|lane| vec![lane as u8; size]).collect();
-            let stored: Vec<_> = contents.iter().map(|bytes| seal.close(bytes).unwrap()).collect();
+            let stored: Vec<_> = contents.iter().map(|bytes| cipher.seal(bytes).unwrap()).collect();
             let blob = |lane: usize| IndexBlob {
                 id: hash(&contents[lane]),
                 kind: BlobType::Data,
@@ -54,14 +54,14 @@ mod tests {
             let group: Vec<SealedBlob> =
                 blobs.iter().zip(&stored).map(|(blob, bytes)| (blob, Some(&bytes[..]))).collect();
             let mut plain = vec![0; size * LANES];
-            assert_eq!(open_group(&seal, &group, &mut plain), Some(size * LANES));
+            assert_eq!(open_group(&cipher, &group, &mut plain), Some(size * LANES));
             assert_eq!(plain, contents.concat());
-            assert_eq!(open_group(&seal, &group[1..], &mut plain), None);
+            assert_eq!(open_group(&cipher, &group[1..], &mut plain), None);
             for lane in 0..LANES {
                 for wrong in [None, group[(lane + 1) % LANES].1] {
                     let mut changed = group.clone();
                     changed[lane].1 = wrong;
-                    assert_eq!(open_group(&seal, &changed, &mut plain), None, "lane {lane}");
+                    assert_eq!(open_group(&cipher, &changed, &mut plain), None, "lane {lane}");
                 }
             }
         }

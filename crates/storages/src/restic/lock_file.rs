@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::{fs, io, path::Path};
 
 /// How long a lock counts, by restic's rules.
-pub const STALE: SignedDuration = SignedDuration::from_mins(30);
+pub const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
 
 /// Which Mainstay holds a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,25 +19,25 @@ pub struct Owner {
 impl Default for Owner {
     /// Of a process that leaves nothing for a later one to know.
     fn default() -> Self {
-        let one = || format!("{:032x}", rand::random::<u128>());
-        Owner { installation: one(), process: one() }
+        let random_id = || format!("{:032x}", rand::random::<u128>());
+        Owner { installation: random_id(), process: random_id() }
     }
 }
 
 impl Owner {
     /// The one that uses `dir`, which no other process does.
-    pub fn of(dir: &Path) -> Owner {
+    pub fn load(dir: &Path) -> Owner {
         let path = dir.join("owner");
         let new = Owner::default();
-        let known =
+        let stored =
             fs::read_to_string(&path).ok().filter(|text| text.len() == new.installation.len());
-        let written = || -> io::Result<String> {
+        let store = || -> io::Result<String> {
             fs::create_dir_all(dir)?;
             fs::write(&path, &new.installation)?;
             Ok(new.installation.clone())
         };
         let installation =
-            known.or_else(|| written().ok()).unwrap_or_else(|| new.installation.clone());
+            stored.or_else(|| store().ok()).unwrap_or_else(|| new.installation.clone());
         Owner { installation, ..new }
     }
 }
@@ -64,13 +64,13 @@ pub enum LockStatus {
     /// Of this process, which has its own order inside.
     Mine,
     /// From an earlier process of ours, so it can be deleted.
-    Left,
+    Leftover,
     /// From a process that is gone.
     Stale,
-    Holds,
+    Active,
 }
 
-pub fn host() -> String {
+pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
@@ -79,7 +79,7 @@ impl LockFile {
         LockFile {
             time: Timestamp::now(),
             exclusive,
-            hostname: format!("{} (Mainstay)", host()),
+            hostname: format!("{} (Mainstay)", host_name()),
             username: "mainstay".into(),
             pid: i64::from(std::process::id()),
             uid: rustix::process::getuid().as_raw(),
@@ -88,26 +88,28 @@ impl LockFile {
         }
     }
 
-    pub fn standing(
+    pub fn status(
         &self,
-        me: &Owner,
+        owner: &Owner,
         host: &str,
         now: Timestamp,
-        lives: impl Fn(i64) -> bool,
+        is_alive: impl Fn(i64) -> bool,
     ) -> LockStatus {
         match &self.mainstay {
-            Some(owner) if owner.process == me.process => return LockStatus::Mine,
-            Some(owner) if owner.installation == me.installation => return LockStatus::Left,
+            Some(holder) if holder.process == owner.process => return LockStatus::Mine,
+            Some(holder) if holder.installation == owner.installation => {
+                return LockStatus::Leftover;
+            }
             _ => {}
         }
-        let here = self.hostname.trim_end_matches(" (Mainstay)") == host;
-        match now.duration_since(self.time) > STALE || here && !lives(self.pid) {
+        let is_local = self.hostname.trim_end_matches(" (Mainstay)") == host;
+        match now.duration_since(self.time) > STALE_AFTER || is_local && !is_alive(self.pid) {
             true => LockStatus::Stale,
-            false => LockStatus::Holds,
+            false => LockStatus::Active,
         }
     }
 
-    pub fn whose(&self) -> String {
+    pub fn describe_owner(&self) -> String {
         let program = if self.mainstay.is_some() { "another Mainstay" } else { "restic" };
         format!(
             "{program} ({} on {}, process {}, since {:.0})",
@@ -135,35 +137,42 @@ mod tests {
 
     #[test]
     fn a_lock_counts_as_long_as_its_owner_is_alive() {
-        let me = Owner::default();
-        let is =
-            |file: LockFile, alive: bool| file.standing(&me, "here", Timestamp::now(), |_| alive);
+        let owner = Owner::default();
+        let status_of = |file: LockFile, is_alive: bool| {
+            file.status(&owner, "here", Timestamp::now(), |_| is_alive)
+        };
         assert_eq!(
-            is(file(None, "there", 29), false),
-            LockStatus::Holds,
+            status_of(file(None, "there", 29), false),
+            LockStatus::Active,
             "of another host only the time tells"
         );
-        assert_eq!(is(file(None, "there", 31), true), LockStatus::Stale);
-        assert_eq!(is(file(None, "here", 1), true), LockStatus::Holds);
-        assert_eq!(is(file(None, "here", 1), false), LockStatus::Stale);
-        assert_eq!(is(file(Some(Owner::default()), "here (Mainstay)", 1), true), LockStatus::Holds);
+        assert_eq!(status_of(file(None, "there", 31), true), LockStatus::Stale);
+        assert_eq!(status_of(file(None, "here", 1), true), LockStatus::Active);
+        assert_eq!(status_of(file(None, "here", 1), false), LockStatus::Stale);
         assert_eq!(
-            is(file(Some(Owner::default()), "here (Mainstay)", 1), false),
+            status_of(file(Some(Owner::default()), "here (Mainstay)", 1), true),
+            LockStatus::Active
+        );
+        assert_eq!(
+            status_of(file(Some(Owner::default()), "here (Mainstay)", 1), false),
             LockStatus::Stale
         );
-        assert_eq!(is(file(Some(me.clone()), "here (Mainstay)", 1), true), LockStatus::Mine);
-        let earlier = Owner { process: "another".into(), ..me.clone() };
-        assert_eq!(is(file(Some(earlier), "elsewhere", 1), true), LockStatus::Left);
+        assert_eq!(
+            status_of(file(Some(owner.clone()), "here (Mainstay)", 1), true),
+            LockStatus::Mine
+        );
+        let earlier = Owner { process: "another".into(), ..owner.clone() };
+        assert_eq!(status_of(file(Some(earlier), "elsewhere", 1), true), LockStatus::Leftover);
     }
 
     #[test]
     fn an_installation_is_known_again() {
         let dir = tempfile::tempdir().unwrap();
-        let one = Owner::of(&dir.path().join("uploads"));
-        let two = Owner::of(&dir.path().join("uploads"));
-        assert!(one.installation == two.installation);
-        assert!(one.process != two.process);
-        assert_ne!(Owner::of(dir.path()).installation, one.installation);
+        let first = Owner::load(&dir.path().join("uploads"));
+        let second = Owner::load(&dir.path().join("uploads"));
+        assert!(first.installation == second.installation);
+        assert!(first.process != second.process);
+        assert_ne!(Owner::load(dir.path()).installation, first.installation);
     }
 
     /// As restic 0.14 writes it.
@@ -174,9 +183,10 @@ mod tests {
         assert!(file.exclusive);
         assert!(file.mainstay.is_none());
         assert!(
-            file.whose().starts_with("restic (root on vm, process 4711, since 2026-12-18T17:49:50"),
+            file.describe_owner()
+                .starts_with("restic (root on vm, process 4711, since 2026-12-18T17:49:50"),
             "{}",
-            file.whose()
+            file.describe_owner()
         );
     }
 }

@@ -3,11 +3,11 @@
 
 use super::{
     index::{Index, PackHealth, Scope},
-    index_files::{IndexWriter, SMALL},
+    index_files::{IndexWriter, SMALL_INDEX_BYTES},
     index_format::IndexFile,
+    maintenance::remove_unlocked,
     repo::Repo,
     repository_lock::{self, Lock},
-    upkeep::remove_unlocked,
 };
 use crate::{backends::Object, workers::Workers};
 use mainstay_drivers::storage::refuses_deletion;
@@ -16,31 +16,31 @@ use rustic_core::{FileType, Id};
 use std::{collections::HashSet, sync::atomic::Ordering};
 
 /// After this many uploads of the archive, their index files are merged.
-pub const UPLOADS: usize = 30;
+pub const UPLOADS_PER_MERGE: usize = 30;
 /// So many files are merged at once, as the repository is locked against restic meanwhile.
-const BATCH: usize = 1000;
+const MAX_FILES_PER_MERGE: usize = 1000;
 
 /// Merges small index files. `false` if more are left to merge.
 pub fn merge(repo: &Repo) -> Result<bool> {
-    let known = std::mem::take(&mut repo.site.archive.lock().index_files);
-    if repo.site.keeps_locks.load(Ordering::Relaxed) {
+    let cached = std::mem::take(&mut repo.state.wal_cache.lock().index_files);
+    if repo.state.cannot_remove_locks.load(Ordering::Relaxed) {
         return Ok(true);
     }
-    let _one = repo.site.index_files.lock();
-    let uploads = repo.site.uploads.watch();
+    let _guard = repo.state.index_lock.lock();
+    let uploads = repo.state.uploads.watch();
     let mut listed = repo.objects.list(FileType::Index)?;
-    listed.retain(|file| !uploads.has(&file.id));
+    listed.retain(|file| !uploads.contains(&file.id));
     let mut files = candidates(listed);
-    let is_last = files.len() <= BATCH;
-    files.truncate(BATCH);
-    if files.len() < UPLOADS / 2 {
+    let is_last = files.len() <= MAX_FILES_PER_MERGE;
+    files.truncate(MAX_FILES_PER_MERGE);
+    if files.len() < UPLOADS_PER_MERGE / 2 {
         return Ok(true);
     }
-    let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
-    let source = repo.clone();
+    let lock = Lock::take(repo, true, |holder| Err(repository_lock::locked_error(repo, holder)))?;
+    let reader_repo = repo.clone();
     let readers = repo.readers();
     let read = move |id: &Id| {
-        Ok((*id, known.get(id).cloned().map_or_else(|| IndexFile::read(&source, id), Ok)))
+        Ok((*id, cached.get(id).cloned().map_or_else(|| IndexFile::read(&reader_repo, id), Ok)))
     };
     let mut writer = IndexWriter::new(repo);
     let mut merged = Vec::new();
@@ -67,13 +67,13 @@ pub fn merge(repo: &Repo) -> Result<bool> {
         return Ok(true);
     }
     let removed = merged.len() - remove_unlocked(repo, FileType::Index, &merged)?.len();
-    Ok(is_last || removed < BATCH / 2)
+    Ok(is_last || removed < MAX_FILES_PER_MERGE / 2)
 }
 
 /// The smallest files, up to the last one that is no larger than all before it together. So a file
 /// is rewritten only when its size doubles, and few files are left.
 fn candidates(mut files: Vec<Object>) -> Vec<Id> {
-    files.retain(|file| file.size < SMALL);
+    files.retain(|file| file.size < SMALL_INDEX_BYTES);
     files.sort_by_key(|file| file.size);
     let mut smaller = 0;
     let mut count = 0;
@@ -89,23 +89,23 @@ fn candidates(mut files: Vec<Object>) -> Vec<Id> {
 /// Names the packs that no readable index file names, from their headers, and then deletes the
 /// damaged index files. Returns how many there were.
 pub fn rebuild(repo: &Repo) -> Result<usize> {
-    let _one = repo.site.index_files.lock();
+    let _guard = repo.state.index_lock.lock();
     let index = Index::read(repo, Scope::Everything)?;
-    repo.site.archive.lock().doubt();
+    repo.state.wal_cache.lock().invalidate();
     let mut writer = IndexWriter::new(repo);
-    let unnamed = index.packs.iter().filter(|pack| {
-        pack.file.is_none() && !pack.rows.is_empty() && pack.standing != PackHealth::Missing
+    let unindexed = index.packs.iter().filter(|pack| {
+        pack.file.is_none() && !pack.rows.is_empty() && pack.health != PackHealth::Missing
     });
-    for pack in unnamed {
-        repo.site.damage.lock().doubt_all();
-        writer.add(index.entry(pack)?, false)?;
+    for pack in unindexed {
+        repo.state.damage.lock().suspect_all();
+        writer.add(index.index_entry(pack)?, false)?;
     }
     writer.flush()?;
     match repo.objects.remove_all(FileType::Index, &index.damaged_files) {
         Err(e) if refuses_deletion(&e) => tracing::warn!(
             "a damaged index file stays, and restic cannot read the repository with it: {e}"
         ),
-        done => done?,
+        result => result?,
     }
     Ok(index.damaged_files.len())
 }
@@ -119,19 +119,19 @@ mod tests {
     fn merging_leaves_few_files_and_rewrites_each_byte_a_few_times() {
         let file =
             |size| Object { id: Id::new(rand::random()), size, modified: SystemTime::UNIX_EPOCH };
-        let mut files = vec![file(3 * SMALL)];
+        let mut files = vec![file(3 * SMALL_INDEX_BYTES)];
         let mut rewritten = 0;
         for _ in 0..1000 {
-            files.extend((0..UPLOADS).map(|_| file(400)));
+            files.extend((0..UPLOADS_PER_MERGE).map(|_| file(400)));
             let merged = candidates(files.clone());
             let size =
                 files.iter().filter(|file| merged.contains(&file.id)).map(|file| file.size).sum();
             files.retain(|file| !merged.contains(&file.id));
             files.push(file(size));
             rewritten += size;
-            assert!(size < 3 * SMALL);
-            assert!(files.iter().filter(|file| file.size < SMALL).count() <= 8);
+            assert!(size < 3 * SMALL_INDEX_BYTES);
+            assert!(files.iter().filter(|file| file.size < SMALL_INDEX_BYTES).count() <= 8);
         }
-        assert!(rewritten < 8 * 400 * 1000 * UPLOADS as u64, "{rewritten}");
+        assert!(rewritten < 8 * 400 * 1000 * UPLOADS_PER_MERGE as u64, "{rewritten}");
     }
 }

@@ -10,6 +10,7 @@ mod blobs;
 mod checked_read;
 mod chunk_finder;
 mod chunker;
+mod crypto;
 mod damage;
 mod damage_markers;
 mod feed;
@@ -21,6 +22,7 @@ mod index_format;
 mod keys;
 mod lanes;
 mod lock_file;
+mod maintenance;
 mod merge;
 mod needed_blobs;
 mod nodes;
@@ -34,15 +36,13 @@ mod repo;
 mod repo_state;
 mod repository_lock;
 mod scrub;
-mod seal;
+mod snapshot_stats;
 mod snapshots;
 mod spool;
 mod stopwatch;
-mod survey;
 mod table;
 mod traffic;
 mod trees;
-mod upkeep;
 mod verify;
 mod wal_archive;
 mod wal_cache;
@@ -55,7 +55,7 @@ pub use repo::Clock;
 pub use repo_state::RepoState;
 
 use crate::{
-    backends::{Manual, quoted},
+    backends::{ManualAccess, shell_quote},
     pool::{Pool, PoolLane},
     record::Record,
     repository::OpenMode,
@@ -99,11 +99,11 @@ pub struct Restic {
 }
 
 impl Restic {
-    pub(crate) fn open(opening: OpenParameters, way: OpenMode, pool: Pool) -> Result<Restic> {
-        let timeout = opening.timeout;
+    pub(crate) fn open(parameters: OpenParameters, mode: OpenMode, pool: Pool) -> Result<Restic> {
+        let timeout = parameters.timeout;
         // The prune of another process waits longer than this for the lock.
         let wal_lock = Arc::new(WalLock::new(timeout / 2));
-        Ok(Restic { repo: opening.run(way)?, pool, timeout, cache: Arc::default(), wal_lock })
+        Ok(Restic { repo: parameters.run(mode)?, pool, timeout, cache: Arc::default(), wal_lock })
     }
 
     /// Deletes the lock that is kept between uploads of the archive. It blocks.
@@ -113,10 +113,10 @@ impl Restic {
 
     /// Whether what it was opened from lies there still, and no other repository in its place:
     /// disks are swapped.
-    pub async fn is_there(&self) -> Result<bool> {
-        self.run(PoolLane::Ask, |repo, _| {
+    pub async fn still_exists(&self) -> Result<bool> {
+        self.run(PoolLane::Quick, |repo, _| {
             match repo.objects.read(FileType::Config, &Id::default()) {
-                Ok(config) => Ok(repo.seal.open(&config).is_ok()),
+                Ok(config) => Ok(repo.cipher.open(&config).is_ok()),
                 Err(e) if e.is_transient() || OpenParameters::exists(repo.objects.as_ref())? => {
                     Err(e)
                 }
@@ -131,20 +131,20 @@ impl Restic {
         T: Send + 'static,
         F: FnOnce(&Repo, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
-        let repo = Repo { reads: Arc::default(), ..self.repo.clone() };
+        let repo = Repo { pending_reads: Arc::default(), ..self.repo.clone() };
         self.pool.run(lane, move |abandoned| work(&repo, abandoned)).await
     }
 
     /// Like `run`, for work that writes. `held` is kept to the end of the work, not of the call: a
     /// caller may go away earlier.
-    async fn write<T, F>(&self, lane: PoolLane, held: impl Send + 'static, work: F) -> Result<T>
+    async fn write<T, F>(&self, lane: PoolLane, guard: impl Send + 'static, work: F) -> Result<T>
     where
         T: Send + 'static,
         F: FnOnce(&Repo, Arc<AtomicBool>) -> Result<T> + Send + 'static,
     {
-        let writing = self.repo.site.writers.clone().read_owned().await;
+        let writing = self.repo.state.writers.clone().read_owned().await;
         self.run(lane, move |repo, abandoned| {
-            let _held = (held, writing);
+            let _guards = (guard, writing);
             work(repo, abandoned)
         })
         .await
@@ -155,13 +155,13 @@ impl Restic {
         &self,
         may_wait: impl Fn(Duration) -> bool,
     ) -> Result<OwnedRwLockWriteGuard<()>> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
-            if let Ok(held) = self.repo.site.backups.clone().try_write_owned() {
-                self.repo.site.is_wanted.store(false, Ordering::Relaxed);
-                return Ok(held);
+            if let Ok(guard) = self.repo.state.backups.clone().try_write_owned() {
+                self.repo.state.is_backup_waiting.store(false, Ordering::Relaxed);
+                return Ok(guard);
             }
-            if !may_wait(begun.elapsed()) {
+            if !may_wait(start.elapsed()) {
                 let location = self.repo.objects.location();
                 return Err(Error::unavailable(
                     ErrorCode::BackupRunning,
@@ -174,7 +174,7 @@ impl Restic {
 
     /// Merges index files in the background, unless that is under way.
     fn start_merge(&self) {
-        if self.repo.site.is_merging.swap(true, Ordering::AcqRel) {
+        if self.repo.state.is_merging.swap(true, Ordering::AcqRel) {
             return;
         }
         let restic = self.clone();
@@ -186,18 +186,18 @@ impl Restic {
             if let Err(e) = merged {
                 tracing::info!("index files will be merged later: {e}");
             }
-            restic.repo.site.is_merging.store(false, Ordering::Release);
+            restic.repo.state.is_merging.store(false, Ordering::Release);
         });
     }
 
-    async fn record(&self, snapshot: &str) -> Result<Record> {
+    async fn read_record(&self, snapshot: &str) -> Result<Record> {
         let snapshot = snapshot.to_owned();
         // Recovery describes hundreds of snapshots in a row.
         let cache = self.cache.clone();
-        self.run(PoolLane::Ask, move |repo, _| {
+        self.run(PoolLane::Quick, move |repo, _| {
             let found = snapshots::get(repo, &snapshot)?;
             let blobs = cache.blobs_for(repo, &found)?;
-            snapshots::record(&blobs, &found)
+            snapshots::read_record(&blobs, &found)
         })
         .await
     }
@@ -213,7 +213,7 @@ impl Storage for Restic {
     ) -> Result<StoredSnapshot> {
         let label = label.clone();
         let progress = progress.clone();
-        let site = &self.repo.site;
+        let state = &self.repo.state;
         if label.kind == WAL_KIND {
             let wal_lock = self.wal_lock.clone();
             let stored = self
@@ -221,15 +221,15 @@ impl Storage for Restic {
                     wal_archive::put(repo, &label, source, &progress, abandoned, &wal_lock)
                 })
                 .await?;
-            if site.archive.lock().index_files.len() >= merge::UPLOADS {
+            if state.wal_cache.lock().index_files.len() >= merge::UPLOADS_PER_MERGE {
                 self.start_merge();
             }
             return Ok(stored);
         }
-        site.is_wanted.store(true, Ordering::Relaxed);
-        let held = site.backups.clone().read_owned().await;
+        state.is_backup_waiting.store(true, Ordering::Relaxed);
+        let guard = state.backups.clone().read_owned().await;
         let cache = self.cache.clone();
-        self.write(PoolLane::Write, held, move |repo, abandoned| {
+        self.write(PoolLane::Write, guard, move |repo, abandoned| {
             put::put(repo, &cache, &label, source, &progress, abandoned)
         })
         .await
@@ -237,7 +237,7 @@ impl Storage for Restic {
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
         let snapshot = snapshot.to_owned();
-        self.run(PoolLane::Ask, move |repo, _| get::entries(repo, &snapshot)).await
+        self.run(PoolLane::Quick, move |repo, _| get::entries(repo, &snapshot)).await
     }
 
     async fn get(
@@ -249,14 +249,14 @@ impl Storage for Restic {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
         let cache = self.cache.clone();
-        let lane = match PoolLane::reading(&progress) {
+        let lane = match PoolLane::for_reading(&progress) {
             PoolLane::Read if progress.is_wal_fetch() => PoolLane::Wal,
             lane => lane,
         };
         self.run(lane, move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || {
+            traffic::with_read_progress(repo, &progress, || {
                 if progress.is_wal_fetch() {
-                    get::wal_part(repo, &cache, &snapshot, sink.as_ref(), &progress, &abandoned)
+                    get::get_wal_part(repo, &cache, &snapshot, sink.as_ref(), &progress, &abandoned)
                 } else {
                     get::get(repo, &snapshot, None, sink.as_ref(), &progress, &abandoned)
                 }
@@ -274,8 +274,8 @@ impl Storage for Restic {
     ) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::reading(&progress), move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || match &selection {
+        self.run(PoolLane::for_reading(&progress), move |repo, abandoned| {
+            traffic::with_read_progress(repo, &progress, || match &selection {
                 ContentSelection::ChunkSums => get::chunk_sums(repo, &snapshot, sink.as_ref()),
                 ContentSelection::Ranges(ranges) => {
                     get::get(repo, &snapshot, Some(ranges), sink.as_ref(), &progress, &abandoned)
@@ -286,11 +286,11 @@ impl Storage for Restic {
     }
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
-        self.record(snapshot).await.map(|record| (record.label, record.facts))
+        self.read_record(snapshot).await.map(|record| (record.label, record.facts))
     }
 
     async fn describe(&self, snapshot: &str) -> Result<SnapshotDescription> {
-        self.record(snapshot).await.map(|record| SnapshotDescription {
+        self.read_record(snapshot).await.map(|record| SnapshotDescription {
             label: record.label,
             facts: record.facts,
             data_bytes: record.data_bytes,
@@ -302,16 +302,16 @@ impl Storage for Restic {
     }
 
     async fn list_with_damage(&self) -> Result<SnapshotListing> {
-        let listing = self.run(PoolLane::Ask, |repo, _| snapshots::list(repo)).await?;
-        self.cache.keep_listing(&listing.snapshots);
+        let listing = self.run(PoolLane::Quick, |repo, _| snapshots::list(repo)).await?;
+        self.cache.store_listing(&listing.snapshots);
         Ok(listing)
     }
 
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(PoolLane::Quiet, move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || {
+        self.run(PoolLane::Background, move |repo, abandoned| {
+            traffic::with_read_progress(repo, &progress, || {
                 verify::verify(repo, &snapshot, depth, &progress, abandoned)
             })
         })
@@ -326,8 +326,8 @@ impl Storage for Restic {
     ) -> Result<ScrubReport> {
         let snapshots = snapshots.to_vec();
         let progress = progress.clone();
-        self.run(PoolLane::Quiet, move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || {
+        self.run(PoolLane::Background, move |repo, abandoned| {
+            traffic::with_read_progress(repo, &progress, || {
                 scrub::scrub(repo, &snapshots, depth, &progress, abandoned)
             })
         })
@@ -335,7 +335,7 @@ impl Storage for Restic {
     }
 
     async fn repair(&self, progress: &Progress) -> Result<()> {
-        let held = self.without_backups(|waited| {
+        let guard = self.without_backups(|waited| {
             // Work that says nothing new for long counts as stuck.
             progress.start_phase(&format!(
                 "waiting for a running backup, for {} min",
@@ -343,9 +343,9 @@ impl Storage for Restic {
             ));
             !progress.is_cancelled()
         });
-        let held = held.await?;
+        let guard = guard.await?;
         let progress = progress.clone();
-        self.write(PoolLane::Write, held, move |repo, abandoned| {
+        self.write(PoolLane::Write, guard, move |repo, abandoned| {
             scrub::repair(repo, &progress, abandoned)
         })
         .await
@@ -353,26 +353,26 @@ impl Storage for Restic {
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         let ids = snapshots.to_vec();
-        self.write(PoolLane::Ask, (), move |repo, _| upkeep::delete(repo, &ids)).await
+        self.write(PoolLane::Quick, (), move |repo, _| maintenance::delete(repo, &ids)).await
     }
 
     /// Waits for others a little while, and lets our own backups in meanwhile.
     async fn prune(&self) -> Result<u64> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
-            let held = self.without_backups(|waited| waited < self.timeout / 12).await?;
+            let guard = self.without_backups(|waited| waited < self.timeout / 12).await?;
             match self
-                .write(PoolLane::Write, held, |repo, abandoned| {
+                .write(PoolLane::Write, guard, |repo, abandoned| {
                     prune::prune(repo, &Progress::default(), abandoned)
                 })
                 .await
             {
-                Err(e) if e.code == repository_lock::LOCKED && begun.elapsed() < self.timeout => {
+                Err(e) if e.code == repository_lock::LOCKED && start.elapsed() < self.timeout => {
                     tokio::time::sleep(self.timeout / 12).await
                 }
                 Err(e) => return Err(e),
                 Ok(pruned) => {
-                    return pruned.doubt.map_or(Ok(pruned.freed), |e| {
+                    return pruned.uncertainty.map_or(Ok(pruned.freed), |e| {
                         Err(e.context("no space is freed while a backup cannot be read"))
                     });
                 }
@@ -381,41 +381,41 @@ impl Storage for Restic {
     }
 
     fn is_prune_due(&self) -> bool {
-        let site = &self.repo.site;
-        let since = site.pruned_at.lock().map(|at| self.repo.now().duration_since(at));
-        !site.keeps_locks.load(Ordering::Relaxed)
+        let state = &self.repo.state;
+        let since = state.pruned_at.lock().map(|at| self.repo.now().duration_since(at));
+        !state.cannot_remove_locks.load(Ordering::Relaxed)
             && since.is_none_or(|since| since.is_negative() || since >= PRUNE_INTERVAL)
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        self.run(PoolLane::Ask, |repo, _| upkeep::usage(repo)).await
+        self.run(PoolLane::Quick, |repo, _| maintenance::usage(repo)).await
     }
 
     async fn free_bytes(&self) -> Result<Option<u64>> {
-        self.run(PoolLane::Ask, |repo, _| repo.objects.free()).await
+        self.run(PoolLane::Quick, |repo, _| repo.objects.free_bytes()).await
     }
 
     fn transferred_bytes(&self) -> u64 {
-        self.repo.objects.moved()
+        self.repo.objects.transferred_bytes()
     }
 
     fn chunker_params(&self) -> Option<ChunkerParams> {
-        chunker::rule(&self.repo.config)
+        chunker::params(&self.repo.config)
     }
 
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
-        let Manual { mut before, options } = self.repo.objects.manual();
+        let ManualAccess { mut before, options } = self.repo.objects.manual_access();
         // The lock of a host that died would stop restic, and a key that may only read cannot write
         // one.
         let restic = format!(
             "restic -r {}{options} --password-file {} --no-lock",
-            quoted(&self.repo.objects.location()),
-            quoted(key_file)
+            shell_quote(&self.repo.objects.location()),
+            shell_quote(key_file)
         );
         before.extend([
             format!("{restic} snapshots"),
             format!("{restic} check --read-data"),
-            format!("{restic} restore {} --target {}", quoted(snapshot), quoted(target)),
+            format!("{restic} restore {} --target {}", shell_quote(snapshot), shell_quote(target)),
         ]);
         before
     }
@@ -437,34 +437,37 @@ impl Storage for Restic {
 impl KeyManager for Restic {
     async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.write(PoolLane::Ask, (), move |repo, _| keys::ensure(repo, &keys, true)).await
+        self.write(PoolLane::Quick, (), move |repo, _| keys::ensure(repo, &keys, true)).await
     }
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let keys = keys.clone();
-        self.write(PoolLane::Ask, (), move |repo, _| keys::ensure(repo, &keys, false)).await
+        self.write(PoolLane::Quick, (), move |repo, _| keys::ensure(repo, &keys, false)).await
     }
 
     async fn try_key(&self, key: &Secret) -> Result<()> {
         let key = key.clone();
-        self.run(PoolLane::Ask, move |repo, _| keys::opens(repo, &key)).await
+        self.run(PoolLane::Quick, move |repo, _| keys::try_password(repo, &key)).await
     }
 }
 
 #[async_trait]
 impl BaseSnapshots for Restic {
-    async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
+    async fn load_base(&self, snapshot: &str, manifest_paths: &[&str]) -> Result<BaseSnapshot> {
         let snapshot = snapshot.to_owned();
-        let lists = lists.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let manifest_paths = manifest_paths.iter().map(ToString::to_string).collect::<Vec<_>>();
         let cache = self.cache.clone();
-        self.run(PoolLane::Ask, move |repo, _| base::base(repo, &cache, &snapshot, &lists)).await
+        self.run(PoolLane::Quick, move |repo, _| {
+            base::load(repo, &cache, &snapshot, &manifest_paths)
+        })
+        .await
     }
 }
 
 #[async_trait]
 impl ObjectLocks for Restic {
-    async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
+    async fn lock(&self, snapshot: &str, duration: Duration) -> Result<Option<Time>> {
         let snapshot = snapshot.to_owned();
-        self.run(PoolLane::Ask, move |repo, _| object_lock::lock(repo, &snapshot, keep)).await
+        self.run(PoolLane::Quick, move |repo, _| object_lock::lock(repo, &snapshot, duration)).await
     }
 }

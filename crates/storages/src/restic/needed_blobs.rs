@@ -2,8 +2,8 @@
 
 use super::{
     blobs::Blobs,
+    crypto::{BlobId, blob_id},
     index::PackHealth,
-    seal::{BlobId, raw},
     snapshots::Records,
     table::Row,
 };
@@ -23,7 +23,7 @@ pub struct NeededBlobs {
     /// Whether a needed blob has no copy that could be good.
     pub has_lost: bool,
     /// Why it is not known what a snapshot needs. Then all data that the index names is kept.
-    pub doubt: Option<Error>,
+    pub uncertainty: Option<Error>,
 }
 
 impl NeededBlobs {
@@ -34,38 +34,38 @@ impl NeededBlobs {
         tally: &Tally,
     ) -> Result<NeededBlobs> {
         let index = &blobs.index;
-        let mut needs = NeededBlobs {
+        let mut needed = NeededBlobs {
             rows: vec![0; index.table.len().div_ceil(64) as usize],
             bytes: vec![0; index.packs.len()],
             duplicates: vec![],
             has_lost: false,
-            doubt: records.damaged.first().map(|(_, e)| e.clone()),
+            uncertainty: records.damaged.first().map(|(_, e)| e.clone()),
         };
-        let mut open: Vec<TreeId> = records.sound.iter().map(|found| found.file.tree).collect();
+        let mut pending: Vec<TreeId> = records.sound.iter().map(|found| found.file.tree).collect();
         let mut seen = HashSet::new();
-        while let Some(id) = open.pop() {
-            tally.verdict()?;
+        while let Some(id) = pending.pop() {
+            tally.ensure_running()?;
             if seen.insert(id) {
-                needs.add_tree(blobs, &id, &mut open, progress)?;
+                needed.add_tree(blobs, &id, &mut pending, progress)?;
             }
         }
-        if needs.doubt.is_some() {
+        if needed.uncertainty.is_some() {
             for number in
                 index.packs.iter().filter(|pack| !pack.is_marked).flat_map(|pack| pack.rows.clone())
             {
                 let blob = index.table.row(number)?.blob;
-                needs.add(blobs, blob.kind, &blob.id)?;
+                needed.add(blobs, blob.kind, &blob.id)?;
             }
         }
-        needs.choose_copies(blobs, progress, tally)?;
-        Ok(needs)
+        needed.choose_copies(blobs, progress, tally)?;
+        Ok(needed)
     }
 
     pub fn has(&self, row: u32) -> bool {
         self.rows[row as usize / 64] & 1 << (row % 64) != 0
     }
 
-    fn set(&mut self, row: &Row, is_needed: bool) {
+    fn toggle(&mut self, row: &Row, is_needed: bool) {
         let bytes = &mut self.bytes[row.pack as usize];
         let length = u64::from(row.blob.length);
         *bytes = if is_needed { *bytes + length } else { *bytes - length };
@@ -76,20 +76,20 @@ impl NeededBlobs {
         &mut self,
         blobs: &Blobs,
         id: &TreeId,
-        below: &mut Vec<TreeId>,
+        pending: &mut Vec<TreeId>,
         progress: &Progress,
     ) -> Result<()> {
-        self.add(blobs, BlobType::Tree, &raw(id))?;
+        self.add(blobs, BlobType::Tree, &blob_id(id))?;
         let tree = match blobs.tree(id) {
             Err(e) if e.kind == ErrorKind::Integrity => {
-                self.doubt.get_or_insert(e);
+                self.uncertainty.get_or_insert(e);
                 return Ok(());
             }
             tree => tree?,
         };
         for (node, mut content) in tree.nodes() {
             content.try_for_each(|chunk| self.add(blobs, BlobType::Data, &chunk?))?;
-            below.extend(node.subtree.filter(|_| node.is_dir()));
+            pending.extend(node.subtree.filter(|_| node.is_dir()));
             progress.add(node.meta.size);
         }
         Ok(())
@@ -103,7 +103,7 @@ impl NeededBlobs {
             Some(first) if self.has(first.number) => {}
             Some(first) => {
                 self.duplicates.extend((copies.len() > 1).then_some(first.number));
-                copies.iter().for_each(|row| self.set(row, true));
+                copies.iter().for_each(|row| self.toggle(row, true));
             }
         }
         Ok(())
@@ -115,20 +115,23 @@ impl NeededBlobs {
         let index = &blobs.index;
         let packs = index.packs.iter().zip(&self.bytes);
         let ranks: Vec<_> = packs
-            .map(|(pack, needed)| {
-                (pack.standing, Reverse(needed * 100 / pack.size.max(1)), Reverse(pack.size))
+            .map(|(pack, needed_bytes)| {
+                (pack.health, Reverse(needed_bytes * 100 / pack.size.max(1)), Reverse(pack.size))
             })
             .collect();
         let mut duplicates = std::mem::take(&mut self.duplicates);
         // In the order of the packs, so that neighbours are read together.
         duplicates.sort_unstable();
         for number in duplicates {
-            tally.verdict()?;
+            tally.ensure_running()?;
             let blob = index.table.row(number)?.blob;
             let mut copies = present_copies(blobs, blob.kind, &blob.id)?;
             copies.sort_by_key(|row| (ranks[row.pack as usize], row.number));
             if let Some(good) = first_good(blobs, &copies)? {
-                copies.iter().filter(|row| row.number != good).for_each(|row| self.set(row, false));
+                copies
+                    .iter()
+                    .filter(|row| row.number != good)
+                    .for_each(|row| self.toggle(row, false));
             }
             progress.add(blob.size());
         }
@@ -138,13 +141,13 @@ impl NeededBlobs {
 
 fn present_copies(blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
     let mut copies = blobs.index.copies(kind, id)?;
-    copies.retain(|row| blobs.index.packs[row.pack as usize].standing != PackHealth::Missing);
+    copies.retain(|row| blobs.index.packs[row.pack as usize].health != PackHealth::Missing);
     Ok(copies)
 }
 
 fn first_good(blobs: &Blobs, copies: &[Row]) -> Result<Option<u32>> {
     for row in copies {
-        match blobs.plain(&blobs.index.packs[row.pack as usize].id, &row.blob) {
+        match blobs.read_plain(&blobs.index.packs[row.pack as usize].id, &row.blob) {
             Ok(_) => return Ok(Some(row.number)),
             Err(e) if e.is_transient() => return Err(e),
             Err(_) => {}

@@ -14,17 +14,20 @@ use std::{
 
 const GO_DIR: u32 = 1 << 31;
 const GO_SYMLINK: u32 = 1 << 27;
-const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
 fn go_mode(mode: u32, kind: u32) -> u32 {
-    SPECIAL
+    SPECIAL_BITS
         .iter()
         .filter(|(unix, _)| mode & unix != 0)
-        .fold(mode & 0o777 | kind, |m, (_, go)| m | go)
+        .fold(mode & 0o777 | kind, |bits, (_, go)| bits | go)
 }
 
 fn unix_mode(mode: u32) -> u32 {
-    SPECIAL.iter().filter(|(_, go)| mode & go != 0).fold(mode & 0o777, |m, (unix, _)| m | unix)
+    SPECIAL_BITS
+        .iter()
+        .filter(|(_, go)| mode & go != 0)
+        .fold(mode & 0o777, |bits, (unix, _)| bits | unix)
 }
 
 /// The size of a file is set when it was read.

@@ -5,7 +5,7 @@ use super::{
     blobs::Blobs,
     index::{Index, Scope},
     repo::Repo,
-    snapshots, survey,
+    snapshot_stats, snapshots,
 };
 use crate::workers::Workers;
 use mainstay_drivers::{progress::Progress, storage::WAL_KIND};
@@ -14,18 +14,20 @@ use rustic_core::{FileType, Id};
 use std::{collections::HashSet, time::Duration};
 
 /// Requests for locks on their way at a time.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 
 /// Until when it is locked, by the place's clock; `None` where nothing can be.
-pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
-    let Some(now) = repo.objects.lock_clock()? else { return Ok(None) };
+pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Time>> {
+    let Some(now) = repo.objects.object_lock_time()? else { return Ok(None) };
     // Times in a lock have no fractions.
     let until = now
-        + jiff::SignedDuration::from_secs(i64::try_from(keep.as_secs()).unwrap_or(i64::MAX / 4));
+        + jiff::SignedDuration::from_secs(
+            i64::try_from(duration.as_secs()).unwrap_or(i64::MAX / 4),
+        );
     let found = snapshots::get(repo, snapshot)?;
-    let needed = |scope| {
+    let needed_objects = |scope| {
         let blobs = Blobs::new(repo, Index::read(repo, scope)?);
-        let packs = survey::take(&blobs, &found.file.tree, &Progress::default())?.packs;
+        let packs = snapshot_stats::collect(&blobs, &found.file.tree, &Progress::default())?.packs;
         let files: HashSet<Id> = blobs
             .index
             .packs
@@ -37,17 +39,19 @@ pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>>
         Ok(packs.chain(files.into_iter().map(|id| (FileType::Index, id))).collect())
     };
     // A part of the archive is locked every hour, and the small index files name its packs.
-    let is_log = found.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
-    let recent: Option<Result<Vec<(FileType, Id)>>> = is_log.then(|| needed(Scope::SmallFiles));
-    let mut work = recent.filter(Result::is_ok).unwrap_or_else(|| needed(Scope::Named))?;
+    let is_wal = found.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
+    let recent: Option<Result<Vec<(FileType, Id)>>> =
+        is_wal.then(|| needed_objects(Scope::SmallFiles));
+    let mut to_lock =
+        recent.filter(Result::is_ok).unwrap_or_else(|| needed_objects(Scope::Indexed))?;
     for kind in [FileType::Key, FileType::Config] {
-        work.extend(repo.objects.list(kind)?.into_iter().map(|o| (kind, o.id)));
+        to_lock.extend(repo.objects.list(kind)?.into_iter().map(|object| (kind, object.id)));
     }
     let objects = repo.objects.clone();
-    Workers::new(AT_ONCE, AT_ONCE, move |(kind, id): &(FileType, Id)| {
+    Workers::new(CONCURRENCY, CONCURRENCY, move |(kind, id): &(FileType, Id)| {
         objects.lock(*kind, id, until)
     })?
-    .for_each(work, Ok)?;
+    .for_each(to_lock, Ok)?;
     repo.objects.lock(FileType::Snapshot, &found.id, until)?;
     Ok(Some(until.into()))
 }

@@ -1,12 +1,12 @@
 //! Opens a repository, or creates it.
 
 use super::{
-    backend::{Backend, options, unwrapped},
+    backend::{Backend, from_rustic, repository_options},
+    crypto::Cipher,
     keys,
     lock_file::Owner,
     repo::{Clock, PACK_BYTES, Repo},
     repo_state::RepoState,
-    seal::Seal,
 };
 use crate::{
     backends::{Object, Objects},
@@ -23,14 +23,14 @@ use rustic_core::{
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// Files of interrupted writes that are older than this are deleted.
-const STALE: Duration = Duration::from_secs(24 * 3600);
+const SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// How a repository is opened; `keep_delete` is how long unused packs are kept.
 pub struct OpenParameters {
     pub objects: Arc<dyn Objects>,
     pub keys: RepositoryKeys,
     pub chunking: Chunking,
-    pub site: Arc<RepoState>,
+    pub state: Arc<RepoState>,
     pub keep_delete: Duration,
     pub owner: Owner,
     /// How long space that is not needed any more waits for others to be done with the repository;
@@ -48,11 +48,11 @@ struct UnlockedRepo {
 }
 
 impl From<Repository<OpenStatus>> for UnlockedRepo {
-    fn from(library: Repository<OpenStatus>) -> Self {
+    fn from(repository: Repository<OpenStatus>) -> Self {
         UnlockedRepo {
-            master: library.key(),
-            config: library.config().clone(),
-            key_file: library.key_id().map(|id| id.into_inner()),
+            master: repository.key(),
+            config: repository.config().clone(),
+            key_file: repository.key_id().map(|id| id.into_inner()),
         }
     }
 }
@@ -63,39 +63,40 @@ impl OpenParameters {
     }
 
     /// Opens what is there, or makes it. Blocks for the key derivation.
-    pub fn run(mut self, way: OpenMode) -> Result<Repo> {
+    pub fn run(mut self, mode: OpenMode) -> Result<Repo> {
         let keys = self.keys.clone();
-        let backends = Backend::plain(&self.objects);
+        let backends = Backend::backends(&self.objects);
         let UnlockedRepo { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
             true => self
                 .open(&backends)
                 .map(UnlockedRepo::from)
-                .or_else(|e| self.open_damaged(&backends, way, e))?,
-            false if way == OpenMode::OrNew => self.create(&backends)?.into(),
+                .or_else(|e| self.open_damaged(&backends, mode, e))?,
+            false if mode == OpenMode::CreateIfMissing => self.create(&backends)?.into(),
             false => return Err(Error::not_found("repository", &self.objects.location())),
         };
-        let seal = Seal::new(master);
-        let opened = (seal.fingerprint(self.keys.own.reveal()), key_file);
-        let OpenParameters { objects, scratch, state_dir, clock, site, keep_delete, owner, .. } =
-            self;
+        let cipher = Cipher::new(master);
+        let opened_with = (cipher.fingerprint(self.keys.own.reveal()), key_file);
+        let OpenParameters {
+            objects, scratch, state_dir, clock, state, keep_delete, owner, ..
+        } = self;
         let repo = Repo {
             objects,
-            seal,
+            cipher,
             config,
             scratch,
             state_dir,
             clock,
-            site,
+            state,
             keep_delete,
             owner,
-            opened,
-            reads: Arc::default(),
+            opened_with,
+            pending_reads: Arc::default(),
         };
-        if way != OpenMode::AsItIs {
+        if mode != OpenMode::Existing {
             keys::ensure(&repo, &keys, false)?;
-            repo.set_aside();
+            repo.create_reserve();
         }
-        if let Err(e) = repo.objects.sweep(STALE) {
+        if let Err(e) = repo.objects.sweep(SWEEP_AFTER) {
             tracing::warn!("{e}");
         }
         Ok(repo)
@@ -105,19 +106,20 @@ impl OpenParameters {
     /// recovery key.
     fn open(&mut self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
         let open = |key: &Secret| {
-            Repository::new(&options(), backends)?.open(&Credentials::password(key.reveal()))
+            Repository::new(&repository_options(), backends)?
+                .open(&Credentials::password(key.reveal()))
         };
-        let refused = match open(&self.keys.own) {
+        let error = match open(&self.keys.own) {
             Err(e) if e.is_incorrect_password() => e,
-            other => return other.map_err(|e| self.refused(e)),
+            other => return other.map_err(|e| self.open_error(e)),
         };
         for key in &self.keys.recovery {
-            if let Ok(library) = open(key) {
+            if let Ok(repository) = open(key) {
                 self.keys.own = key.clone();
-                return Ok(library);
+                return Ok(repository);
             }
         }
-        Err(self.refused(refused))
+        Err(self.open_error(error))
     }
 
     /// The library gives up at one damaged key file, or a damaged config. Any good key file is
@@ -125,43 +127,43 @@ impl OpenParameters {
     fn open_damaged(
         &self,
         backends: &RepositoryBackends,
-        way: OpenMode,
-        refusal: Error,
+        mode: OpenMode,
+        error: Error,
     ) -> Result<UnlockedRepo> {
         let objects = self.objects.as_ref();
         let location = self.objects.location();
-        if refusal.kind != ErrorKind::Integrity
-            && (refusal.code != ErrorCode::WrongKey || keys::damaged(objects)?.is_empty())
+        if error.kind != ErrorKind::Integrity
+            && (error.code != ErrorCode::WrongKey || keys::damaged_files(objects)?.is_empty())
         {
-            return Err(refusal);
+            return Err(error);
         }
-        let Some(master) = keys::master(objects, &self.keys)? else {
+        let Some(master) = keys::find_master_key(objects, &self.keys)? else {
             // A key that is wrong for the good files says nothing about the repository.
-            if keys::damaged(objects)?.len() < objects.list(FileType::Key)?.len() {
-                return Err(self.wrong_key());
+            if keys::damaged_files(objects)?.len() < objects.list(FileType::Key)?.len() {
+                return Err(self.wrong_key_error());
             }
-            self.site.damage.lock().is_new = true;
+            self.state.damage.lock().is_new = true;
             return Err(Error::integrity(format!(
                 "all key files of the repository at {location} are damaged; put them back from a copy, or move the repository away and \
                  run `mainstay storage repair` to copy its backups from other storages"
             )));
         };
-        let seal = Seal::new(master.clone());
-        if let Ok(plain) = seal.open_object(&objects.read(FileType::Config, &Id::default())?) {
+        let cipher = Cipher::new(master.clone());
+        if let Ok(plain) = cipher.open_object(&objects.read(FileType::Config, &Id::default())?) {
             return Ok(UnlockedRepo {
                 master,
-                config: serde_json::from_slice(&plain).map_err(|_| refusal)?,
+                config: serde_json::from_slice(&plain).map_err(|_| error)?,
                 key_file: None,
             });
         }
-        if way == OpenMode::AsItIs {
+        if mode == OpenMode::Existing {
             return Ok(UnlockedRepo { master, config: ConfigFile::default(), key_file: None });
         }
         let index_files = objects.list(FileType::Index)?;
-        let opens = |file: &Object| {
-            objects.read(FileType::Index, &file.id).is_ok_and(|bytes| seal.open(&bytes).is_ok())
+        let can_decrypt = |file: &Object| {
+            objects.read(FileType::Index, &file.id).is_ok_and(|bytes| cipher.open(&bytes).is_ok())
         };
-        if !index_files.is_empty() && !index_files.iter().any(opens) {
+        if !index_files.is_empty() && !index_files.iter().any(can_decrypt) {
             return Err(Error::integrity(format!(
                 "neither the config nor the index of the repository at {location} can be decrypted"
             )));
@@ -171,7 +173,7 @@ impl OpenParameters {
         self.write_config(backends, master).map(UnlockedRepo::from)
     }
 
-    fn wrong_key(&self) -> Error {
+    fn wrong_key_error(&self) -> Error {
         let location = self.objects.location();
         Error::forbidden(format!(
             "the repository at {location} cannot be opened with Mainstay's key; it belongs to another installation, or its key was \
@@ -180,11 +182,11 @@ impl OpenParameters {
         .with_code(ErrorCode::WrongKey)
     }
 
-    fn refused(&self, e: Box<RusticError>) -> Error {
+    fn open_error(&self, e: Box<RusticError>) -> Error {
         match e.is_incorrect_password() {
-            true => self.wrong_key(),
+            true => self.wrong_key_error(),
             false => {
-                unwrapped(&format!("opening the repository at {}", self.objects.location()), e)
+                from_rustic(&format!("opening the repository at {}", self.objects.location()), e)
             }
         }
     }
@@ -205,7 +207,7 @@ impl OpenParameters {
             self.objects.remove(FileType::Key, &key.id)?;
         }
         let master = MasterKey::new();
-        keys::write(self.objects.as_ref(), &Seal::new(master.clone()), &self.keys.own)?;
+        keys::write(self.objects.as_ref(), &Cipher::new(master.clone()), &self.keys.own)?;
         self.write_config(backends, master)
     }
 
@@ -216,17 +218,17 @@ impl OpenParameters {
     ) -> Result<Repository<OpenStatus>> {
         let master = Credentials::Masterkey(master);
         let init = || {
-            Repository::new(&options(), backends)?.init(
+            Repository::new(&repository_options(), backends)?.init(
                 &master,
                 &KeyOptions::default(),
-                &self.config(),
+                &self.config_options(),
             )
         };
-        init().map_err(|e| unwrapped("creating the repository", e))
+        init().map_err(|e| from_rustic("creating the repository", e))
     }
 
     /// The chunker is chosen once: blobs cut otherwise would not be found again.
-    fn config(&self) -> ConfigOptions {
+    fn config_options(&self) -> ConfigOptions {
         let mut config = ConfigOptions::default()
             .set_version(2)
             .set_compression(1)

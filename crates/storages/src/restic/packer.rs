@@ -2,11 +2,11 @@
 //! while the next ones are written, and an index file names only packs that were read back.
 
 use super::{
-    checked_read::{SLICE, check_object},
+    checked_read::{MAX_READ_BYTES, check_object},
+    crypto::{BlobId, object_id},
     header,
     index_format::{IndexFile, IndexPack},
     repo::{PACK_BYTES, Repo},
-    seal::{BlobId, name_of},
     table::{IndexBlob, Table},
 };
 use crate::{source::Tally, workers::Workers};
@@ -23,12 +23,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-const MOST_BLOBS_IN_PACK: usize = 10_000;
+const MAX_BLOBS_PER_PACK: usize = 10_000;
 /// What an index file names need not be sent again after a backup was interrupted.
-const INDEX_EVERY: Duration = Duration::from_secs(300);
+const INDEX_INTERVAL: Duration = Duration::from_secs(300);
 /// How many packs are under way. A near storage writes one while another is read back.
-const UPLOADS: usize = 2;
-const FAR_UPLOADS: usize = 4;
+const LOCAL_UPLOADS: usize = 2;
+const REMOTE_UPLOADS: usize = 4;
 
 /// The objects that one backup wrote, with their sizes.
 #[derive(Default, Clone)]
@@ -36,7 +36,7 @@ pub struct WrittenObjects {
     pub packs: Vec<(Id, u64)>,
     pub indexes: Vec<(Id, u64)>,
     /// The packs that an index file names, or may name because the reply to its write was lost.
-    named: HashSet<Id>,
+    indexed: HashSet<Id>,
 }
 
 impl WrittenObjects {
@@ -50,7 +50,7 @@ pub struct Uploader {
     repo: Repo,
     tally: Arc<Tally>,
     written: Mutex<WrittenObjects>,
-    under_way: AtomicUsize,
+    in_progress: AtomicUsize,
 }
 
 impl Uploader {
@@ -59,12 +59,12 @@ impl Uploader {
             repo: repo.clone(),
             tally: tally.clone(),
             written: Mutex::default(),
-            under_way: AtomicUsize::new(0),
+            in_progress: AtomicUsize::new(0),
         })
     }
 
     pub fn is_busy(&self) -> bool {
-        self.under_way.load(Ordering::Relaxed) > 0
+        self.in_progress.load(Ordering::Relaxed) > 0
     }
 
     pub fn written(&self) -> MutexGuard<'_, WrittenObjects> {
@@ -72,38 +72,38 @@ impl Uploader {
     }
 
     /// An error ends the whole backup at once.
-    fn busy<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
-        let done = self.tally.verdict().and_then(|()| work());
-        self.under_way.fetch_sub(1, Ordering::Relaxed);
-        done.inspect_err(|e| self.tally.fail(e.clone()))
+    fn track_upload<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.in_progress.fetch_add(1, Ordering::Relaxed);
+        let result = self.tally.ensure_running().and_then(|()| work());
+        self.in_progress.fetch_sub(1, Ordering::Relaxed);
+        result.inspect_err(|e| self.tally.fail(e.clone()))
     }
 
     fn upload_pack(&self, bytes: &Bytes) -> Result<Id> {
-        let id = name_of(bytes);
+        let id = object_id(bytes);
         let size = bytes.len() as u64;
         let objects = self.repo.objects.as_ref();
-        self.busy(|| {
-            self.repo.site.uploads.begin(id);
+        self.track_upload(|| {
+            self.repo.state.uploads.begin(id);
             self.written().packs.push((id, size));
             objects
                 .write(FileType::Pack, &id, std::slice::from_ref(bytes))
                 .map_err(|e| e.context("writing to the repository"))?;
-            self.tally.verdict()?;
+            self.tally.ensure_running()?;
             check_object(objects, FileType::Pack, &id, size).map(|()| id)
         })
     }
 
     fn upload_index(&self, file: &IndexFile) -> Result<Id> {
-        self.busy(|| {
+        self.track_upload(|| {
             let packs = file.packs.iter().map(|pack| pack.id);
             let (id, size) = file.write(&self.repo).inspect_err(|e| {
                 if e.is_transient() {
-                    self.written().named.extend(packs.clone());
+                    self.written().indexed.extend(packs.clone());
                 }
             })?;
             let mut written = self.written();
-            written.named.extend(packs);
+            written.indexed.extend(packs);
             written.indexes.push((id, size));
             Ok(id)
         })
@@ -113,7 +113,7 @@ impl Uploader {
     /// backup, and wait for a prune.
     pub fn abandon(&self) {
         let written = self.written().clone();
-        for (id, _) in written.packs.iter().filter(|(id, _)| !written.named.contains(id)) {
+        for (id, _) in written.packs.iter().filter(|(id, _)| !written.indexed.contains(id)) {
             if let Err(e) = self.repo.objects.remove(FileType::Pack, id) {
                 tracing::warn!("data of a failed backup stays until the next prune: {e}");
                 if e.is_transient() {
@@ -126,7 +126,7 @@ impl Uploader {
 
 impl Drop for Uploader {
     fn drop(&mut self) {
-        self.repo.site.uploads.end(self.written().packs.iter().map(|(id, _)| id));
+        self.repo.state.uploads.end(self.written().packs.iter().map(|(id, _)| id));
     }
 }
 
@@ -142,34 +142,34 @@ pub struct Packer {
     uploader: Arc<Uploader>,
     /// All blobs that were added. Their packs have no numbers.
     added: Table,
-    open: OpenPack,
+    open_pack: OpenPack,
     uploads: Workers<ClosedPack, Id>,
     /// The packs that no index file names yet, and since when.
-    unnamed: (IndexFile, Instant),
+    unindexed: (IndexFile, Instant),
     /// The index files that were written, if they are wanted.
-    named: Option<Vec<(Id, IndexFile)>>,
+    index_files: Option<Vec<(Id, IndexFile)>>,
 }
 
 impl Packer {
     pub fn new(repo: &Repo, uploader: &Arc<Uploader>) -> Result<Packer> {
-        let count = if repo.objects.is_far() { FAR_UPLOADS } else { UPLOADS };
-        let shared = uploader.clone();
+        let count = if repo.objects.is_remote() { REMOTE_UPLOADS } else { LOCAL_UPLOADS };
+        let worker_uploader = uploader.clone();
         Ok(Packer {
             uploader: uploader.clone(),
             added: Table::new(repo.scratch.as_deref()),
-            open: OpenPack::default(),
+            open_pack: OpenPack::default(),
             uploads: Workers::new(count, count, move |(bytes, _): &ClosedPack| {
-                shared.upload_pack(bytes)
+                worker_uploader.upload_pack(bytes)
             })?,
-            unnamed: (IndexFile::default(), Instant::now()),
-            named: None,
+            unindexed: (IndexFile::default(), Instant::now()),
+            index_files: None,
         })
     }
 
     /// Makes [`Packer::finish`] return the index files. Those of a large backup would not fit into
     /// memory.
-    pub fn keeping_index(self) -> Packer {
-        Packer { named: Some(vec![]), ..self }
+    pub fn returning_index_files(self) -> Packer {
+        Packer { index_files: Some(vec![]), ..self }
     }
 
     /// The size of a blob that was added.
@@ -184,27 +184,31 @@ impl Packer {
         }
         // A blob that fills a pack becomes that pack without being copied.
         let is_large = sealed.len() >= PACK_BYTES;
-        if is_large || self.open.blobs.first().is_some_and(|blob| blob.kind != kind) {
+        if is_large || self.open_pack.blobs.first().is_some_and(|blob| blob.kind != kind) {
             self.close_pack()?;
         }
         let blob = IndexBlob {
             id,
             kind,
-            offset: self.open.bytes.len() as u32,
+            offset: self.open_pack.bytes.len() as u32,
             length: sealed.len() as u32,
             uncompressed_length: Some(size),
         };
         self.added.insert(0, &blob);
-        self.open.blobs.push(blob);
+        self.open_pack.blobs.push(blob);
         match is_large {
-            true => self.open.bytes = sealed,
+            true => self.open_pack.bytes = sealed,
             false => {
                 // Growing step by step would copy it, and leave the old parts to the allocator.
-                self.open.bytes.reserve((SLICE as usize).saturating_sub(self.open.bytes.len()));
-                self.open.bytes.extend_from_slice(&sealed);
+                self.open_pack
+                    .bytes
+                    .reserve((MAX_READ_BYTES as usize).saturating_sub(self.open_pack.bytes.len()));
+                self.open_pack.bytes.extend_from_slice(&sealed);
             }
         }
-        if self.open.bytes.len() >= PACK_BYTES || self.open.blobs.len() == MOST_BLOBS_IN_PACK {
+        if self.open_pack.bytes.len() >= PACK_BYTES
+            || self.open_pack.blobs.len() == MAX_BLOBS_PER_PACK
+        {
             self.close_pack()
         } else {
             Ok(())
@@ -221,44 +225,48 @@ impl Packer {
     pub fn finish(mut self) -> Result<Vec<(Id, IndexFile)>> {
         self.close_pack()?;
         while let Some((pack, id)) = self.uploads.pop()? {
-            self.note(id, &pack.1)?;
+            self.add_to_index(id, &pack.1)?;
         }
         self.write_index()?;
-        Ok(self.named.take().unwrap_or_default())
+        Ok(self.index_files.take().unwrap_or_default())
     }
 
     fn close_pack(&mut self) -> Result<()> {
-        let OpenPack { mut bytes, blobs } = std::mem::take(&mut self.open);
+        let OpenPack { mut bytes, blobs } = std::mem::take(&mut self.open_pack);
         if blobs.is_empty() {
             return Ok(());
         }
-        let header = self.uploader.repo.seal.close(&header::encode(&blobs))?;
+        let header = self.uploader.repo.cipher.seal(&header::encode(&blobs))?;
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(&(header.len() as u32).to_le_bytes());
         self.uploads
             .push((bytes.into(), blobs))?
-            .map_or(Ok(()), |(pack, id)| self.note(id, &pack.1))
+            .map_or(Ok(()), |(pack, id)| self.add_to_index(id, &pack.1))
     }
 
-    fn note(&mut self, id: Id, blobs: &[IndexBlob]) -> Result<()> {
-        let (file, since) = &mut self.unnamed;
+    fn add_to_index(&mut self, id: Id, blobs: &[IndexBlob]) -> Result<()> {
+        let (file, since) = &mut self.unindexed;
         file.packs.push(IndexPack {
             id,
             blobs: blobs.to_vec(),
             time: Some(self.uploader.repo.now()),
         });
-        if file.is_full() || since.elapsed() >= INDEX_EVERY { self.write_index() } else { Ok(()) }
+        if file.is_full() || since.elapsed() >= INDEX_INTERVAL {
+            self.write_index()
+        } else {
+            Ok(())
+        }
     }
 
     fn write_index(&mut self) -> Result<()> {
         let (file, _) =
-            std::mem::replace(&mut self.unnamed, (IndexFile::default(), Instant::now()));
+            std::mem::replace(&mut self.unindexed, (IndexFile::default(), Instant::now()));
         if file.packs.is_empty() {
             return Ok(());
         }
         let id = self.uploader.upload_index(&file)?;
-        if let Some(named) = &mut self.named {
-            named.push((id, file));
+        if let Some(index_files) = &mut self.index_files {
+            index_files.push((id, file));
         }
         Ok(())
     }

@@ -8,8 +8,8 @@
 use super::{
     archive::Archiver,
     assemble::{Assembler, ReadEntry},
-    backend::unwrapped,
-    base::LOST,
+    backend::from_rustic,
+    base::BASE_LOST,
     blobs::Blobs,
     checked_read::read_object,
     feed::SourceFeed,
@@ -20,17 +20,17 @@ use super::{
     read_cache::ReadCache,
     repo::Repo,
     repository_lock::{self, Lock},
+    snapshot_stats::{self, SnapshotStats},
     snapshots,
     spool::Spool,
     stopwatch::Stopwatch,
-    survey::{self, SnapshotStats},
     traffic,
     trees::Tree,
-    verify::{self, VerifyProgress},
+    verify::{self, PackVerifier},
 };
 use crate::{
     record::{self, Record},
-    source::{Tally, UnopenedFile, admit_label},
+    source::{Tally, UnopenedFile, validate_label},
 };
 use mainstay_drivers::{
     progress::Progress,
@@ -54,9 +54,9 @@ use std::{
 
 /// How long another process may delay a backup.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
-const LOCK_LOOK: Duration = Duration::from_secs(2);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Keys that are added to an index stay in memory, so a larger backup is checked with a new one.
-const MOST_ADDED_INDEX_FILES: usize = 10;
+const MAX_ADDED_INDEX_FILES: usize = 10;
 
 /// All of a snapshot but its record.
 pub struct SnapshotContents {
@@ -76,22 +76,22 @@ pub fn put(
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<StoredSnapshot> {
-    admit_label(label)?;
-    let mut watch = Stopwatch::start();
+    validate_label(label)?;
+    let mut stopwatch = Stopwatch::start();
     let base_index = cache.take_base_index();
     let base_tree = cache.take_base_tree();
-    let earlier = snapshots::ids_in(repo)?;
-    let candidates = cache.candidates_for(&label.backup, &earlier);
+    let ids_before = snapshots::list_ids(repo)?;
+    let candidates = cache.candidates_for(&label.backup, &ids_before);
     if let Some(stored) = find_published(repo, label, candidates)? {
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
-    let lock = locked(repo, progress, &tally)?;
+    let lock = take_shared_lock(repo, progress, &tally)?;
     let uploader = Uploader::new(repo, &tally);
-    watch.lap("list the snapshots, and lock");
+    stopwatch.lap("list the snapshots, and lock");
     let attempt = || {
-        let (blobs, rebuilt) = open_mended(repo, base_index, progress)?;
-        watch.lap("read the index for the backup");
+        let (blobs, rebuilt_note) = open_and_repair_index(repo, base_index, progress)?;
+        stopwatch.lap("read the index for the backup");
         let blobs = Arc::new(blobs);
         let packer = Packer::new(repo, &uploader)?;
         let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tally)?;
@@ -99,32 +99,33 @@ pub fn put(
         // A thread that stands still on the spare processor may not have let go of it.
         let index = Arc::into_inner(blobs)
             .map(|blobs| blobs.index)
-            .filter(|_| written.indexes.len() <= MOST_ADDED_INDEX_FILES);
-        let older = check(repo, index, &contents, &written, progress, &tally)?;
-        let mut watch = Stopwatch::start();
+            .filter(|_| written.indexes.len() <= MAX_ADDED_INDEX_FILES);
+        let older_note = verify_snapshot(repo, index, &contents, &written, progress, &tally)?;
+        let mut stopwatch = Stopwatch::start();
         // Another process may have ignored the lock and deleted data of the unfinished backup.
-        let again = lock.has_lapsed().then(|| locked(repo, progress, &tally)).transpose()?;
-        if again.is_some() {
-            check(repo, None, &contents, &written, progress, &tally)?;
+        let new_lock =
+            lock.has_lapsed().then(|| take_shared_lock(repo, progress, &tally)).transpose()?;
+        if new_lock.is_some() {
+            verify_snapshot(repo, None, &contents, &written, progress, &tally)?;
         }
-        let _one = repo.site.publishing.lock();
-        let earlier: HashSet<Id> = earlier.into_iter().collect();
-        let later = snapshots::ids_in(repo)?.into_iter().filter(|id| !earlier.contains(id));
-        if let Some(stored) = find_published(repo, label, later.collect())? {
+        let _guard = repo.state.publishing.lock();
+        let ids_before: HashSet<Id> = ids_before.into_iter().collect();
+        let new_ids = snapshots::list_ids(repo)?.into_iter().filter(|id| !ids_before.contains(id));
+        if let Some(stored) = find_published(repo, label, new_ids.collect())? {
             return Ok(stored);
         }
-        let check = read_back(&written, &format!("{older}{rebuilt}"));
+        let check = read_back_check(&written, &format!("{older_note}{rebuilt_note}"));
         let (_, stored) = write_record(repo, contents, &written, &tally, check)?;
-        watch.lap("publish the record");
+        stopwatch.lap("publish the record");
         Ok(stored)
     };
-    traffic::shown(repo, progress, || uploader.is_busy(), attempt)
+    traffic::with_progress(repo, progress, || uploader.is_busy(), attempt)
         .inspect_err(|_| uploader.abandon())
 }
 
 /// restic could restore no backup beside a damaged index file, so it is replaced first. Returns
 /// what is to be said about that.
-fn open_mended(
+fn open_and_repair_index(
     repo: &Repo,
     earlier: Option<Index>,
     progress: &Progress,
@@ -140,36 +141,36 @@ fn open_mended(
 }
 
 /// The right to write there. Who removes data there is waited for as long as that one is alive.
-pub fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
-    let begun = Instant::now();
-    Lock::take(repo, false, |by| {
-        tally.verdict()?;
-        if begun.elapsed() >= LOCK_TIMEOUT {
-            return Err(repository_lock::locked(repo, by));
+pub fn take_shared_lock(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
+    let start = Instant::now();
+    Lock::take(repo, false, |holder| {
+        tally.ensure_running()?;
+        if start.elapsed() >= LOCK_TIMEOUT {
+            return Err(repository_lock::locked_error(repo, holder));
         }
         // Said anew each minute: who says nothing for long is taken to hang.
         progress.start_phase(&format!(
-            "waiting for {by}, which has locked the repository, for {} min",
-            begun.elapsed().as_secs() / 60
+            "waiting for {holder}, which has locked the repository, for {} min",
+            start.elapsed().as_secs() / 60
         ));
         // Two that gave way to each other come back at different times.
-        thread::sleep(LOCK_LOOK.mul_f64(0.5 + rand::random::<f64>()));
+        thread::sleep(LOCK_POLL_INTERVAL.mul_f64(0.5 + rand::random::<f64>()));
         Ok(())
     })
 }
 
-pub fn lapsed(repo: &Repo) -> Error {
-    let why = format!(
+pub fn lapsed_error(repo: &Repo) -> Error {
+    let message = format!(
         "the lock on the repository at {} could not be kept, so the work was stopped",
         repo.objects.location()
     );
-    Error::unavailable(ErrorCode::RepositoryChanged, why)
+    Error::unavailable(ErrorCode::RepositoryChanged, message)
 }
 
 /// Writes everything but the snapshot's record. Chunks that `blobs` has are not stored again.
 pub fn store(
     blobs: Arc<Blobs>,
-    parsed: Option<(TreeId, Tree)>,
+    cached_tree: Option<(TreeId, Tree)>,
     mut packer: Packer,
     label: &SnapshotLabel,
     mut source: Box<dyn SnapshotSource>,
@@ -178,44 +179,44 @@ pub fn store(
 ) -> Result<SnapshotContents> {
     progress.start_phase("reading");
     progress.set_total(source.expected_bytes().unwrap_or(0));
-    let mut snapshot = blank(label)?;
+    let mut snapshot = new_snapshot_file(label)?;
     let write = || {
-        let mut watch = Stopwatch::start();
-        let lost = |e: Error| {
-            Error::failed(LOST, format!("the previous backup is missing: {}", e.message))
+        let mut stopwatch = Stopwatch::start();
+        let base_lost = |e: Error| {
+            Error::failed(BASE_LOST, format!("the previous backup is missing: {}", e.message))
         };
         let base = source
             .base_snapshot()
             .map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree))
             .transpose()
-            .map_err(lost)?;
+            .map_err(base_lost)?;
         let archiver = Archiver::new(&blobs.repo, &blobs, &mut packer)?;
         let is_chunked = source.offer_chunk_index(blobs.clone());
         let feed = SourceFeed::start(source, label.clone(), tally)?;
         let read =
             read_files(&feed, archiver, is_chunked, tally).inspect_err(|e| tally.fail(e.clone()));
         let record = feed.finish()?;
-        let (listed, chunks) = read?;
-        watch.lap("read the files");
+        let (entries, chunks) = read?;
+        stopwatch.lap("read the files");
         progress.start_phase("writing the list of files");
         progress.set_total(tally.bytes());
-        let listed = listed.into_iter().peekable();
+        let entries = entries.into_iter().peekable();
         snapshot.tree = Assembler {
             blobs: &blobs,
             packer: &mut packer,
             ids: &chunks,
-            listed,
-            parsed,
+            entries,
+            cached_tree,
             progress,
         }
-        .tree(Path::new(""), base)?;
-        watch.lap("write the trees");
+        .write_tree(Path::new(""), base)?;
+        stopwatch.lap("write the trees");
         progress.start_phase("uploading and reading back the last packs");
         let index_files = packer.finish()?;
-        watch.lap("upload and read back the last packs");
+        stopwatch.lap("upload and read back the last packs");
         Ok(SnapshotContents { snapshot, record, chunks, index_files })
     };
-    write().or_else(|e| tally.verdict().and(Err(e)))
+    write().or_else(|e| tally.ensure_running().and(Err(e)))
 }
 
 /// Returns the entries, and the IDs of their chunks.
@@ -225,7 +226,7 @@ fn read_files(
     is_chunked: bool,
     tally: &Tally,
 ) -> Result<(Vec<ReadEntry>, Spool)> {
-    let mut listed = vec![];
+    let mut entries = vec![];
     while let Some((entry, ticket)) = feed.next() {
         let mut node = nodes::node(&entry);
         let path = entry.path;
@@ -233,35 +234,35 @@ fn read_files(
             if node.is_symlink() {
                 tally.count_link();
             }
-            listed.push(ReadEntry::without_content(path, node));
+            entries.push(ReadEntry::without_content(path, node));
             continue;
         };
         let no_size = || Error::failed(ErrorCode::SourceInvalid, "an unchanged file has no size");
-        let kept_size =
+        let reused_file_size =
             (reuse != BaseReuse::Nothing).then(|| size.ok_or_else(no_size)).transpose()?;
-        let kept = reuse.reused_bytes(kept_size.unwrap_or(0));
+        let reused_bytes = reuse.reused_bytes(reused_file_size.unwrap_or(0));
         if let Some(mut reader) =
-            (UnopenedFile { path: path.clone(), may_vanish, open, kept, ticket }).open()?
+            (UnopenedFile { path: path.clone(), may_vanish, open, reused_bytes, ticket }).open()?
         {
             // Our own record does not come from the source.
-            let has_heads = is_chunked && path != Path::new(record::NAME);
-            let archived = if has_heads {
-                archiver.chunked_file(&mut reader)
+            let has_headers = is_chunked && path != Path::new(record::NAME);
+            let archived = if has_headers {
+                archiver.add_chunked_file(&mut reader)
             } else {
-                archiver.file(&mut reader)
+                archiver.add_file(&mut reader)
             };
             // Before the reader is dropped, which would else be the first error.
-            let (read, fresh) = archived.inspect_err(|e| tally.fail(e.clone()))?;
-            node.meta.size = kept_size.unwrap_or(read);
-            listed.push(ReadEntry { path, node, fresh, keep: reuse });
+            let (read, new_chunks) = archived.inspect_err(|e| tally.fail(e.clone()))?;
+            node.meta.size = reused_file_size.unwrap_or(read);
+            entries.push(ReadEntry { path, node, new_chunks, reuse });
         }
     }
-    tally.verdict()?;
-    Ok((listed, archiver.finish()?))
+    tally.ensure_running()?;
+    Ok((entries, archiver.finish()?))
 }
 
 /// The record without its tree.
-fn blank(label: &SnapshotLabel) -> Result<SnapshotFile> {
+fn new_snapshot_file(label: &SnapshotLabel) -> Result<SnapshotFile> {
     let time = Timestamp::from_microsecond(label.created_at.micros()).map_err(Error::internal)?;
     let options = SnapshotOptions::default()
         .host("mainstay".to_owned())
@@ -270,16 +271,17 @@ fn blank(label: &SnapshotLabel) -> Result<SnapshotFile> {
         .command("mainstay".to_owned())
         .time(time.to_zoned(TimeZone::UTC))
         .add_tags(&snapshots::tags(label))
-        .map_err(|e| unwrapped("labelling the snapshot", e))?;
-    let mut snapshot = options.to_snapshot().map_err(|e| unwrapped("labelling the snapshot", e))?;
+        .map_err(|e| from_rustic("labelling the snapshot", e))?;
+    let mut snapshot =
+        options.to_snapshot().map_err(|e| from_rustic("labelling the snapshot", e))?;
     snapshot.paths.add("/".into());
     Ok(snapshot)
 }
 
 /// What the trees hold must be what was read, our own file included.
-fn compare(survey: &SnapshotStats, tally: &Tally) -> Result<()> {
+fn ensure_same_totals(stats: &SnapshotStats, tally: &Tally) -> Result<()> {
     let read = (tally.files(), tally.links(), tally.bytes());
-    let stored = (survey.files, survey.links, survey.bytes);
+    let stored = (stats.files, stats.links, stats.bytes);
     if read == stored {
         return Ok(());
     }
@@ -292,7 +294,7 @@ fn compare(survey: &SnapshotStats, tally: &Tally) -> Result<()> {
 
 /// Looks at the new snapshot as a reader does. Returns what is to be said about the older packs
 /// that it uses.
-fn check(
+fn verify_snapshot(
     repo: &Repo,
     earlier: Option<Index>,
     contents: &SnapshotContents,
@@ -302,41 +304,44 @@ fn check(
 ) -> Result<String> {
     progress.start_phase("verifying");
     progress.set_total(tally.bytes());
-    let mut watch = Stopwatch::start();
+    let mut stopwatch = Stopwatch::start();
     let blobs = Blobs::reopen(repo, earlier)?;
-    watch.lap("read the index for the check");
-    let survey = survey::take(&blobs, &contents.snapshot.tree, progress)?;
-    watch.lap("check the trees");
-    compare(&survey, tally)?;
-    let mut older: HashSet<Id> = survey.packs.keys().copied().collect();
-    let doubted: HashSet<Id> = {
-        let mut damage = repo.site.damage.lock();
+    stopwatch.lap("read the index for the check");
+    let stats = snapshot_stats::collect(&blobs, &contents.snapshot.tree, progress)?;
+    stopwatch.lap("check the trees");
+    ensure_same_totals(&stats, tally)?;
+    let mut older: HashSet<Id> = stats.packs.keys().copied().collect();
+    let suspect: HashSet<Id> = {
+        let mut damage = repo.state.damage.lock();
         for (id, _) in &written.packs {
-            damage.note_sound(*id);
+            damage.record_sound(*id);
             older.remove(id);
         }
-        older.iter().copied().filter(|id| damage.doubts(id)).collect()
+        older.iter().copied().filter(|id| damage.is_suspect(id)).collect()
     };
-    let mut reading = VerifyProgress::default();
+    let mut verifier = PackVerifier::default();
     // Where one pack was damaged, others may be.
-    if !doubted.is_empty() {
+    if !suspect.is_empty() {
         progress.start_phase("reading older packs, as this storage had damage");
     }
-    let is_good = doubted.is_empty()
-        || reading.read(
+    let is_good = suspect.is_empty()
+        || verifier.read_packs(
             &blobs,
-            |pack| doubted.contains(&pack.id),
+            |pack| suspect.contains(&pack.id),
             ScrubDepth::Data,
             progress,
             tally,
         )?;
-    if !is_good || survey.packs.keys().any(|id| repo.site.damage.lock().has(id)) {
+    if !is_good || stats.packs.keys().any(|id| repo.state.damage.lock().contains(id)) {
         // The error is transient: the next attempt stores that data again.
-        let why = reading.first_damage.map_or("a pack could not be read".into(), |e| e.message);
-        return Err(Error::unavailable(LOST, format!("this backup would use damaged data: {why}")));
+        let reason = verifier.first_damage.map_or("a pack could not be read".into(), |e| e.message);
+        return Err(Error::unavailable(
+            BASE_LOST,
+            format!("this backup would use damaged data: {reason}"),
+        ));
     }
     let used = format!("; it also uses {}, checked by size", pluralize(older.len(), "older pack"));
-    Ok(match (older.len(), doubted.len()) {
+    Ok(match (older.len(), suspect.len()) {
         (0, _) => String::new(),
         (_, 0) => used,
         (_, reread) => format!("{used}; {reread} of them were read again after damage"),
@@ -344,14 +349,14 @@ fn check(
 }
 
 /// The content of older packs is what `verify` with depth `Data` reads.
-pub fn read_back(written: &WrittenObjects, more: &str) -> Check {
+pub fn read_back_check(written: &WrittenObjects, suffix: &str) -> Check {
     let packs = pluralize(written.packs.len(), "pack");
     let files = pluralize(written.indexes.len(), "index file");
     Check::new(
         "read_back",
         true,
         format!(
-            "{packs} and {files}, {} bytes, read back from the storage and verified{more}",
+            "{packs} and {files}, {} bytes, read back from the storage and verified{suffix}",
             written.bytes()
         ),
     )
@@ -375,9 +380,9 @@ pub fn write_record(
     }
     let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot })
         .map_err(Error::internal)?;
-    let sealed = repo.seal.close_object(&plain)?;
-    let id = super::seal::name_of(&sealed);
-    tally.verdict()?;
+    let sealed = repo.cipher.seal_object(&plain)?;
+    let id = super::crypto::object_id(&sealed);
+    tally.ensure_running()?;
     // A write whose reply is lost may have been done: what is called failed must not be visible.
     let published = repo.objects.write(FileType::Snapshot, &id, &[sealed.into()]);
     published
@@ -385,10 +390,10 @@ pub fn write_record(
         .inspect_err(|_| {
             let _ = repo.objects.remove(FileType::Snapshot, &id);
         })?;
-    Ok((id, stored(&id, record, written.bytes(), verified_at, read_back)))
+    Ok((id, stored_snapshot(&id, record, written.bytes(), verified_at, read_back)))
 }
 
-fn stored(
+fn stored_snapshot(
     snapshot: &Id,
     record: Record,
     added_bytes: u64,
@@ -419,21 +424,22 @@ pub fn find_published(
         return Ok(None);
     }
     let mut records = snapshots::read_all(repo, candidates)?.sound.into_iter();
-    let Some(found) = records.find(|s| s.label.as_ref().is_some_and(|l| l.backup == label.backup))
-    else {
+    let Some(found) = records.find(|found| {
+        found.label.as_ref().is_some_and(|found_label| found_label.backup == label.backup)
+    }) else {
         return Ok(None);
     };
     let mut blobs = Blobs::open(repo)?;
-    match verify::structure(&mut blobs, &found, &Progress::default()) {
+    match verify::check_structure(&mut blobs, &found, &Progress::default()) {
         Err(e) if e.kind == ErrorKind::Integrity => {
             return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None);
         }
         checked => drop(checked?),
     }
-    let record = snapshots::record(&blobs, &found)?;
+    let record = snapshots::read_record(&blobs, &found)?;
     let summary = found.file.summary.unwrap_or_default();
     let read_back = Check::new("read_back", true, "read back and checked by an earlier attempt");
-    Ok(Some(stored(
+    Ok(Some(stored_snapshot(
         &found.id,
         record,
         summary.data_added_packed,

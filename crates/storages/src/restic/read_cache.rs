@@ -1,7 +1,7 @@
 //! What one call has read from a repository, kept for a short time for the calls that follow it.
 
 use super::{
-    blobs::Blobs, index::Index, repo::Repo, seal::raw, snapshots::FoundSnapshot, trees::Tree,
+    blobs::Blobs, crypto::blob_id, index::Index, repo::Repo, snapshots::FoundSnapshot, trees::Tree,
 };
 use mainstay_drivers::storage::Snapshot;
 use mainstay_model::{BackupId, Result};
@@ -10,9 +10,9 @@ use rustic_core::{Id, TreeId, repofile::BlobType};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 /// How long the index that was read for one snapshot is kept for the next.
-const FOR_READERS: Duration = Duration::from_secs(30);
+const READER_TTL: Duration = Duration::from_secs(30);
 /// A backup begins to write this soon after it was prepared, unless its checkpoint is slow.
-const FOR_BACKUP: Duration = Duration::from_secs(120);
+const BACKUP_TTL: Duration = Duration::from_secs(120);
 
 type Slot<T> = Arc<Mutex<Option<T>>>;
 
@@ -31,20 +31,20 @@ impl ReadCache {
     /// An index that has the snapshot, if any has. It may be out of date, so it serves to read
     /// blobs, and must not decide whether a snapshot is good.
     pub fn blobs_for(&self, repo: &Repo, found: &FoundSnapshot) -> Result<Arc<Blobs>> {
-        let _one = self.loading.lock();
-        let root = raw(&found.file.tree);
-        let known = self.blobs.lock().clone();
-        if let Some(blobs) = known.filter(|blobs| blobs.find(BlobType::Tree, &root).is_ok()) {
+        let _guard = self.loading.lock();
+        let root = blob_id(&found.file.tree);
+        let cached = self.blobs.lock().clone();
+        if let Some(blobs) = cached.filter(|blobs| blobs.find(BlobType::Tree, &root).is_ok()) {
             return Ok(blobs);
         }
         let blobs = Arc::new(Blobs::open(repo)?);
-        keep(&self.blobs, blobs.clone(), FOR_READERS);
+        store_for(&self.blobs, blobs.clone(), READER_TTL);
         Ok(blobs)
     }
 
     /// Keeps the index that was read for the base of the next backup.
-    pub fn keep_base_index(&self, index: Index) {
-        keep(&self.base_index, index, FOR_BACKUP);
+    pub fn store_base_index(&self, index: Index) {
+        store_for(&self.base_index, index, BACKUP_TTL);
     }
 
     /// The index needs [`Index::reread`] before anything is built on it.
@@ -53,8 +53,8 @@ impl ReadCache {
     }
 
     /// Keeps the largest directory of the base of the next backup, which has most of its chunks.
-    pub fn keep_base_tree(&self, id: TreeId, tree: Tree) {
-        keep(&self.base_tree, (id, tree), FOR_BACKUP);
+    pub fn store_base_tree(&self, id: TreeId, tree: Tree) {
+        store_for(&self.base_tree, (id, tree), BACKUP_TTL);
     }
 
     pub fn take_base_tree(&self) -> Option<(TreeId, Tree)> {
@@ -62,26 +62,26 @@ impl ReadCache {
     }
 
     /// Notes which backups these snapshots are.
-    pub fn keep_listing(&self, snapshots: &[Snapshot]) {
+    pub fn store_listing(&self, snapshots: &[Snapshot]) {
         let backups =
             snapshots.iter().map(|snapshot| (snapshot.id.clone(), snapshot.label.backup.clone()));
-        keep(&self.backups, backups.collect(), FOR_BACKUP);
+        store_for(&self.backups, backups.collect(), BACKUP_TTL);
     }
 
     /// Leaves out the snapshots that the last listing has shown to be other backups.
     pub fn candidates_for(&self, backup: &BackupId, snapshots: &[Id]) -> Vec<Id> {
-        let known = self.backups.lock().take().unwrap_or_default();
-        let may_be_it =
-            |id: &Id| known.get(&id.to_hex().to_string()).is_none_or(|listed| listed == backup);
-        snapshots.iter().copied().filter(may_be_it).collect()
+        let cached = self.backups.lock().take().unwrap_or_default();
+        let may_match =
+            |id: &Id| cached.get(&id.to_hex().to_string()).is_none_or(|listed| listed == backup);
+        snapshots.iter().copied().filter(may_match).collect()
     }
 }
 
-fn keep<T: Send + 'static>(slot: &Slot<T>, value: T, time: Duration) {
+fn store_for<T: Send + 'static>(slot: &Slot<T>, value: T, ttl: Duration) {
     *slot.lock() = Some(value);
     let slot = Arc::downgrade(slot);
     tokio::spawn(async move {
-        tokio::time::sleep(time).await;
+        tokio::time::sleep(ttl).await;
         if let Some(slot) = slot.upgrade() {
             slot.lock().take();
         }

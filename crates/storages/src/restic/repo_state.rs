@@ -23,19 +23,19 @@ pub struct RepoState {
     /// Backups hold it together, and a prune holds it alone.
     pub(super) backups: Arc<RwLock<()>>,
     /// A backup waits for a prune.
-    pub(super) is_wanted: AtomicBool,
+    pub(super) is_backup_waiting: AtomicBool,
     /// Held while index files are replaced.
-    pub(super) index_files: Mutex<()>,
-    pub(super) keys: Mutex<()>,
+    pub(super) index_lock: Mutex<()>,
+    pub(super) keys_lock: Mutex<()>,
     /// One record is published at a time, so that a backup cannot be published twice.
     pub(super) publishing: Mutex<()>,
     pub(super) uploads: Uploads,
-    pub(super) archive: Mutex<WalCache>,
+    pub(super) wal_cache: Mutex<WalCache>,
     pub(super) damage: Mutex<Damage>,
     /// The lock files that were written or read. They never change.
     pub(super) lock_files: Mutex<HashMap<Id, LockFile>>,
     /// Lock files cannot be removed there, so none are written any more.
-    pub(super) keeps_locks: AtomicBool,
+    pub(super) cannot_remove_locks: AtomicBool,
     pub(super) is_merging: AtomicBool,
     pub(super) pruned_at: Mutex<Option<Timestamp>>,
 }
@@ -46,7 +46,7 @@ impl RepoState {
     }
 
     /// Waits until nothing writes to the repository.
-    pub async fn alone(&self) -> OwnedRwLockWriteGuard<()> {
+    pub async fn lock_exclusively(&self) -> OwnedRwLockWriteGuard<()> {
         self.writers.clone().write_owned().await
     }
 }
@@ -59,7 +59,7 @@ type Packs = Mutex<HashSet<Id>>;
 pub struct Uploads(Mutex<(HashSet<Id>, Vec<Weak<Packs>>)>);
 
 /// The packs that were unfinished at any time since it was made.
-pub struct Watch(Arc<Packs>);
+pub struct UploadWatch(Arc<Packs>);
 
 impl Uploads {
     /// To be called before the pack is written.
@@ -78,17 +78,17 @@ impl Uploads {
         }
     }
 
-    pub fn watch(&self) -> Watch {
+    pub fn watch(&self) -> UploadWatch {
         let (unfinished, watches) = &mut *self.0.lock();
         let packs = Arc::new(Mutex::new(unfinished.clone()));
         watches.retain(|watch| watch.strong_count() > 0);
         watches.push(Arc::downgrade(&packs));
-        Watch(packs)
+        UploadWatch(packs)
     }
 }
 
-impl Watch {
-    pub fn has(&self, pack: &Id) -> bool {
+impl UploadWatch {
+    pub fn contains(&self, pack: &Id) -> bool {
         self.0.lock().contains(pack)
     }
 }

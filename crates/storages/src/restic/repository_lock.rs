@@ -10,10 +10,10 @@
 //! signal to see whether it is alive.
 
 use super::{
-    lock_file::{LockFile, LockStatus, Owner, STALE, host},
+    crypto::{Cipher, object_id},
+    lock_file::{LockFile, LockStatus, Owner, STALE_AFTER, host_name},
     repo::Repo,
     repo_state::RepoState,
-    seal::{Seal, name_of},
 };
 use crate::backends::{LOCKS, Object, Objects};
 use jiff::{SignedDuration, Timestamp};
@@ -31,32 +31,34 @@ use std::{
 /// Another process uses the repository.
 pub const LOCKED: ErrorCode = ErrorCode::RepositoryInUse;
 /// How often one is written anew, as restic does.
-const REFRESH: Duration = Duration::from_secs(5 * 60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// A lock file this old is not even read.
-const ANCIENT: Duration = Duration::from_secs(24 * 3600);
+const IGNORE_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-fn lives(pid: i64) -> bool {
+fn is_alive(pid: i64) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
 /// Who keeps a lock of this kind from being taken.
-fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
-    let host = host();
+fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
+    let host = host_name();
     let now = Timestamp::now();
-    let known = repo.site.lock_files.lock().clone();
+    let cached = repo.state.lock_files.lock().clone();
     let listed = repo.objects.list_in(LOCKS)?;
-    repo.site
+    repo.state
         .lock_files
         .lock()
-        .retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
+        .retain(|id, _| !cached.contains_key(id) || listed.iter().any(|object| object.id == *id));
     for object in listed {
-        if object.modified.elapsed().is_ok_and(|age| age > ANCIENT) {
+        if object.modified.elapsed().is_ok_and(|age| age > IGNORE_AFTER) {
             continue;
         }
-        let Some(file) = read(repo, &object)? else { continue };
-        match file.standing(&repo.owner, &host, now, lives) {
-            LockStatus::Left => drop(repo.objects.remove_in(LOCKS, &object.id)),
-            LockStatus::Holds if exclusive || file.exclusive => return Ok(Some(file.whose())),
+        let Some(file) = read_lock_file(repo, &object)? else { continue };
+        match file.status(&repo.owner, &host, now, is_alive) {
+            LockStatus::Leftover => drop(repo.objects.remove_in(LOCKS, &object.id)),
+            LockStatus::Active if exclusive || file.exclusive => {
+                return Ok(Some(file.describe_owner()));
+            }
             _ => {}
         }
     }
@@ -64,21 +66,21 @@ fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
 }
 
 /// `None` if the lock file is gone, or if it cannot be read and is no longer refreshed.
-fn read(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
-    if let Some(known) = repo.site.lock_files.lock().get(&object.id) {
-        return Ok(Some(known.clone()));
+fn read_lock_file(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
+    if let Some(cached) = repo.state.lock_files.lock().get(&object.id) {
+        return Ok(Some(cached.clone()));
     }
     let bytes = match repo.objects.read_in(LOCKS, &object.id) {
         Ok(bytes) => bytes,
         Err(e) if e.is_transient() => return Err(e),
         Err(e) => {
-            let there = repo.objects.list_in(LOCKS)?.iter().any(|o| o.id == object.id);
-            return if there { Err(e) } else { Ok(None) };
+            let exists = repo.objects.list_in(LOCKS)?.iter().any(|listed| listed.id == object.id);
+            return if exists { Err(e) } else { Ok(None) };
         }
     };
-    let plain = repo.seal.open_object(&bytes).ok();
+    let plain = repo.cipher.open_object(&bytes).ok();
     let file: Option<LockFile> = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
-    repo.site.lock_files.lock().extend(file.clone().map(|file| (object.id, file)));
+    repo.state.lock_files.lock().extend(file.clone().map(|file| (object.id, file)));
     if file.is_none() {
         tracing::warn!(
             "a lock file of the repository at {} is not readable and is ignored",
@@ -88,35 +90,38 @@ fn read(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
     Ok(file)
 }
 
-pub fn locked(repo: &Repo, by: &str) -> Error {
+pub fn locked_error(repo: &Repo, holder: &str) -> Error {
     let location = repo.objects.location();
-    let way_out = "wait until it has finished; if it no longer runs, run `restic unlock` there";
-    Error::unavailable(LOCKED, format!("the repository at {location} is in use by {by}; {way_out}"))
+    let advice = "wait until it has finished; if it no longer runs, run `restic unlock` there";
+    Error::unavailable(
+        LOCKED,
+        format!("the repository at {location} is in use by {holder}; {advice}"),
+    )
 }
 
 /// A lock that is held, and kept alive, until it is dropped.
 pub struct Lock {
     shared: Arc<LockShared>,
-    keeper: Option<JoinHandle<()>>,
+    refresher: Option<JoinHandle<()>>,
 }
 
 struct LockShared {
     objects: Arc<dyn Objects>,
-    seal: Seal,
+    cipher: Cipher,
     owner: Owner,
-    site: Arc<RepoState>,
+    repo_state: Arc<RepoState>,
     exclusive: bool,
     state: Mutex<State>,
-    over: Condvar,
+    released: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     id: Option<Id>,
-    written: Timestamp,
+    written_at: Timestamp,
     /// Whether the lock was too old for some time, so that other processes may have ignored it.
-    lapsed: bool,
-    over: bool,
+    has_lapsed: bool,
+    is_released: bool,
 }
 
 impl Lock {
@@ -129,66 +134,68 @@ impl Lock {
         loop {
             let lock = Lock::write(repo, exclusive)?;
             // Two that came at the same moment see each other here.
-            let mut other = in_the_way(repo, exclusive)?;
-            if other.is_none() {
+            let mut conflict = find_conflict(repo, exclusive)?;
+            if conflict.is_none() {
                 return Ok(lock);
             }
             drop(lock);
-            while let Some(by) = other {
-                wait(&by)?;
-                other = in_the_way(repo, exclusive)?;
+            while let Some(holder) = conflict {
+                wait(&holder)?;
+                conflict = find_conflict(repo, exclusive)?;
             }
         }
     }
 
     fn write(repo: &Repo, exclusive: bool) -> Result<Lock> {
         let objects = repo.objects.clone();
-        let seal = repo.seal.clone();
+        let cipher = repo.cipher.clone();
         let owner = repo.owner.clone();
-        let site = repo.site.clone();
-        let state = Mutex::new(State { written: Timestamp::now(), ..State::default() });
+        let repo_state = repo.state.clone();
+        let state = Mutex::new(State { written_at: Timestamp::now(), ..State::default() });
         let shared = Arc::new(LockShared {
             objects,
-            seal,
+            cipher,
             owner,
-            site,
+            repo_state,
             exclusive,
             state,
-            over: Condvar::new(),
+            released: Condvar::new(),
         });
-        if repo.site.keeps_locks.load(Ordering::Relaxed) {
-            return Ok(Lock { shared, keeper: None });
+        if repo.state.cannot_remove_locks.load(Ordering::Relaxed) {
+            return Ok(Lock { shared, refresher: None });
         }
         // The reserve is for who makes room, not for who takes it.
         let written = if exclusive { repo.with_reserve(|| shared.renew()) } else { shared.renew() };
         match written {
             // If there is no space for a lock file, other processes cannot write either.
             Err(e) if e.kind == ErrorKind::NoSpace && exclusive => {
-                return Ok(Lock { shared, keeper: None });
+                return Ok(Lock { shared, refresher: None });
             }
-            done => done?,
+            result => result?,
         }
-        let kept = shared.clone();
-        let keeper = thread::Builder::new().name("restic lock".into()).spawn(move || kept.keep());
-        let keeper = keeper.inspect_err(|_| shared.remove())?;
-        Ok(Lock { shared, keeper: Some(keeper) })
+        let thread_shared = shared.clone();
+        let refresher = thread::Builder::new()
+            .name("restic lock".into())
+            .spawn(move || thread_shared.refresh_until_released());
+        let refresher = refresher.inspect_err(|_| shared.remove())?;
+        Ok(Lock { shared, refresher: Some(refresher) })
     }
 
     /// Whether other processes may have ignored the lock: this process was stopped for a while, or
     /// the storage did not accept the refresh.
     pub fn has_lapsed(&self) -> bool {
         let state = self.shared.state.lock();
-        state.lapsed || is_old(state.written)
+        state.has_lapsed || is_nearly_stale(state.written_at)
     }
 
     /// Whether it has a file that other processes see.
     pub fn is_written(&self) -> bool {
-        self.keeper.is_some()
+        self.refresher.is_some()
     }
 }
 
-fn is_old(written: Timestamp) -> bool {
-    Timestamp::now().duration_since(written) > STALE - SignedDuration::from_mins(1)
+fn is_nearly_stale(written_at: Timestamp) -> bool {
+    Timestamp::now().duration_since(written_at) > STALE_AFTER - SignedDuration::from_mins(1)
 }
 
 impl LockShared {
@@ -196,25 +203,25 @@ impl LockShared {
     fn renew(&self) -> Result<()> {
         let file = LockFile::new(&self.owner, self.exclusive);
         let sealed =
-            self.seal.close_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
-        let id = name_of(&sealed);
+            self.cipher.seal_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
+        let id = object_id(&sealed);
         self.objects.write_in(LOCKS, &id, sealed.into())?;
-        self.site.lock_files.lock().insert(id, file.clone());
+        self.repo_state.lock_files.lock().insert(id, file.clone());
         let old = {
             let mut state = self.state.lock();
-            state.lapsed |= state.id.is_some() && is_old(state.written);
-            state.written = file.time;
+            state.has_lapsed |= state.id.is_some() && is_nearly_stale(state.written_at);
+            state.written_at = file.time;
             state.id.replace(id)
         };
         old.map_or(Ok(()), |old| self.objects.remove_in(LOCKS, &old))
     }
 
     /// Until the end.
-    fn keep(&self) {
+    fn refresh_until_released(&self) {
         let mut state = self.state.lock();
-        while !state.over {
-            let waited = self.over.wait_for(&mut state, REFRESH);
-            if !waited.timed_out() || state.over {
+        while !state.is_released {
+            let waited = self.released.wait_for(&mut state, REFRESH_INTERVAL);
+            if !waited.timed_out() || state.is_released {
                 continue;
             }
             drop(state);
@@ -232,17 +239,17 @@ impl LockShared {
         if let Err(e) = self.objects.remove_in(LOCKS, &id) {
             tracing::info!("a lock of a repository could not be removed and will expire: {e}");
             // Where nothing can be removed each backup would leave one more.
-            self.site.keeps_locks.fetch_or(refuses_deletion(&e), Ordering::Relaxed);
+            self.repo_state.cannot_remove_locks.fetch_or(refuses_deletion(&e), Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        self.shared.state.lock().over = true;
-        self.shared.over.notify_all();
-        if let Some(keeper) = self.keeper.take() {
-            let _ = keeper.join();
+        self.shared.state.lock().is_released = true;
+        self.shared.released.notify_all();
+        if let Some(refresher) = self.refresher.take() {
+            let _ = refresher.join();
         }
     }
 }

@@ -6,9 +6,9 @@ use super::{
     index::PackHealth,
     keys, prune,
     repo::Repo,
+    snapshot_stats,
     snapshots::{self, FoundSnapshot},
-    survey,
-    verify::{VerifyProgress, find_repaired, structure},
+    verify::{PackVerifier, check_structure, find_repaired},
 };
 use crate::{source::Tally, workers::Workers};
 use mainstay_drivers::{
@@ -24,47 +24,49 @@ use std::{
 
 pub fn scrub(
     repo: &Repo,
-    wanted: &[String],
+    snapshot_ids: &[String],
     depth: ScrubDepth,
     progress: &Progress,
     abandoned: Arc<AtomicBool>,
 ) -> Result<ScrubReport> {
     let was_new =
-        depth == ScrubDepth::Structure && std::mem::take(&mut repo.site.damage.lock().is_new);
-    check(repo, wanted, depth, progress, &Tally::new(progress, abandoned))
-        .inspect_err(|_| repo.site.damage.lock().is_new |= was_new)
+        depth == ScrubDepth::Structure && std::mem::take(&mut repo.state.damage.lock().is_new);
+    scrub_snapshots(repo, snapshot_ids, depth, progress, &Tally::new(progress, abandoned))
+        .inspect_err(|_| repo.state.damage.lock().is_new |= was_new)
 }
 
-fn check(
+fn scrub_snapshots(
     repo: &Repo,
-    wanted: &[String],
+    snapshot_ids: &[String],
     depth: ScrubDepth,
     progress: &Progress,
     tally: &Tally,
 ) -> Result<ScrubReport> {
-    let mut reading = VerifyProgress::default();
+    let mut verifier = PackVerifier::default();
     let mut blobs = Blobs::open(repo)?;
     if depth != ScrubDepth::Structure {
         if find_repaired(&blobs, depth, progress)? {
             blobs = Blobs::open(repo)?;
         }
         progress.start_phase("reading all data");
-        while !reading.read(&blobs, |_| true, depth, progress, tally)? {
+        while !verifier.read_packs(&blobs, |_| true, depth, progress, tally)? {
             blobs = Blobs::open(repo)?;
         }
     }
     progress.start_phase("checking the structure of all backups");
     let shared = Arc::new(blobs);
-    let records = read_records(&shared, wanted, progress, tally)?;
+    let records = read_records(&shared, snapshot_ids, progress, tally)?;
     let mut blobs = Arc::into_inner(shared).map_or_else(|| Blobs::open(repo), Ok)?;
     let mut damaged = HashMap::new();
-    for (snapshot, ReadRecord { found, packs }) in wanted.iter().zip(records) {
-        tally.verdict()?;
+    for (snapshot, ReadRecord { found, packs }) in snapshot_ids.iter().zip(records) {
+        tally.ensure_running()?;
         // Another snapshot may have shown one of its packs to be damaged.
-        if packs.is_some_and(|packs| !packs.iter().any(|pack| repo.site.damage.lock().has(pack))) {
+        if packs
+            .is_some_and(|packs| !packs.iter().any(|pack| repo.state.damage.lock().contains(pack)))
+        {
             continue;
         }
-        let checked = found.and_then(|found| structure(&mut blobs, &found, progress));
+        let checked = found.and_then(|found| check_structure(&mut blobs, &found, progress));
         match checked {
             Err(e) if matches!(e.kind, ErrorKind::Integrity | ErrorKind::NotFound) => {
                 _ = damaged.insert(snapshot.clone(), e.message);
@@ -73,12 +75,12 @@ fn check(
         }
     }
     let is_bad =
-        |id: &Id, standing| standing == PackHealth::Missing || repo.site.damage.lock().has(id);
+        |id: &Id, health| health == PackHealth::Missing || repo.state.damage.lock().contains(id);
     let packs = blobs
         .index
         .packs
         .iter()
-        .filter(|pack| is_bad(&pack.id, pack.standing))
+        .filter(|pack| is_bad(&pack.id, pack.health))
         .map(|pack| (FileType::Pack, pack.id));
     let index_files = blobs.index.damaged_files.iter().map(|id| (FileType::Index, *id));
     let small_files = if depth == ScrubDepth::Data { damaged_small_files(repo)? } else { vec![] };
@@ -87,7 +89,7 @@ fn check(
         .chain(small_files)
         .map(|(kind, id)| repo.objects.name(kind, &id))
         .collect();
-    Ok(ScrubReport { bytes: reading.bytes, damaged: damaged.into_iter().collect(), damaged_files })
+    Ok(ScrubReport { bytes: verifier.bytes, damaged: damaged.into_iter().collect(), damaged_files })
 }
 
 struct ReadRecord {
@@ -101,11 +103,11 @@ struct ReadRecord {
 /// them: those are many, and their trees are small.
 fn read_records(
     blobs: &Arc<Blobs>,
-    wanted: &[String],
+    snapshot_ids: &[String],
     progress: &Progress,
     tally: &Tally,
 ) -> Result<Vec<ReadRecord>> {
-    let readers = blobs.repo.readers().min(wanted.len());
+    let readers = blobs.repo.readers().min(snapshot_ids.len());
     let blobs = blobs.clone();
     let progress = progress.clone();
     let read = move |snapshot: &String| {
@@ -119,17 +121,17 @@ fn read_records(
         Ok(ReadRecord { found, packs })
     };
     let mut records = vec![];
-    Workers::new(readers, 2 * readers, read)?.for_each(wanted.iter().cloned(), |record| {
+    Workers::new(readers, 2 * readers, read)?.for_each(snapshot_ids.iter().cloned(), |record| {
         records.push(record);
-        tally.verdict()
+        tally.ensure_running()
     })?;
     Ok(records)
 }
 
 fn packs_of(blobs: &Blobs, found: &FoundSnapshot, progress: &Progress) -> Result<Vec<Id>> {
-    let survey = survey::take(blobs, &found.file.tree, progress)?;
-    snapshots::record(blobs, found)?;
-    Ok(survey.packs.into_keys().collect())
+    let stats = snapshot_stats::collect(blobs, &found.file.tree, progress)?;
+    snapshots::read_record(blobs, found)?;
+    Ok(stats.packs.into_keys().collect())
 }
 
 /// An error that may pass ends the whole check. Any other is about one snapshot.
@@ -142,18 +144,23 @@ fn unless_transient<T>(result: Result<T>) -> Result<Result<T>> {
 
 /// Records, key files and the config.
 fn damaged_small_files(repo: &Repo) -> Result<Vec<(FileType, Id)>> {
-    let mut files: Vec<_> =
-        snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| (FileType::Snapshot, id)).collect();
-    files.extend(keys::damaged(repo.objects.as_ref())?.into_iter().map(|id| (FileType::Key, id)));
+    let mut files: Vec<_> = snapshots::read_all_listed(repo)?
+        .damaged
+        .into_iter()
+        .map(|(id, _)| (FileType::Snapshot, id))
+        .collect();
+    files.extend(
+        keys::damaged_files(repo.objects.as_ref())?.into_iter().map(|id| (FileType::Key, id)),
+    );
     let config = repo.objects.read(FileType::Config, &Id::default())?;
-    files.extend(repo.seal.open(&config).is_err().then_some((FileType::Config, Id::default())));
+    files.extend(repo.cipher.open(&config).is_err().then_some((FileType::Config, Id::default())));
     Ok(files)
 }
 
 /// Deletes the records that cannot be decrypted, as restic and prune stop at them. A prune then
 /// rebuilds the index, and saves the good blobs of damaged packs.
 pub fn repair(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<()> {
-    let failed = snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| id);
+    let failed = snapshots::read_all_listed(repo)?.damaged.into_iter().map(|(id, _)| id);
     // One wrong answer of a server is no reason to delete.
     let failed_again: Vec<(Id, Error)> = snapshots::read_all(repo, failed)?.damaged;
     for (id, e) in failed_again {

@@ -2,9 +2,9 @@
 
 use super::{
     blobs::Blobs,
-    checked_read::{damaged, read_object},
+    checked_read::{damaged_error, read_object},
+    crypto::Cipher,
     repo::Repo,
-    seal::Seal,
 };
 use crate::{
     backends::Objects,
@@ -29,8 +29,8 @@ pub fn tags(label: &SnapshotLabel) -> String {
     format!("backup={},cluster={},kind={}", label.backup, label.cluster, label.kind)
 }
 
-fn label(file: &SnapshotFile) -> Option<SnapshotLabel> {
-    let tag = |key: &str| file.tags.iter().find_map(|t| t.strip_prefix(key)?.strip_prefix('='));
+fn parse_label(file: &SnapshotFile) -> Option<SnapshotLabel> {
+    let tag = |key: &str| file.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
     Some(SnapshotLabel {
         backup: BackupId::parse(tag("backup")?)?,
         cluster: ClusterId::parse(tag("cluster")?)?,
@@ -41,13 +41,13 @@ fn label(file: &SnapshotFile) -> Option<SnapshotLabel> {
     })
 }
 
-fn read(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<FoundSnapshot> {
+fn read(objects: &dyn Objects, cipher: &Cipher, id: &Id) -> Result<FoundSnapshot> {
     let sealed = read_object(objects, FileType::Snapshot, id)?;
     let name = || objects.name(FileType::Snapshot, id);
-    let plain = seal.open_object(&sealed).map_err(|e| damaged(&name(), &e.message))?;
+    let plain = cipher.open_object(&sealed).map_err(|e| damaged_error(&name(), &e.message))?;
     let file: SnapshotFile =
-        serde_json::from_slice(&plain).map_err(|e| damaged(&name(), &e.to_string()))?;
-    Ok(FoundSnapshot { id: *id, label: label(&file), file })
+        serde_json::from_slice(&plain).map_err(|e| damaged_error(&name(), &e.to_string()))?;
+    Ok(FoundSnapshot { id: *id, label: parse_label(&file), file })
 }
 
 /// The records that were read.
@@ -59,11 +59,14 @@ pub struct Records {
 
 /// Reads these records. Those that were deleted meanwhile are left out.
 pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Records> {
-    let source = repo.clone();
+    let reader_repo = repo.clone();
     let readers = repo.readers();
     let mut records = Records::default();
     let read = move |id: &Id| {
-        Ok((*id, source.reading(|| read(source.objects.as_ref(), &source.seal, id))))
+        Ok((
+            *id,
+            reader_repo.track_read(|| read(reader_repo.objects.as_ref(), &reader_repo.cipher, id)),
+        ))
     };
     Workers::new(readers, 2 * readers, read)?.for_each(ids, |(id, found)| {
         match found {
@@ -74,33 +77,36 @@ pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Record
         Ok(())
     })?;
     if !records.damaged.is_empty() {
-        let there: HashSet<Id> = ids_in(repo)?.into_iter().collect();
-        records.damaged.retain(|(id, _)| there.contains(id));
+        let existing: HashSet<Id> = list_ids(repo)?.into_iter().collect();
+        records.damaged.retain(|(id, _)| existing.contains(id));
     }
     match records.damaged.iter().find(|(_, e)| e.kind != ErrorKind::Integrity) {
         Some((_, unreadable)) => Err(unreadable.clone()),
         None => {
-            repo.site.damage.lock().notice(records.damaged.iter().map(|(id, _)| *id));
+            repo.state.damage.lock().record_seen(records.damaged.iter().map(|(id, _)| *id));
             Ok(records)
         }
     }
 }
 
-pub fn ids_in(repo: &Repo) -> Result<Vec<Id>> {
+pub fn list_ids(repo: &Repo) -> Result<Vec<Id>> {
     Ok(repo.objects.list(FileType::Snapshot)?.into_iter().map(|object| object.id).collect())
 }
 
 /// All records, including those of other tools.
-pub fn all(repo: &Repo) -> Result<Records> {
-    read_all(repo, ids_in(repo)?)
+pub fn read_all_listed(repo: &Repo) -> Result<Records> {
+    read_all(repo, list_ids(repo)?)
 }
 
 /// Ours, oldest first, and the errors of the records that are damaged.
 pub fn list(repo: &Repo) -> Result<SnapshotListing> {
-    let records = all(repo)?;
+    let records = read_all_listed(repo)?;
     let ours = records.sound.into_iter().filter_map(|found| {
         let label = found.label?;
-        let time = found.file.summary.map_or(label.created_at, |s| s.backup_end.timestamp().into());
+        let time = found
+            .file
+            .summary
+            .map_or(label.created_at, |summary| summary.backup_end.timestamp().into());
         Some(Snapshot { id: found.id.to_hex().to_string(), label, time })
     });
     let mut snapshots: Vec<_> = ours.collect();
@@ -122,8 +128,8 @@ pub fn parse_id(snapshot: &str) -> Result<Id> {
 
 pub fn get(repo: &Repo, snapshot: &str) -> Result<FoundSnapshot> {
     let id = parse_id(snapshot)?;
-    match read(repo.objects.as_ref(), &repo.seal, &id) {
-        Err(e) if !e.is_transient() && !ids_in(repo)?.contains(&id) => {
+    match read(repo.objects.as_ref(), &repo.cipher, &id) {
+        Err(e) if !e.is_transient() && !list_ids(repo)?.contains(&id) => {
             Err(Error::not_found("snapshot", snapshot))
         }
         found => found,
@@ -131,7 +137,7 @@ pub fn get(repo: &Repo, snapshot: &str) -> Result<FoundSnapshot> {
 }
 
 /// Our own file in the snapshot.
-pub fn record(blobs: &Blobs, found: &FoundSnapshot) -> Result<Record> {
+pub fn read_record(blobs: &Blobs, found: &FoundSnapshot) -> Result<Record> {
     let root = blobs.tree(&found.file.tree)?;
     let (_, content) =
         root.nodes().find(|(node, _)| node.name == record::NAME).ok_or_else(|| {
@@ -141,5 +147,5 @@ pub fn record(blobs: &Blobs, found: &FoundSnapshot) -> Result<Record> {
                 record::NAME
             ))
         })?;
-    Record::from_json(&blobs.read_alone(content)?)
+    Record::from_json(&blobs.read_file_exactly(content)?)
 }

@@ -7,31 +7,31 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const IN_MEMORY: usize = 8 << 20;
+const MAX_MEMORY_BYTES: usize = 8 << 20;
 /// Free space that the file leaves to the databases on the same disk.
-const RESERVED: u64 = 1 << 30;
+const MIN_FREE_BYTES: u64 = 1 << 30;
 
 pub struct Spool {
     /// Where the file is made. `None` if nothing more can go there: on a nearly full disk, memory
     /// has to do.
     dir: Option<PathBuf>,
     file: Option<File>,
-    in_file: u64,
+    file_bytes: u64,
     tail: Vec<u8>,
 }
 
 impl Spool {
     pub fn new(dir: Option<&Path>) -> Spool {
-        Spool { dir: dir.map(Path::to_owned), file: None, in_file: 0, tail: vec![] }
+        Spool { dir: dir.map(Path::to_owned), file: None, file_bytes: 0, tail: vec![] }
     }
 
     pub fn len(&self) -> u64 {
-        self.in_file + self.tail.len() as u64
+        self.file_bytes + self.tail.len() as u64
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
         self.tail.extend_from_slice(bytes);
-        if self.tail.len() < IN_MEMORY {
+        if self.tail.len() < MAX_MEMORY_BYTES {
             return;
         }
         if let Some(dir) = self.dir.take() {
@@ -47,28 +47,28 @@ impl Spool {
 
     fn flush(&mut self, dir: &Path) -> std::io::Result<()> {
         let disk = rustix::fs::statvfs(dir)?;
-        if disk.f_bavail * disk.f_frsize < RESERVED {
+        if disk.f_bavail * disk.f_frsize < MIN_FREE_BYTES {
             return Err(std::io::Error::other("less than 1 GiB is free there"));
         }
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(dir)?),
         };
-        file.write_all_at(&self.tail, self.in_file)?;
-        self.in_file += self.tail.len() as u64;
+        file.write_all_at(&self.tail, self.file_bytes)?;
+        self.file_bytes += self.tail.len() as u64;
         self.tail.clear();
         Ok(())
     }
 
-    pub fn read(&self, at: u64, buffer: &mut [u8]) -> Result<()> {
-        let (of_file, of_tail) =
-            buffer.split_at_mut(self.in_file.saturating_sub(at).min(buffer.len() as u64) as usize);
-        if let Some(file) = self.file.as_ref().filter(|_| !of_file.is_empty()) {
-            file.read_exact_at(of_file, at)
+    pub fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        let (from_file, from_tail) = buffer
+            .split_at_mut(self.file_bytes.saturating_sub(offset).min(buffer.len() as u64) as usize);
+        if let Some(file) = self.file.as_ref().filter(|_| !from_file.is_empty()) {
+            file.read_exact_at(from_file, offset)
                 .map_err(|e| Error::from(e).context("reading a temporary file"))?;
         }
-        let from = at.saturating_sub(self.in_file) as usize;
-        of_tail.copy_from_slice(&self.tail[from..from + of_tail.len()]);
+        let tail_offset = offset.saturating_sub(self.file_bytes) as usize;
+        from_tail.copy_from_slice(&self.tail[tail_offset..tail_offset + from_tail.len()]);
         Ok(())
     }
 }
@@ -80,16 +80,25 @@ mod tests {
     #[test]
     fn bytes_come_back_from_the_file_from_memory_and_from_both() {
         let dir = tempfile::tempdir().unwrap();
-        let all = (0..=250u8).collect::<Vec<_>>().repeat(IN_MEMORY / 100);
+        let all = (0..=250u8).collect::<Vec<_>>().repeat(MAX_MEMORY_BYTES / 100);
         for (dir, has_file) in [(dir.path().to_owned(), true), (dir.path().join("missing"), false)]
         {
             let mut spool = Spool::new(Some(&dir));
             all.chunks(1 << 20).for_each(|bytes| spool.push(bytes));
-            assert_eq!((spool.len(), spool.tail.len() < IN_MEMORY), (all.len() as u64, has_file));
-            for at in [0, IN_MEMORY - 50, 2 * IN_MEMORY - 50, 2 * IN_MEMORY, all.len() - 100] {
+            assert_eq!(
+                (spool.len(), spool.tail.len() < MAX_MEMORY_BYTES),
+                (all.len() as u64, has_file)
+            );
+            for offset in [
+                0,
+                MAX_MEMORY_BYTES - 50,
+                2 * MAX_MEMORY_BYTES - 50,
+                2 * MAX_MEMORY_BYTES,
+                all.len() - 100,
+            ] {
                 let mut read = [0; 100];
-                spool.read(at as u64, &mut read).unwrap();
-                assert_eq!(read, all[at..at + 100], "at {at}");
+                spool.read(offset as u64, &mut read).unwrap();
+                assert_eq!(read, all[offset..offset + 100], "at {offset}");
             }
         }
     }
@@ -98,7 +107,7 @@ mod tests {
     fn a_disk_with_little_room_is_left_to_the_databases() {
         let Some(disk) = mainstay_testkit::Disk::mount("ext4", 64) else { return };
         let mut spool = Spool::new(Some(&disk.path()));
-        spool.push(&vec![7; IN_MEMORY]);
-        assert_eq!((spool.in_file, spool.len()), (0, IN_MEMORY as u64));
+        spool.push(&vec![7; MAX_MEMORY_BYTES]);
+        assert_eq!((spool.file_bytes, spool.len()), (0, MAX_MEMORY_BYTES as u64));
     }
 }

@@ -2,7 +2,7 @@
 //! it is filled, and next to nothing once it is frozen. The rest is in a [`Spool`].
 
 use super::{
-    seal::{BlobId, OVERHEAD},
+    crypto::{BlobId, OVERHEAD},
     spool::Spool,
 };
 use mainstay_model::Result;
@@ -44,10 +44,10 @@ pub struct Row {
 }
 
 /// A blob's ID, the number of its pack with [`TREE`], its offset and its two lengths.
-const RECORD: usize = 48;
-const TREE: u32 = 1 << 31;
+const RECORD_BYTES: usize = 48;
+const TREE_FLAG: u32 = 1 << 31;
 const KEYS_IN_BLOCK: usize = 64;
-const MOST_RECENT: usize = 1 << 20;
+const MAX_RECENT_KEYS: usize = 1 << 20;
 
 /// A key is the beginning of an ID with the blob's type, and then the number of its record.
 pub struct Table {
@@ -56,24 +56,24 @@ pub struct Table {
     sorted: Vec<u64>,
     /// Sorted keys in blocks, and the first key of each.
     frozen: Spool,
-    firsts: Vec<u64>,
+    first_keys: Vec<u64>,
 }
 
-fn prefix(kind: BlobType, id: &BlobId) -> u64 {
+fn key_prefix(kind: BlobType, id: &BlobId) -> u64 {
     u64::from(
         u32::from_be_bytes([id[0], id[1], id[2], id[3]]) & !1 | u32::from(kind == BlobType::Tree),
     ) << 32
 }
 
-fn decode(number: u32, record: &[u8; RECORD]) -> Row {
+fn decode(number: u32, record: &[u8; RECORD_BYTES]) -> Row {
     let [pack, offset, length, plain] =
         [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
-    let kind = if pack & TREE == 0 { BlobType::Data } else { BlobType::Tree };
-    let id = std::array::from_fn(|at| record[at]);
+    let kind = if pack & TREE_FLAG == 0 { BlobType::Data } else { BlobType::Tree };
+    let id = std::array::from_fn(|i| record[i]);
     let uncompressed_length = (plain > 0).then_some(plain);
     Row {
         number,
-        pack: pack & !TREE,
+        pack: pack & !TREE_FLAG,
         blob: IndexBlob { id, kind, offset, length, uncompressed_length },
     }
 }
@@ -85,14 +85,14 @@ impl Table {
             recent: BTreeSet::new(),
             records: Spool::new(scratch),
             frozen: Spool::new(scratch),
-            firsts: vec![],
+            first_keys: vec![],
         }
     }
 
     pub fn insert(&mut self, pack: u32, blob: &IndexBlob) {
         let key = self.store(pack, blob);
         self.recent.insert(key);
-        if self.recent.len() == MOST_RECENT {
+        if self.recent.len() == MAX_RECENT_KEYS {
             self.sorted.extend(std::mem::take(&mut self.recent));
             self.sorted.sort_unstable();
         }
@@ -108,21 +108,21 @@ impl Table {
 
     /// Makes all keys searchable. The first call that finds keys also frees their memory.
     pub fn freeze(&mut self) {
-        if !self.firsts.is_empty() {
+        if !self.first_keys.is_empty() {
             self.sorted.sort_unstable();
             return;
         }
         let mut keys = std::mem::take(&mut self.sorted);
         keys.extend(std::mem::take(&mut self.recent));
         keys.sort_unstable();
-        self.firsts = keys.iter().step_by(KEYS_IN_BLOCK).copied().collect();
-        keys.resize(self.firsts.len() * KEYS_IN_BLOCK, u64::MAX);
+        self.first_keys = keys.iter().step_by(KEYS_IN_BLOCK).copied().collect();
+        keys.resize(self.first_keys.len() * KEYS_IN_BLOCK, u64::MAX);
         keys.iter().for_each(|key| self.frozen.push(&key.to_le_bytes()));
     }
 
     fn store(&mut self, pack: u32, blob: &IndexBlob) -> u64 {
-        let key = prefix(blob.kind, &blob.id) | u64::from(self.len());
-        let pack = if blob.kind == BlobType::Tree { pack | TREE } else { pack };
+        let key = key_prefix(blob.kind, &blob.id) | u64::from(self.len());
+        let pack = if blob.kind == BlobType::Tree { pack | TREE_FLAG } else { pack };
         self.records.push(&blob.id);
         self.records.push(
             [pack, blob.offset, blob.length, blob.uncompressed_length.unwrap_or(0)]
@@ -133,32 +133,35 @@ impl Table {
     }
 
     pub fn len(&self) -> u32 {
-        (self.records.len() / RECORD as u64) as u32
+        (self.records.len() / RECORD_BYTES as u64) as u32
     }
 
     pub fn row(&self, number: u32) -> Result<Row> {
-        let mut record = [0; RECORD];
-        self.records.read(u64::from(number) * RECORD as u64, &mut record)?;
+        let mut record = [0; RECORD_BYTES];
+        self.records.read(u64::from(number) * RECORD_BYTES as u64, &mut record)?;
         Ok(decode(number, &record))
     }
 
     /// Reads adjacent rows at once.
     pub fn rows(&self, numbers: Range<u32>) -> Result<Vec<Row>> {
-        let mut records = vec![[0u8; RECORD]; numbers.len()];
-        self.records.read(u64::from(numbers.start) * RECORD as u64, records.as_flattened_mut())?;
+        let mut records = vec![[0u8; RECORD_BYTES]; numbers.len()];
+        self.records
+            .read(u64::from(numbers.start) * RECORD_BYTES as u64, records.as_flattened_mut())?;
         Ok(numbers.zip(&records).map(|(number, record)| decode(number, record)).collect())
     }
 
     /// All copies of the blob.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
-        let first = prefix(kind, id);
+        let first = key_prefix(kind, id);
         let last = first | u64::from(u32::MAX - 1);
         let sorted = self.sorted[self.sorted.partition_point(|key| *key < first)..]
             .iter()
             .take_while(|key| **key <= last);
         let mut keys: Vec<u64> = sorted.chain(self.recent.range(first..=last)).copied().collect();
-        let from = self.firsts.partition_point(|key| *key < first).saturating_sub(1);
-        for number in (from..self.firsts.len()).take_while(|number| self.firsts[*number] <= last) {
+        let from = self.first_keys.partition_point(|key| *key < first).saturating_sub(1);
+        for number in
+            (from..self.first_keys.len()).take_while(|number| self.first_keys[*number] <= last)
+        {
             let mut block = [[0; 8]; KEYS_IN_BLOCK];
             self.frozen.read((number * size_of_val(&block)) as u64, block.as_flattened_mut())?;
             let rest = &block[block.partition_point(|key| u64::from_le_bytes(*key) < first)..];
@@ -181,7 +184,7 @@ mod tests {
     #[test]
     fn blobs_whose_ids_begin_alike_are_told_apart() {
         let blob = |first: u8, last: u8, kind| {
-            let id = std::array::from_fn(|at| if at == 31 { last } else { first });
+            let id = std::array::from_fn(|i| if i == 31 { last } else { first });
             IndexBlob { id, kind, offset: last.into(), length: 40, uncompressed_length: None }
         };
         let kinds =

@@ -18,24 +18,26 @@ const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
 /// Runs `work`. The traffic is that of all users of the storage, so it counts only while
 /// `is_waiting` says that `work` waits for it.
-pub fn shown<T>(
+pub fn with_progress<T>(
     repo: &Repo,
     progress: &Progress,
     is_waiting: impl Fn() -> bool + Send,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
     let (running, ended) = bounded::<()>(0);
-    let start = repo.objects.moved();
-    let mut done = progress.sample().done;
+    let start = repo.objects.transferred_bytes();
+    let mut last_done = progress.sample().done;
     let mut since = Instant::now();
     let watch = move || {
         while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            let now = progress.sample().done;
-            let moved = repo.objects.moved().saturating_sub(start);
-            if std::mem::replace(&mut done, now) != now {
+            let done = progress.sample().done;
+            let transferred = repo.objects.transferred_bytes().saturating_sub(start);
+            if std::mem::replace(&mut last_done, done) != done {
                 since = Instant::now();
             }
-            progress.set_traffic(sentence(since.elapsed(), moved).filter(|_| is_waiting()));
+            progress.set_traffic(
+                traffic_message(since.elapsed(), transferred).filter(|_| is_waiting()),
+            );
         }
         progress.set_traffic(None);
     };
@@ -47,18 +49,19 @@ pub fn shown<T>(
 }
 
 /// The same for work that only reads.
-pub fn shown_while_reading<T>(
+pub fn with_read_progress<T>(
     repo: &Repo,
     progress: &Progress,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
-    shown(repo, progress, || repo.reads.load(Ordering::Relaxed) > 0, work)
+    with_progress(repo, progress, || repo.pending_reads.load(Ordering::Relaxed) > 0, work)
 }
 
 /// `idle` is the time since the work last counted bytes of its own.
-fn sentence(idle: Duration, moved: u64) -> Option<String> {
-    ((INTERVAL..TIMEOUT).contains(&idle) && moved > 0)
-        .then(|| format!("waiting for the storage, which has transferred {}", ByteSize(moved)))
+fn traffic_message(idle: Duration, transferred: u64) -> Option<String> {
+    ((INTERVAL..TIMEOUT).contains(&idle) && transferred > 0).then(|| {
+        format!("waiting for the storage, which has transferred {}", ByteSize(transferred))
+    })
 }
 
 #[cfg(test)]
@@ -67,7 +70,7 @@ mod tests {
 
     #[test]
     fn traffic_alone_is_progress_for_three_hours() {
-        for (seconds, moved, is_shown) in [
+        for (seconds, transferred, is_shown) in [
             (0, 1, false),
             (1, 0, false),
             (1, 1, true),
@@ -75,9 +78,9 @@ mod tests {
             (3 * 3600, 1, false),
         ] {
             assert_eq!(
-                sentence(Duration::from_secs(seconds), moved).is_some(),
+                traffic_message(Duration::from_secs(seconds), transferred).is_some(),
                 is_shown,
-                "after {seconds} s and {moved} bytes"
+                "after {seconds} s and {transferred} bytes"
             );
         }
     }

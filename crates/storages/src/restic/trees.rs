@@ -3,7 +3,7 @@
 //! stream, and the IDs lie in a [`Spool`].
 
 use super::{
-    seal::{BlobId, HashingStream, LEVEL, NONCE, Seal, hash},
+    crypto::{BlobId, Cipher, HashingStream, NONCE_BYTES, ZSTD_LEVEL, hash},
     spool::Spool,
 };
 use mainstay_model::{Error, ErrorCode, Result};
@@ -19,10 +19,10 @@ use std::{
     path::Path,
 };
 
-const ID: usize = size_of::<BlobId>();
+const ID_BYTES: usize = size_of::<BlobId>();
 /// So many IDs are read from a spool at once.
-const BLOCK: u64 = 1024;
-const BUFFER: usize = 128 << 10;
+const IDS_PER_READ: u64 = 1024;
+const BUFFER_BYTES: usize = 128 << 10;
 
 /// The chunks of one file.
 #[derive(Clone)]
@@ -45,14 +45,14 @@ impl Iterator for FileChunks<'_> {
     fn next(&mut self) -> Option<Result<BlobId>> {
         if self.block.len() == 0 && !self.unread.is_empty() {
             let mut block = vec![
-                [0; ID];
-                BLOCK.min((self.unread.end - self.unread.start) / ID as u64)
+                [0; ID_BYTES];
+                IDS_PER_READ.min((self.unread.end - self.unread.start) / ID_BYTES as u64)
                     as usize
             ];
             if let Err(e) = self.ids.read(self.unread.start, block.as_flattened_mut()) {
                 return Some(Err(e));
             }
-            self.unread.start += (block.len() * ID) as u64;
+            self.unread.start += (block.len() * ID_BYTES) as u64;
             self.block = block.into_iter();
         }
         self.block.next().map(Ok)
@@ -69,8 +69,10 @@ impl Tree {
     /// An error unless `json` has the hash `id`.
     pub fn parse(json: impl Read, id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
         let mut json = HashingStream::new(json);
-        let parser =
-            serde_json::Deserializer::from_reader(BufReader::with_capacity(BUFFER, &mut json));
+        let parser = serde_json::Deserializer::from_reader(BufReader::with_capacity(
+            BUFFER_BYTES,
+            &mut json,
+        ));
         Tree::from_parser(parser, scratch)?.with_hash(&json.finish().1, id)
     }
 
@@ -85,14 +87,15 @@ impl Tree {
         scratch: Option<&Path>,
     ) -> Result<Tree> {
         let mut tree = Tree { nodes: vec![], ids: Spool::new(scratch) };
-        let parsed =
-            Parse(&mut tree, Level::Tree).deserialize(&mut parser).and_then(|()| parser.end());
+        let parsed = TreeVisitor(&mut tree, Level::Tree)
+            .deserialize(&mut parser)
+            .and_then(|()| parser.end());
         parsed.map_err(|e| Error::integrity(format!("a directory in it is not readable: {e}")))?;
         Ok(tree)
     }
 
-    fn with_hash(self, found: &BlobId, wanted: &BlobId) -> Result<Tree> {
-        if found == wanted {
+    fn with_hash(self, actual: &BlobId, expected: &BlobId) -> Result<Tree> {
+        if actual == expected {
             Ok(self)
         } else {
             Err(Error::integrity("its content does not match its hash"))
@@ -101,15 +104,17 @@ impl Tree {
 
     /// The number of chunks of all files.
     pub fn chunks(&self) -> u64 {
-        self.ids.len() / ID as u64
+        self.ids.len() / ID_BYTES as u64
     }
 
-    pub fn get(&self, place: usize) -> Option<(&Node, FileChunks<'_>)> {
-        self.nodes.get(place).map(|(node, bytes)| (node, FileChunks::new(&self.ids, bytes.clone())))
+    pub fn get(&self, position: usize) -> Option<(&Node, FileChunks<'_>)> {
+        self.nodes
+            .get(position)
+            .map(|(node, bytes)| (node, FileChunks::new(&self.ids, bytes.clone())))
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = (&Node, FileChunks<'_>)> {
-        (0..).map_while(|place| self.get(place))
+        (0..).map_while(|position| self.get(position))
     }
 }
 
@@ -122,12 +127,12 @@ enum Level {
     Content,
 }
 
-struct Parse<'a>(&'a mut Tree, Level);
+struct TreeVisitor<'a>(&'a mut Tree, Level);
 
 #[derive(Deserialize)]
 struct HexId(#[serde(with = "hex")] BlobId);
 
-impl<'de> DeserializeSeed<'de> for Parse<'_> {
+impl<'de> DeserializeSeed<'de> for TreeVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -138,7 +143,7 @@ impl<'de> DeserializeSeed<'de> for Parse<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Parse<'_> {
+impl<'de> Visitor<'de> for TreeVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -155,7 +160,7 @@ impl<'de> Visitor<'de> for Parse<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         if let Level::Nodes = self.1 {
-            while list.next_element_seed(Parse(self.0, Level::Node))?.is_some() {}
+            while list.next_element_seed(TreeVisitor(self.0, Level::Node))?.is_some() {}
             return Ok(());
         }
         while let Some(HexId(id)) = list.next_element()? {
@@ -165,20 +170,20 @@ impl<'de> Visitor<'de> for Parse<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let from = self.0.ids.len();
+        let start = self.0.ids.len();
         let mut fields = serde_json::Map::new();
         while let Some(key) = map.next_key::<String>()? {
             match (self.1, key.as_str()) {
-                (Level::Tree, "nodes") => map.next_value_seed(Parse(self.0, Level::Nodes))?,
+                (Level::Tree, "nodes") => map.next_value_seed(TreeVisitor(self.0, Level::Nodes))?,
                 (Level::Tree, _) => map.next_value::<IgnoredAny>().map(drop)?,
-                (_, "content") => map.next_value_seed(Parse(self.0, Level::Content))?,
+                (_, "content") => map.next_value_seed(TreeVisitor(self.0, Level::Content))?,
                 _ => drop(fields.insert(key, map.next_value()?)),
             }
         }
         if let Level::Node = self.1 {
             self.0.nodes.push((
                 serde_json::from_value(fields.into()).map_err(de::Error::custom)?,
-                from..self.0.ids.len(),
+                start..self.0.ids.len(),
             ));
         }
         Ok(())
@@ -201,8 +206,8 @@ pub struct TreeWriter {
 impl TreeWriter {
     pub fn new() -> Result<TreeWriter> {
         let mut json = BufWriter::with_capacity(
-            BUFFER,
-            HashingStream::new(zstd::Encoder::new(vec![0; NONCE], LEVEL)?),
+            BUFFER_BYTES,
+            HashingStream::new(zstd::Encoder::new(vec![0; NONCE_BYTES], ZSTD_LEVEL)?),
         );
         json.write_all(br#"{"nodes":["#)?;
         Ok(TreeWriter { json, has_nodes: false })
@@ -221,18 +226,19 @@ impl TreeWriter {
         node.content = node.is_file().then(Vec::new);
         let text = serde_json::to_string(&node).map_err(Error::internal)?;
         // In a name, these quotes would be escaped.
-        let (head, tail) = text.split_at(text.find(CONTENT).map_or(0, |at| at + CONTENT.len()));
+        let (head, tail) =
+            text.split_at(text.find(CONTENT).map_or(0, |offset| offset + CONTENT.len()));
         self.json.write_all(head.as_bytes())?;
-        let mut quoted = [b'"'; 2 * ID + 3];
+        let mut quoted = [b'"'; 2 * ID_BYTES + 3];
         quoted[0] = b',';
-        for (place, id) in content.enumerate() {
-            hex::encode_to_slice(id?, &mut quoted[2..2 + 2 * ID]).map_err(Error::internal)?;
-            self.json.write_all(&quoted[usize::from(place == 0)..])?;
+        for (position, id) in content.enumerate() {
+            hex::encode_to_slice(id?, &mut quoted[2..2 + 2 * ID_BYTES]).map_err(Error::internal)?;
+            self.json.write_all(&quoted[usize::from(position == 0)..])?;
         }
         Ok(self.json.write_all(tail.as_bytes())?)
     }
 
-    pub fn finish(mut self, seal: &Seal) -> Result<SealedTree> {
+    pub fn finish(mut self, cipher: &Cipher) -> Result<SealedTree> {
         self.json.write_all(b"]}\n")?;
         let json = self.json.into_inner().map_err(|e| e.into_error())?;
         let too_large = |_| {
@@ -243,7 +249,7 @@ impl TreeWriter {
         };
         let size = u32::try_from(json.len()).map_err(too_large)?;
         let (compressing, id) = json.finish();
-        Ok(SealedTree { id, bytes: seal.close_in_place(compressing.finish()?)?, size })
+        Ok(SealedTree { id, bytes: cipher.seal_in_place(compressing.finish()?)?, size })
     }
 }
 
@@ -278,10 +284,10 @@ mod tests {
         let (json, _) = sample().serialize().unwrap();
         let tree = Tree::parse(&json[..], &hash(&json), None).unwrap();
         let mut writer = TreeWriter::new().unwrap();
-        let seal = Seal::new(MasterKey::new());
+        let cipher = Cipher::new(MasterKey::new());
         tree.nodes().for_each(|(node, content)| writer.add(node.clone(), content).unwrap());
-        let sealed = writer.finish(&seal).unwrap();
-        assert!(zstd::decode_all(&seal.open(&sealed.bytes).unwrap()[..]).unwrap() == json);
+        let sealed = writer.finish(&cipher).unwrap();
+        assert!(zstd::decode_all(&cipher.open(&sealed.bytes).unwrap()[..]).unwrap() == json);
         assert_eq!((sealed.id, sealed.size as usize), (hash(&json), json.len()));
         assert!(Tree::parse(&json[..], &[0; 32], None).is_err());
         assert!(Tree::parse_bytes(&json, &[0; 32], None).is_err());
@@ -298,8 +304,8 @@ mod tests {
         for seed in 0..2000 {
             let mut rng = StdRng::seed_from_u64(seed);
             let mut json = json.clone();
-            let at = rng.random_range(0..json.len());
-            json[at] = b"\"[]{},:0an\\"[rng.random_range(0..11)];
+            let offset = rng.random_range(0..json.len());
+            json[offset] = b"\"[]{},:0an\\"[rng.random_range(0..11)];
             if let (Ok(ours), Ok(theirs)) = (
                 Tree::parse(&json[..], &hash(&json), None),
                 serde_json::from_slice::<repofile::Tree>(&json),
@@ -307,12 +313,12 @@ mod tests {
                 let with_content = |(node, content): (&Node, FileChunks)| {
                     (node.name.clone(), content.map(|id| Id::new(id.unwrap())).collect())
                 };
-                let wanted = theirs.nodes.into_iter().map(|n| {
+                let expected = theirs.nodes.into_iter().map(|n| {
                     (n.name, n.content.into_iter().flatten().map(|id| id.into_inner()).collect())
                 });
                 assert_eq!(
                     ours.nodes().map(with_content).collect::<Vec<(_, Vec<_>)>>(),
-                    wanted.collect::<Vec<_>>(),
+                    expected.collect::<Vec<_>>(),
                     "seed {seed}"
                 );
             }

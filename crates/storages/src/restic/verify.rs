@@ -5,14 +5,14 @@
 
 use super::{
     blobs::Blobs,
-    checked_read::{SLICE, check_object},
+    checked_read::{MAX_READ_BYTES, check_object},
+    crypto::object_id,
     index::{Index, Pack, PackHealth, Scope},
     index_format::IndexPack,
     lanes::{self, SealedBlob},
     repo::Repo,
-    seal::name_of,
+    snapshot_stats::{self, SnapshotStats},
     snapshots::{self, FoundSnapshot},
-    survey::{self, SnapshotStats},
 };
 use crate::{source::Tally, workers::Workers};
 use mainstay_checksums::sha256::LANES;
@@ -37,7 +37,7 @@ pub fn verify(
     abandoned: Arc<AtomicBool>,
 ) -> Result<u64> {
     let tally = Tally::new(progress, abandoned);
-    let mut reading = VerifyProgress::default();
+    let mut verifier = PackVerifier::default();
     let mut found = snapshots::get(repo, snapshot)?;
     let mut blobs = Blobs::open(repo)?;
     if depth != ScrubDepth::Structure && find_repaired(&blobs, depth, progress)? {
@@ -47,26 +47,26 @@ pub fn verify(
     // one before.
     loop {
         progress.start_phase("checking the structure");
-        let survey = match structure(&mut blobs, &found, progress) {
+        let stats = match check_structure(&mut blobs, &found, progress) {
             Err(e) if e.kind == ErrorKind::Integrity => {
                 // The snapshot itself may have been deleted and pruned meanwhile.
                 snapshots::get(repo, snapshot)?;
-                return Err(reading.first_damage.unwrap_or(e));
+                return Err(verifier.first_damage.unwrap_or(e));
             }
-            survey => survey?,
+            stats => stats?,
         };
         if depth == ScrubDepth::Structure {
-            return Ok(survey.tree_bytes);
+            return Ok(stats.tree_bytes);
         }
         progress.start_phase("reading all data");
-        if reading.read(
+        if verifier.read_packs(
             &blobs,
-            |pack| survey.packs.contains_key(&pack.id),
+            |pack| stats.packs.contains_key(&pack.id),
             depth,
             progress,
             &tally,
         )? {
-            return Ok(survey.packs.values().sum());
+            return Ok(stats.packs.values().sum());
         }
         found = snapshots::get(repo, snapshot)?;
         blobs = Blobs::open(repo)?;
@@ -75,82 +75,82 @@ pub fn verify(
 
 /// Reads the snapshot's trees and facts. An error unless all that it needs is in sound packs.
 /// `blobs` is replaced if it turns out to be out of date.
-pub fn structure(
+pub fn check_structure(
     blobs: &mut Blobs,
     found: &FoundSnapshot,
     progress: &Progress,
 ) -> Result<SnapshotStats> {
     let attempt = |blobs: &Blobs| {
-        let survey = survey::take(blobs, &found.file.tree, progress)?;
-        snapshots::record(blobs, found).map(|_| survey)
+        let stats = snapshot_stats::collect(blobs, &found.file.tree, progress)?;
+        snapshots::read_record(blobs, found).map(|_| stats)
     };
     let repo = &blobs.repo.clone();
-    let mut survey = attempt(blobs);
+    let mut stats = attempt(blobs);
     // Reading them may have shown new damage.
-    while survey
+    while stats
         .as_ref()
-        .is_ok_and(|survey| survey.packs.keys().any(|pack| repo.site.damage.lock().has(pack)))
+        .is_ok_and(|stats| stats.packs.keys().any(|pack| repo.state.damage.lock().contains(pack)))
     {
         *blobs = Blobs::open(repo)?;
-        survey = attempt(blobs);
+        stats = attempt(blobs);
     }
     // Object lock keeps a snapshot's packs, but not the index files that were merged or pruned
     // later. Nothing can be repaired there.
-    if repo.objects.is_past()
+    if repo.objects.is_past_view()
         && blobs.index.scope != Scope::Everything
-        && survey.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity)
+        && stats.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity)
     {
         let mut index = Index::read(repo, Scope::Everything)?;
         index
             .packs
             .iter_mut()
-            .filter(|pack| pack.standing == PackHealth::Unnamed)
-            .for_each(|pack| pack.standing = PackHealth::Sound);
+            .filter(|pack| pack.health == PackHealth::Unindexed)
+            .for_each(|pack| pack.health = PackHealth::Sound);
         *blobs = Blobs::new(repo, index);
-        survey = attempt(blobs);
+        stats = attempt(blobs);
     }
-    survey.inspect_err(|e| {
+    stats.inspect_err(|e| {
         if e.kind == ErrorKind::Integrity {
-            repo.site.archive.lock().doubt();
+            repo.state.wal_cache.lock().invalidate();
         }
     })
 }
 
 /// A damaged pack may have been put back from elsewhere. Returns whether one was.
 pub fn find_repaired(blobs: &Blobs, depth: ScrubDepth, progress: &Progress) -> Result<bool> {
-    let mut is_any = false;
+    let mut is_any_repaired = false;
     for pack in blobs
         .index
         .packs
         .iter()
-        .filter(|pack| pack.standing == PackHealth::Damaged && depth == ScrubDepth::Data)
+        .filter(|pack| pack.health == PackHealth::Damaged && depth == ScrubDepth::Data)
     {
         progress.start_phase("reading damaged packs again");
-        match check_pack(&blobs.repo, &blobs.index.entry(pack)?) {
+        match check_pack(&blobs.repo, &blobs.index.index_entry(pack)?) {
             Err(e) if e.is_transient() => return Err(e),
             Err(_) => {}
             Ok(()) => {
                 blobs.repo.clear_damage(&pack.id);
-                is_any = true;
+                is_any_repaired = true;
             }
         }
     }
-    Ok(is_any)
+    Ok(is_any_repaired)
 }
 
 /// What one verification has read so far.
 #[derive(Default)]
-pub struct VerifyProgress {
+pub struct PackVerifier {
     good: HashSet<Id>,
     failed: HashSet<Id>,
     pub first_damage: Option<Error>,
     pub bytes: u64,
 }
 
-impl VerifyProgress {
+impl PackVerifier {
     /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so
     /// that the next backup builds on none.
-    pub fn read(
+    pub fn read_packs(
         &mut self,
         blobs: &Blobs,
         wants: impl Fn(&Pack) -> bool,
@@ -163,31 +163,32 @@ impl VerifyProgress {
         let is_known = |id: &Id| {
             self.good.contains(id)
                 || depth == ScrubDepth::DataNotRecentlyRead
-                    && repo.site.damage.lock().was_read_lately(id, repo.now())
+                    && repo.state.damage.lock().was_read_recently(id, repo.now())
         };
         let unread: Vec<&Pack> = index
             .packs
             .iter()
-            .filter(|pack| pack.standing == PackHealth::Sound && wants(pack) && !is_known(&pack.id))
+            .filter(|pack| pack.health == PackHealth::Sound && wants(pack) && !is_known(&pack.id))
             .collect();
         progress.set_total(unread.iter().map(|pack| pack.size).sum());
-        let source = repo.clone();
-        let mut readers =
-            Workers::new(READERS, READERS, move |pack: &IndexPack| Ok(check_pack(&source, pack)))?;
+        let reader_repo = repo.clone();
+        let mut readers = Workers::new(READERS, READERS, move |pack: &IndexPack| {
+            Ok(check_pack(&reader_repo, pack))
+        })?;
         let mut is_good = true;
         for pack in unread {
-            tally.verdict()?;
-            if let Some((pack, result)) = readers.push(index.entry(pack)?)? {
-                is_good &= self.note(repo, &pack, result, progress)?;
+            tally.ensure_running()?;
+            if let Some((pack, result)) = readers.push(index.index_entry(pack)?)? {
+                is_good &= self.record_result(repo, &pack, result, progress)?;
             }
         }
         while let Some((pack, result)) = readers.pop()? {
-            is_good &= self.note(repo, &pack, result, progress)?;
+            is_good &= self.record_result(repo, &pack, result, progress)?;
         }
         Ok(is_good)
     }
 
-    fn note(
+    fn record_result(
         &mut self,
         repo: &Repo,
         pack: &IndexPack,
@@ -196,7 +197,7 @@ impl VerifyProgress {
     ) -> Result<bool> {
         progress.add(pack.size());
         let Err(e) = result else {
-            repo.site.damage.lock().note_read(pack.id, repo.now());
+            repo.state.damage.lock().record_read(pack.id, repo.now());
             self.good.insert(pack.id);
             self.bytes += pack.size();
             return Ok(true);
@@ -209,9 +210,9 @@ impl VerifyProgress {
             if e.kind != ErrorKind::Integrity {
                 return Err(e);
             }
-            repo.note_damaged(&pack.id);
+            repo.mark_damaged(&pack.id);
         }
-        if repo.site.damage.lock().has(&pack.id) {
+        if repo.state.damage.lock().contains(&pack.id) {
             self.first_damage.get_or_insert(e);
         }
         Ok(false)
@@ -226,14 +227,14 @@ fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     let objects = repo.objects.as_ref();
     // The survey has opened the snapshot's trees, and those of a large database would not fit into
     // memory twice.
-    if size > SLICE && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
-        return repo.reading(|| check_object(objects, FileType::Pack, id, size));
+    if size > MAX_READ_BYTES && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
+        return repo.track_read(|| check_object(objects, FileType::Pack, id, size));
     }
     // Once, and whole: what is hashed is what is opened, and over a wire it is one request.
     objects.drop_cached(FileType::Pack, id);
-    let bytes = repo.reading(|| objects.read_at(FileType::Pack, id, 0, size as usize))?;
-    if name_of(&bytes) != *id {
-        return Err(repo.found_damaged(id, "its content does not match its hash"));
+    let bytes = repo.track_read(|| objects.read_at(FileType::Pack, id, 0, size as usize))?;
+    if object_id(&bytes) != *id {
+        return Err(repo.report_damage(id, "its content does not match its hash"));
     }
     let stored: Vec<SealedBlob> = pack
         .blobs
@@ -243,12 +244,12 @@ fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     let mut group = vec![0; GROUP_BYTES];
     let mut next = 0;
     while let Some(&(blob, sealed)) = stored.get(next) {
-        if lanes::open_group(&repo.seal, &stored[next..], &mut group).is_some() {
+        if lanes::open_group(&repo.cipher, &stored[next..], &mut group).is_some() {
             next += LANES;
             continue;
         }
         let sealed = sealed
-            .ok_or_else(|| repo.found_damaged(id, "the index refers to data after its end"))?;
+            .ok_or_else(|| repo.report_damage(id, "the index refers to data after its end"))?;
         repo.open_blob(id, blob, sealed, &mut vec![0; blob.size() as usize])?;
         next += 1;
     }

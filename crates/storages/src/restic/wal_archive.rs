@@ -7,18 +7,18 @@
 use super::{
     blobs::Blobs,
     checked_read::read_object,
+    crypto::BlobId,
     index::Index,
     index_format::IndexPack,
     packer::{Packer, Uploader},
     put::{self, SnapshotContents},
     repo::Repo,
-    seal::BlobId,
     snapshots, traffic,
     trees::FileChunks,
     wal_cache::LastPart,
     wal_lock::WalLock,
 };
-use crate::source::{Tally, admit_label};
+use crate::source::{Tally, validate_label};
 use mainstay_drivers::{
     progress::Progress,
     storage::{SnapshotLabel, SnapshotSource, StoredSnapshot},
@@ -33,7 +33,7 @@ use std::{
 
 /// A part whose reply was lost is asked for again before any other, so it is one of the newest
 /// snapshots.
-const NEWEST: usize = 4;
+const NEWEST_SNAPSHOTS: usize = 4;
 
 pub fn put(
     repo: &Repo,
@@ -43,45 +43,46 @@ pub fn put(
     abandoned: Arc<AtomicBool>,
     wal_lock: &Arc<WalLock>,
 ) -> Result<StoredSnapshot> {
-    admit_label(label)?;
-    if let Some(stored) = already(repo, label)? {
+    validate_label(label)?;
+    if let Some(stored) = find_published(repo, label)? {
         return Ok(stored);
     }
     let tally = Tally::new(progress, abandoned);
-    let lock = wal_lock.for_upload(repo, || put::locked(repo, progress, &tally))?;
+    let lock = wal_lock.for_upload(repo, || put::take_shared_lock(repo, progress, &tally))?;
     let uploader = Uploader::new(repo, &tally);
     let attempt = || {
         let mut packs = reusable_packs(repo)?;
         let blobs = Arc::new(Blobs::new(repo, Index::with_packs(repo, &packs)));
-        let packer = Packer::new(repo, &uploader)?.keeping_index();
+        let packer = Packer::new(repo, &uploader)?.returning_index_files();
         let contents = put::store(blobs, None, packer, label, source, progress, &tally)?;
         packs.extend(contents.index_files.iter().flat_map(|(_, file)| file.packs.clone()));
-        keep_used(&mut packs, &contents, &tally)?;
+        retain_used_blobs(&mut packs, &contents, &tally)?;
         if lock.has_lapsed() {
-            return Err(put::lapsed(repo));
+            return Err(put::lapsed_error(repo));
         }
         publish(repo, label, contents, packs, &uploader, &tally)
     };
-    traffic::shown(repo, progress, || uploader.is_busy(), attempt)
+    traffic::with_progress(repo, progress, || uploader.is_busy(), attempt)
         .inspect_err(|_| uploader.abandon())
 }
 
-fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Option<StoredSnapshot>> {
-    let known = repo.site.archive.lock().published.clone();
-    let published = known.map_or_else(|| newest(repo), Ok)?;
-    let same = published
+fn find_published(repo: &Repo, label: &SnapshotLabel) -> Result<Option<StoredSnapshot>> {
+    let cached = repo.state.wal_cache.lock().published.clone();
+    let published = cached.map_or_else(|| read_newest(repo), Ok)?;
+    let candidates = published
         .iter()
         .filter(|(backup, _)| *backup == label.backup)
         .map(|(_, snapshot)| *snapshot)
         .collect();
-    repo.site.archive.lock().published.get_or_insert(published);
-    put::find_published(repo, label, same)
+    repo.state.wal_cache.lock().published.get_or_insert(published);
+    put::find_published(repo, label, candidates)
 }
 
-fn newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
+fn read_newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
     let mut listed = repo.objects.list(FileType::Snapshot)?;
     listed.sort_by_key(|object| Reverse(object.modified));
-    let records = snapshots::read_all(repo, listed.iter().take(NEWEST).map(|object| object.id))?;
+    let records =
+        snapshots::read_all(repo, listed.iter().take(NEWEST_SNAPSHOTS).map(|object| object.id))?;
     Ok(records
         .sound
         .into_iter()
@@ -91,22 +92,26 @@ fn newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
 
 fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
     let last = {
-        let archive = repo.site.archive.lock();
-        archive.last.clone().filter(|_| !archive.is_doubted)
+        let cache = repo.state.wal_cache.lock();
+        cache.last.clone().filter(|_| !cache.is_invalid)
     };
     let Some(last) = last else { return Ok(vec![]) };
     match read_object(repo.objects.as_ref(), FileType::Snapshot, &last.snapshot) {
         Err(e) if e.is_transient() => Err(e),
         Err(_) => Ok(vec![]),
         Ok(_) => {
-            let damage = repo.site.damage.lock();
-            Ok(last.packs.iter().filter(|pack| !damage.has(&pack.id)).cloned().collect())
+            let damage = repo.state.damage.lock();
+            Ok(last.packs.iter().filter(|pack| !damage.contains(&pack.id)).cloned().collect())
         }
     }
 }
 
 /// Leaves the blobs that the new part uses. They must add up to the bytes that were read.
-fn keep_used(packs: &mut Vec<IndexPack>, contents: &SnapshotContents, tally: &Tally) -> Result<()> {
+fn retain_used_blobs(
+    packs: &mut Vec<IndexPack>,
+    contents: &SnapshotContents,
+    tally: &Tally,
+) -> Result<()> {
     let chunks = FileChunks::new(&contents.chunks, 0..contents.chunks.len())
         .collect::<Result<Vec<BlobId>>>()?;
     let sizes: HashMap<BlobId, u64> =
@@ -131,25 +136,24 @@ fn publish(
     tally: &Tally,
 ) -> Result<StoredSnapshot> {
     let written = uploader.written().clone();
-    let older =
+    let older_packs =
         packs.iter().filter(|pack| written.packs.iter().all(|(id, _)| *id != pack.id)).count();
-    repo.site.archive.lock().index_files.extend(std::mem::take(&mut contents.index_files));
-    let _one = repo.site.publishing.lock();
-    if let Some(stored) = already(repo, label)? {
+    repo.state.wal_cache.lock().index_files.extend(std::mem::take(&mut contents.index_files));
+    let _guard = repo.state.publishing.lock();
+    if let Some(stored) = find_published(repo, label)? {
         return Ok(stored);
     }
-    let check = put::read_back(
+    let check = put::read_back_check(
         &written,
-        if older > 0 { "; the rest was read back with earlier parts" } else { "" },
+        if older_packs > 0 { "; the rest was read back with earlier parts" } else { "" },
     );
     // If this fails, the record may be there all the same.
-    let published = repo.site.archive.lock().published.take();
+    let published = repo.state.wal_cache.lock().published.take();
     let (snapshot, stored) = put::write_record(repo, contents, &written, tally, check)?;
-    let mut archive = repo.site.archive.lock();
-    let earlier = published.into_iter().flatten().take(NEWEST - 1);
-    archive.published =
-        Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());
-    archive.last = Some(Arc::new(LastPart { snapshot, packs }));
-    archive.is_doubted &= older > 0;
+    let mut cache = repo.state.wal_cache.lock();
+    let earlier = published.into_iter().flatten().take(NEWEST_SNAPSHOTS - 1);
+    cache.published = Some([(label.backup.clone(), snapshot)].into_iter().chain(earlier).collect());
+    cache.last = Some(Arc::new(LastPart { snapshot, packs }));
+    cache.is_invalid &= older_packs > 0;
     Ok(stored)
 }

@@ -12,7 +12,7 @@ use std::{
 pub struct WalCache {
     pub last: Option<Arc<LastPart>>,
     /// There was damage, so the next part builds on nothing.
-    pub is_doubted: bool,
+    pub is_invalid: bool,
     /// The newest snapshots. `None` if they are not known.
     pub published: Option<VecDeque<(BackupId, Id)>>,
     /// The index files that were written since the last merge, which then need not be read.
@@ -31,7 +31,7 @@ impl WalCache {
         self.last.iter().flat_map(|last| &last.packs).map(|pack| pack.id).collect()
     }
 
-    pub fn doubt(&mut self) {
-        self.is_doubted = true;
+    pub fn invalidate(&mut self) {
+        self.is_invalid = true;
     }
 }

@@ -15,23 +15,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-const LONGEST_HOLD: Duration = Duration::from_secs(10 * 60);
+const MAX_HOLD: Duration = Duration::from_secs(10 * 60);
 /// `restic --retry-lock` tries at least once a minute.
 const PAUSE: Duration = Duration::from_secs(65);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct WalLock {
     /// The lock is released after this time without an upload.
-    idle: Duration,
+    idle_timeout: Duration,
     state: Mutex<State<Lock>>,
 }
 
 struct State<L> {
-    kept: Option<Kept<L>>,
+    held: Option<HeldLock<L>>,
     paused_until: Option<Instant>,
 }
 
-struct Kept<L> {
+struct HeldLock<L> {
     lock: Arc<L>,
     taken_at: Instant,
     used_at: Instant,
@@ -39,44 +39,44 @@ struct Kept<L> {
 
 impl<L> Default for State<L> {
     fn default() -> Self {
-        State { kept: None, paused_until: None }
+        State { held: None, paused_until: None }
     }
 }
 
 impl<L> State<L> {
     fn reuse(&mut self, now: Instant) -> Option<Arc<L>> {
-        let kept = self.kept.as_mut()?;
-        kept.used_at = now;
-        Some(kept.lock.clone())
+        let held = self.held.as_mut()?;
+        held.used_at = now;
+        Some(held.lock.clone())
     }
 
     /// `false` during a pause, or if another lock is kept.
-    fn keep(&mut self, lock: &Arc<L>, now: Instant) -> bool {
-        if self.kept.is_some() || self.paused_until.is_some_and(|end| now < end) {
+    fn hold(&mut self, lock: &Arc<L>, now: Instant) -> bool {
+        if self.held.is_some() || self.paused_until.is_some_and(|end| now < end) {
             return false;
         }
-        self.kept = Some(Kept { lock: lock.clone(), taken_at: now, used_at: now });
+        self.held = Some(HeldLock { lock: lock.clone(), taken_at: now, used_at: now });
         true
     }
 
     /// Returns the lock if its time is over. An upload that uses it holds it to its own end.
-    fn expire(&mut self, idle: Duration, now: Instant) -> Option<Kept<L>> {
-        let kept = self.kept.as_mut()?;
-        if Arc::strong_count(&kept.lock) > 1 {
-            kept.used_at = now;
+    fn expire(&mut self, idle_timeout: Duration, now: Instant) -> Option<HeldLock<L>> {
+        let held = self.held.as_mut()?;
+        if Arc::strong_count(&held.lock) > 1 {
+            held.used_at = now;
         }
-        if now.duration_since(kept.taken_at) >= LONGEST_HOLD {
+        if now.duration_since(held.taken_at) >= MAX_HOLD {
             self.paused_until = Some(now + PAUSE);
-        } else if now.duration_since(kept.used_at) < idle {
+        } else if now.duration_since(held.used_at) < idle_timeout {
             return None;
         }
-        self.kept.take()
+        self.held.take()
     }
 }
 
 impl WalLock {
-    pub fn new(idle: Duration) -> WalLock {
-        WalLock { idle, state: Mutex::default() }
+    pub fn new(idle_timeout: Duration) -> WalLock {
+        WalLock { idle_timeout, state: Mutex::default() }
     }
 
     /// The lock of the last upload, or else the one that `take` returns.
@@ -85,15 +85,15 @@ impl WalLock {
         repo: &Repo,
         take: impl FnOnce() -> Result<Lock>,
     ) -> Result<Arc<Lock>> {
-        let kept = self.state.lock().reuse(Instant::now());
-        if let Some(lock) = kept.filter(|lock| !lock.has_lapsed()) {
+        let held = self.state.lock().reuse(Instant::now());
+        if let Some(lock) = held.filter(|lock| !lock.has_lapsed()) {
             return Ok(lock);
         }
         self.release();
         let lock = Arc::new(take()?);
         // Without a lock file, each upload has to look for the locks of others.
-        let is_worth_keeping = repo.objects.may_keep_versions() && lock.is_written();
-        if is_worth_keeping && self.state.lock().keep(&lock, Instant::now()) {
+        let is_worth_holding = repo.objects.may_keep_versions() && lock.is_written();
+        if is_worth_holding && self.state.lock().hold(&lock, Instant::now()) {
             let this = self.clone();
             let watched = Arc::downgrade(&lock);
             let watch = move || this.release_when_due(&watched);
@@ -106,8 +106,8 @@ impl WalLock {
 
     /// Blocks while the lock file is deleted.
     pub fn release(&self) {
-        let kept = self.state.lock().kept.take();
-        drop(kept);
+        let held = self.state.lock().held.take();
+        drop(held);
     }
 
     /// Returns when `lock` is no longer kept.
@@ -115,7 +115,7 @@ impl WalLock {
         while lock.strong_count() > 0 {
             thread::sleep(CHECK_INTERVAL);
             // The mutex is free again before the lock file is deleted.
-            let expired = self.state.lock().expire(self.idle, Instant::now());
+            let expired = self.state.lock().expire(self.idle_timeout, Instant::now());
             drop(expired);
         }
     }
@@ -138,10 +138,10 @@ mod tests {
             let now = start + Duration::from_secs(second);
             if second.is_multiple_of(10) && state.reuse(now).is_none() {
                 taken += 1;
-                state.keep(&Arc::new(()), now);
+                state.hold(&Arc::new(()), now);
             }
             state.expire(IDLE, now);
-            seconds_free = if state.kept.is_none() { seconds_free + 1 } else { 0 };
+            seconds_free = if state.held.is_none() { seconds_free + 1 } else { 0 };
             pauses += usize::from(seconds_free == 61);
         }
         assert!(taken <= 40, "{taken}");
@@ -153,7 +153,7 @@ mod tests {
         let start = Instant::now();
         let mut state = State::default();
         let lock = Arc::new(());
-        assert!(state.keep(&lock, start));
+        assert!(state.hold(&lock, start));
         assert!(state.expire(IDLE, start + 2 * IDLE).is_none());
         drop(lock);
         assert!(state.expire(IDLE, start + 2 * IDLE + IDLE / 2).is_none());

@@ -9,61 +9,68 @@ use rustic_core::{FileType, Id};
 use std::{collections::VecDeque, sync::Arc};
 
 /// What is fetched in one go; larger reads are not gathered.
-const WINDOW: u64 = 4 << 20;
-const SMALL: u64 = 1 << 20;
+const WINDOW_BYTES: u64 = 4 << 20;
+const MAX_SMALL_READ: u64 = 1 << 20;
 /// Kept, least recently used first out.
-const KEPT: usize = 8;
+const CACHED_WINDOWS: usize = 8;
 
-type Stretch = Arc<Mutex<Option<Bytes>>>;
+type WindowSlot = Arc<Mutex<Option<Bytes>>>;
 
 pub struct Windows {
     objects: Arc<dyn Objects>,
-    kept: Mutex<VecDeque<((Id, u64), Stretch)>>,
+    cache: Mutex<VecDeque<((Id, u64), WindowSlot)>>,
 }
 
 impl Windows {
     pub fn new(objects: Arc<dyn Objects>) -> Self {
-        Windows { objects, kept: Mutex::default() }
+        Windows { objects, cache: Mutex::default() }
     }
 
     /// Exactly `length` bytes of a pack from `offset`.
     pub fn read(&self, pack: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        let first = offset / WINDOW;
+        let number = offset / WINDOW_BYTES;
         let end = offset + length as u64;
-        let gathered = self.objects.is_far()
-            && (length as u64) < SMALL
+        let uses_window = self.objects.is_remote()
+            && (length as u64) < MAX_SMALL_READ
             && length > 0
-            && (end - 1) / WINDOW == first;
-        if gathered {
-            let stretch = self.stretch((*pack, first))?;
-            let from = (offset - first * WINDOW) as usize;
-            if stretch.len() >= from + length {
-                return Ok(stretch.slice(from..from + length));
+            && (end - 1) / WINDOW_BYTES == number;
+        if uses_window {
+            let window = self.window((*pack, number))?;
+            let start = (offset - number * WINDOW_BYTES) as usize;
+            if window.len() >= start + length {
+                return Ok(window.slice(start..start + length));
             }
         }
         self.objects.read_at(FileType::Pack, pack, offset, length)
     }
 
-    fn stretch(&self, at: (Id, u64)) -> Result<Bytes> {
-        let slot = self.slot(at);
+    fn window(&self, key: (Id, u64)) -> Result<Bytes> {
+        let slot = self.slot(key);
         // A second reader waits for the first one instead of downloading again.
         let mut slot = slot.lock();
         if let Some(bytes) = &*slot {
             return Ok(bytes.clone());
         }
-        let bytes =
-            self.objects.read_some(FileType::Pack, &at.0, at.1 * WINDOW, WINDOW as usize)?;
+        let bytes = self.objects.read_up_to(
+            FileType::Pack,
+            &key.0,
+            key.1 * WINDOW_BYTES,
+            WINDOW_BYTES as usize,
+        )?;
         Ok(slot.insert(bytes).clone())
     }
 
-    fn slot(&self, at: (Id, u64)) -> Stretch {
-        let mut kept = self.kept.lock();
-        let known = kept.iter().position(|(k, _)| *k == at).and_then(|n| kept.remove(n));
-        let entry = known.unwrap_or_else(|| (at, Stretch::default()));
+    fn slot(&self, key: (Id, u64)) -> WindowSlot {
+        let mut cache = self.cache.lock();
+        let cached = cache
+            .iter()
+            .position(|(cached_key, _)| *cached_key == key)
+            .and_then(|position| cache.remove(position));
+        let entry = cached.unwrap_or_else(|| (key, WindowSlot::default()));
         let slot = entry.1.clone();
-        kept.push_back(entry);
-        if kept.len() > KEPT {
-            kept.pop_front();
+        cache.push_back(entry);
+        if cache.len() > CACHED_WINDOWS {
+            cache.pop_front();
         }
         slot
     }

@@ -31,13 +31,13 @@ pub struct Target {
 
 impl S3Addressing {
     /// Without a region, where the endpoint is.
-    pub fn new(place: &S3Location, path_style: bool, region: Option<&str>) -> Result<Self> {
-        let url = endpoint(&place.endpoint)?;
+    pub fn new(location: &S3Location, path_style: bool, region: Option<&str>) -> Result<Self> {
+        let url = parse_endpoint(&location.endpoint)?;
         let host = url.host_str().unwrap_or_default();
-        let host = region.map_or(host.to_owned(), |region| in_region(host, region));
-        let host = if path_style { host } else { format!("{}.{host}", place.bucket) };
+        let host = region.map_or(host.to_owned(), |region| regional_host(host, region));
+        let host = if path_style { host } else { format!("{}.{host}", location.bucket) };
         let host = url.port().map_or(host.clone(), |port| format!("{host}:{port}"));
-        let bucket = path_style.then(|| place.bucket.clone());
+        let bucket = path_style.then(|| location.bucket.clone());
         Ok(S3Addressing {
             base: format!("{}://{host}", url.scheme()),
             host,
@@ -63,46 +63,48 @@ impl S3Addressing {
 }
 
 /// `http(s)://host[:port]` and nothing else.
-pub fn endpoint(text: &str) -> Result<Url> {
-    let bad = |why: &str| {
+pub fn parse_endpoint(text: &str) -> Result<Url> {
+    let invalid = |reason: &str| {
         Error::invalid(
             "endpoint",
-            format!("{why}; an endpoint must be http(s)://host[:port], without bucket or path"),
+            format!("{reason}; an endpoint must be http(s)://host[:port], without bucket or path"),
         )
     };
-    let url = Url::parse(text).map_err(|_| bad("it is not a valid address"))?;
-    let bare = matches!(url.path(), "" | "/") && url.query().is_none() && url.fragment().is_none();
+    let url = Url::parse(text).map_err(|_| invalid("it is not a valid address"))?;
+    let is_bare =
+        matches!(url.path(), "" | "/") && url.query().is_none() && url.fragment().is_none();
     match (url.scheme(), url.host_str()) {
-        (_, None | Some("")) => Err(bad("it has no host")),
+        (_, None | Some("")) => Err(invalid("it has no host")),
         ("http" | "https", Some(_)) if !url.username().is_empty() || url.password().is_some() => {
-            Err(bad("it contains a user name or password"))
+            Err(invalid("it contains a user name or password"))
         }
-        ("http" | "https", Some(_)) if !bare => Err(bad("it has a path")),
+        ("http" | "https", Some(_)) if !is_bare => Err(invalid("it has a path")),
         ("http" | "https", Some(_)) => Ok(url),
-        _ => Err(bad("it must start with http:// or https://")),
+        _ => Err(invalid("it must start with http:// or https://")),
     }
 }
 
 /// A client that also trusts the storage's own certificates, follows no redirects, and never
 /// connects to a forbidden address, even if a name resolves to it later.
-pub fn http(place: &S3Location, connect: Duration) -> Result<reqwest::Client> {
-    admitted(&place.endpoint)?;
+pub fn http_client(location: &S3Location, connect_timeout: Duration) -> Result<reqwest::Client> {
+    ensure_endpoint_allowed(&location.endpoint)?;
     let mut builder = reqwest::Client::builder()
         .no_proxy()
         .http1_only()
         .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(connect)
+        .connect_timeout(connect_timeout)
         .pool_idle_timeout(Duration::from_secs(20))
         .dns_resolver(outgoing::GuardedResolver);
-    let url = endpoint(&place.endpoint)?;
-    if let Some(at) = proxy_of(&url) {
-        builder = builder
-            .proxy(Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?);
+    let url = parse_endpoint(&location.endpoint)?;
+    if let Some(proxy_url) = proxy_for(&url) {
+        builder = builder.proxy(
+            Proxy::all(proxy_url.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?,
+        );
     }
     let mut certificates = vec![];
-    if let Some(pem) = &place.ca {
-        let broken = |_| Error::invalid("ca", "it has no readable PEM certificate");
-        certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(broken)?;
+    if let Some(pem) = &location.ca {
+        let unreadable = |_| Error::invalid("ca", "it has no readable PEM certificate");
+        certificates = Certificate::from_pem_bundle(pem.as_bytes()).map_err(unreadable)?;
         if certificates.is_empty() {
             return Err(Error::invalid("ca", "it has no PEM certificate"));
         }
@@ -110,12 +112,12 @@ pub fn http(place: &S3Location, connect: Duration) -> Result<reqwest::Client> {
     mainstay_https::trust(builder, certificates).build().map_err(Error::internal)
 }
 
-pub fn proxy_of(url: &Url) -> Option<&'static Secret> {
+pub fn proxy_for(url: &Url) -> Option<&'static Secret> {
     proxy::for_host(url.scheme(), url.host_str()?, url.port_or_known_default()?)
 }
 
 /// A proxy resolves names itself, so the guarded resolver never sees them.
-pub async fn admit_behind_proxy(url: &Url) -> Result<()> {
+pub async fn ensure_allowed_behind_proxy(url: &Url) -> Result<()> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     EgressPolicy::default()
         .route("endpoint", url.scheme(), host, url.port_or_known_default().unwrap_or_default())
@@ -124,15 +126,17 @@ pub async fn admit_behind_proxy(url: &Url) -> Result<()> {
 }
 
 /// Refuses an endpoint that is written as a forbidden address: no resolver is asked for those.
-fn admitted(text: &str) -> Result<()> {
-    let address = literal(&endpoint(text)?);
-    address.map_or(Ok(()), |a| outgoing::admit(a).map_err(|e| e.with_field("endpoint")))
+fn ensure_endpoint_allowed(text: &str) -> Result<()> {
+    let address = ip_literal(&parse_endpoint(text)?);
+    address.map_or(Ok(()), |address| {
+        outgoing::ensure_allowed(address).map_err(|e| e.with_field("endpoint"))
+    })
 }
 
 /// Amazon serves a bucket only where it is. What is no plain endpoint of theirs (a private one,
 /// dual-stack) stays.
-fn in_region(host: &str, region: &str) -> String {
-    let plain = |name: &str| match name.strip_prefix("s3") {
+fn regional_host(host: &str, region: &str) -> String {
+    let is_standard = |name: &str| match name.strip_prefix("s3") {
         Some("") => true,
         Some(rest) => {
             rest.starts_with(['.', '-'])
@@ -142,12 +146,12 @@ fn in_region(host: &str, region: &str) -> String {
         None => false,
     };
     match host.strip_suffix(".amazonaws.com") {
-        Some(name) if plain(name) => format!("s3.{region}.amazonaws.com"),
+        Some(name) if is_standard(name) => format!("s3.{region}.amazonaws.com"),
         _ => host.to_owned(),
     }
 }
 
-fn literal(url: &Url) -> Option<IpAddr> {
+fn ip_literal(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
@@ -155,35 +159,38 @@ pub fn is_location(reply: &Reply) -> bool {
     xml::parse(&reply.body, |root| root.tag_name().name() == "LocationConstraint").unwrap_or(false)
 }
 
-pub fn region_of(reply: &Reply) -> Option<String> {
-    let fits = |r: &String| {
-        (1..=63).contains(&r.len())
-            && r.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
+pub fn bucket_region(reply: &Reply) -> Option<String> {
+    let is_valid = |region: &String| {
+        (1..=63).contains(&region.len())
+            && region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
     };
     let from_header = reply.header("x-amz-bucket-region").map(str::to_owned);
-    let said = match reply.is_good() && is_location(reply) {
+    let from_body = match reply.is_success() && is_location(reply) {
         true => {
             xml::parse(&reply.body, |root| root.text().unwrap_or_default().trim().to_owned()).ok()
         }
         false => xml::wanted_region(&reply.body),
     };
     // Two names from before there were regions.
-    let said = said.map(|r| match r.as_str() {
+    let from_body = from_body.map(|region| match region.as_str() {
         "" => DEFAULT_REGION.to_owned(),
         "EU" => "eu-west-1".to_owned(),
-        _ => r,
+        _ => region,
     });
-    from_header.or(said).filter(fits)
+    from_header.or(from_body).filter(is_valid)
 }
 
 /// A host can only have names below it if it is one itself, and a bucket with a dot in its name has
 /// no certificate.
-pub fn can_be_a_host(place: &S3Location) -> Result<bool> {
-    let url = endpoint(&place.endpoint)?;
+pub fn supports_virtual_host(location: &S3Location) -> Result<bool> {
+    let url = parse_endpoint(&location.endpoint)?;
     let host = url.host_str().unwrap_or_default();
-    let name = literal(&url).is_none() && host.contains('.');
-    Ok(name
-        && place.bucket.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'))
+    let is_domain = ip_literal(&url).is_none() && host.contains('.');
+    Ok(is_domain
+        && location
+            .bucket
+            .chars()
+            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'))
 }
 
 #[cfg(test)]
@@ -191,7 +198,7 @@ mod tests {
     use super::*;
     use mainstay_drivers::storage::PathStyle;
 
-    fn place(endpoint: &str, bucket: &str) -> S3Location {
+    fn s3_location(endpoint: &str, bucket: &str) -> S3Location {
         S3Location {
             endpoint: endpoint.into(),
             bucket: bucket.into(),
@@ -206,8 +213,8 @@ mod tests {
 
     #[test]
     fn endpoints_are_hosts_and_nothing_else() {
-        assert!(endpoint("https://s3.example.com").is_ok());
-        assert!(endpoint("http://127.0.0.1:9000/").is_ok());
+        assert!(parse_endpoint("https://s3.example.com").is_ok());
+        assert!(parse_endpoint("http://127.0.0.1:9000/").is_ok());
         for bad in [
             "s3.example.com",
             "ftp://a",
@@ -217,7 +224,11 @@ mod tests {
             "https://",
             "",
         ] {
-            assert_eq!(endpoint(bad).unwrap_err().field.as_deref(), Some("endpoint"), "{bad}");
+            assert_eq!(
+                parse_endpoint(bad).unwrap_err().field.as_deref(),
+                Some("endpoint"),
+                "{bad}"
+            );
         }
         for bad in [
             "http://169.254.169.254",
@@ -225,19 +236,19 @@ mod tests {
             "http://[::ffff:a9fe:a9fe]:9000",
             "http://[fe80::1]",
         ] {
-            let refused = admitted(bad).expect_err(bad);
+            let refused = ensure_endpoint_allowed(bad).expect_err(bad);
             assert_eq!(
                 (refused.code.as_str(), refused.field.as_deref()),
                 ("address_refused", Some("endpoint")),
                 "{bad}"
             );
         }
-        assert_eq!(admitted("http://127.0.0.1:9000"), Ok(()));
+        assert_eq!(ensure_endpoint_allowed("http://127.0.0.1:9000"), Ok(()));
     }
 
     #[test]
     fn amazons_buckets_are_asked_for_where_they_are() {
-        for (host, there) in [
+        for (host, expected) in [
             ("s3.amazonaws.com", "s3.eu-south-2.amazonaws.com"),
             ("s3.us-east-1.amazonaws.com", "s3.eu-south-2.amazonaws.com"),
             ("s3-eu-west-1.amazonaws.com", "s3.eu-south-2.amazonaws.com"),
@@ -247,32 +258,35 @@ mod tests {
             ("vpce-1.s3.eu-west-1.vpce.amazonaws.com", "vpce-1.s3.eu-west-1.vpce.amazonaws.com"),
             ("s3.example.com", "s3.example.com"),
         ] {
-            assert_eq!(in_region(host, "eu-south-2"), there);
+            assert_eq!(regional_host(host, "eu-south-2"), expected);
         }
-        let place = place("https://s3.amazonaws.com", "shop");
-        let door = S3Addressing::new(&place, false, Some("eu-south-2")).unwrap();
+        let location = s3_location("https://s3.amazonaws.com", "shop");
+        let addressing = S3Addressing::new(&location, false, Some("eu-south-2")).unwrap();
         assert_eq!(
-            (door.host.as_str(), door.region.as_str()),
+            (addressing.host.as_str(), addressing.region.as_str()),
             ("shop.s3.eu-south-2.amazonaws.com", "eu-south-2")
         );
     }
 
     #[test]
     fn a_bucket_is_a_host_name_or_a_directory() {
-        let p = place("https://s3.example.com:9000", "shop");
-        let virt = S3Addressing::new(&p, false, Some("eu"))
+        let shop = s3_location("https://s3.example.com:9000", "shop");
+        let virtual_host = S3Addressing::new(&shop, false, Some("eu"))
             .unwrap()
             .target("a b/c", "list-type=2")
             .unwrap();
-        assert_eq!(virt.url.as_str(), "https://shop.s3.example.com:9000/a%20b/c?list-type=2");
-        let path = S3Addressing::new(&p, true, Some("eu")).unwrap();
+        assert_eq!(
+            virtual_host.url.as_str(),
+            "https://shop.s3.example.com:9000/a%20b/c?list-type=2"
+        );
+        let path = S3Addressing::new(&shop, true, Some("eu")).unwrap();
         assert_eq!(
             (path.target("k", "").unwrap().path, path.host.as_str()),
             ("/shop/k".into(), "s3.example.com:9000")
         );
-        assert!(can_be_a_host(&p).unwrap());
-        assert!(!can_be_a_host(&place("http://127.0.0.1:9000", "shop")).unwrap());
-        assert!(!can_be_a_host(&place("http://localhost", "shop")).unwrap());
-        assert!(!can_be_a_host(&place("https://s3.example.com", "my.shop")).unwrap());
+        assert!(supports_virtual_host(&shop).unwrap());
+        assert!(!supports_virtual_host(&s3_location("http://127.0.0.1:9000", "shop")).unwrap());
+        assert!(!supports_virtual_host(&s3_location("http://localhost", "shop")).unwrap());
+        assert!(!supports_virtual_host(&s3_location("https://s3.example.com", "my.shop")).unwrap());
     }
 }

@@ -10,7 +10,7 @@ pub struct BucketAsOf {
     time: Timestamp,
     /// The past does not change, and a list of versions may be a thousand times as long as its
     /// result.
-    known: Mutex<VersionCache>,
+    cache: Mutex<VersionCache>,
 }
 
 #[derive(Default)]
@@ -24,17 +24,17 @@ impl BucketAsOf {
     pub fn new(time: Time) -> Result<Self> {
         Ok(BucketAsOf {
             time: Timestamp::from_microsecond(time.micros()).map_err(Error::internal)?,
-            known: Mutex::default(),
+            cache: Mutex::default(),
         })
     }
 
-    pub fn known(&self) -> MutexGuard<'_, VersionCache> {
-        self.known.lock()
+    pub fn cache(&self) -> MutexGuard<'_, VersionCache> {
+        self.cache.lock()
     }
 
-    pub fn choose(&self, history: &ObjectHistory) -> Option<ListedObject> {
+    pub fn select_version(&self, history: &ObjectHistory) -> Option<ListedObject> {
         let version = history.as_of(self.time, Timestamp::MIN)?;
-        self.known().versions.insert(history.key.clone(), version.id.clone());
+        self.cache().versions.insert(history.key.clone(), version.id.clone());
         Some(ListedObject {
             key: history.key.clone(),
             size: version.size(),
@@ -42,7 +42,7 @@ impl BucketAsOf {
         })
     }
 
-    pub fn read_only(&self, storage: &str) -> String {
+    pub fn read_only_message(&self, storage: &str) -> String {
         let time = Time::from(self.time);
         format!(
             "storage {storage} is read-only: it shows the bucket as of {time}; to write to it again: mainstay storage undelete {storage}"

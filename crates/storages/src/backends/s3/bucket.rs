@@ -11,29 +11,30 @@ use std::{
 };
 
 /// Bytes in one request.
-const RANGE: u64 = 8 << 20;
+const RANGE_BYTES: u64 = 8 << 20;
 
 /// To be called on the runtime that will carry the requests.
 pub fn open_bucket(
-    place: &S3Location,
+    location: &S3Location,
     secret: &Secret,
     timeout: Duration,
 ) -> Result<Arc<dyn BucketReader>> {
-    let usual = Limits::default();
+    let defaults = Limits::default();
     // A shorter timeout than usual means that a user is waiting.
     let limits = Limits {
         timeout,
-        busy: if timeout < usual.timeout { timeout } else { usual.busy },
-        ..usual
+        busy: if timeout < defaults.timeout { timeout } else { defaults.busy },
+        ..defaults
     };
-    let client = Client::new(&place.bucket, place, Some(secret), limits, Arc::default())?;
+    let client = Client::new(&location.bucket, location, Some(secret), limits, Arc::default())?;
     Ok(Arc::new(S3::new(Arc::new(client), "")))
 }
 
 impl BucketReader for S3 {
     fn list(&self) -> Result<BTreeMap<String, u64>> {
-        let all = self.client.wait(self.below(&self.prefix)).map_err(|e| self.reworded(e))?;
-        Ok(all
+        let objects =
+            self.client.wait(self.list_objects(&self.prefix)).map_err(|e| self.bucket_error(e))?;
+        Ok(objects
             .into_iter()
             .filter_map(|object| Some((object.key.strip_prefix(&self.prefix)?.into(), object.size)))
             .collect())
@@ -42,61 +43,61 @@ impl BucketReader for S3 {
     fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send> {
         let key = format!("{}{key}", self.prefix);
         Box::new(BufReader::with_capacity(
-            size.min(RANGE) as usize,
-            Ranges { s3: self, key, at: 0, size },
+            size.min(RANGE_BYTES) as usize,
+            ObjectReader { s3: self, key, offset: 0, size },
         ))
     }
 }
 
 impl S3 {
     /// The client's own advice is about storages and the backups in them.
-    fn reworded(&self, e: Error) -> Error {
-        let place = self.shown(&self.prefix);
+    fn bucket_error(&self, e: Error) -> Error {
+        let url = self.url(&self.prefix);
         match (&e.code, &e.kind) {
             (ErrorCode::DestinationAuth, _) if self.client.logins.current().token.is_some() => {
                 Error::failed(
                     ErrorCode::BucketRefused,
-                    format!("{place}: the server rejected the temporary credentials; renew them"),
+                    format!("{url}: the server rejected the temporary credentials; renew them"),
                 )
             }
             (ErrorCode::DestinationAuth, _) => Error::failed(
                 ErrorCode::BucketRefused,
-                format!("{place}: the server rejected the access key or its secret"),
+                format!("{url}: the server rejected the access key or its secret"),
             ),
             (ErrorCode::StorageElsewhere, _) => Error::failed(
                 ErrorCode::BucketRefused,
-                format!("{place}: the bucket is in another region; name that one"),
+                format!("{url}: the bucket is in another region; name that one"),
             ),
             (ErrorCode::Forbidden, _) => Error::failed(
                 ErrorCode::BucketRefused,
-                format!("{place}: the access key needs the permission to list and read ({e})"),
+                format!("{url}: the access key needs the permission to list and read ({e})"),
             ),
             (_, ErrorKind::Integrity) => Error::unavailable(
                 ErrorCode::StoresChanged,
-                format!("{place}: an object is missing or was changed"),
+                format!("{url}: an object is missing or was changed"),
             ),
             _ => e,
         }
     }
 }
 
-struct Ranges {
+struct ObjectReader {
     s3: Arc<S3>,
     key: String,
-    at: u64,
+    offset: u64,
     size: u64,
 }
 
-impl Read for Ranges {
+impl Read for ObjectReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let s3 = &self.s3;
-        let length = (self.size - self.at).min(buffer.len() as u64) as usize;
+        let length = (self.size - self.offset).min(buffer.len() as u64) as usize;
         let bytes = s3
             .client
-            .wait(s3.range(&self.key, self.at, length))
-            .map_err(|e| io::Error::other(s3.reworded(e)))?;
+            .wait(s3.read_range(&self.key, self.offset, length))
+            .map_err(|e| io::Error::other(s3.bucket_error(e)))?;
         buffer[..length].copy_from_slice(&bytes);
-        self.at += length as u64;
+        self.offset += length as u64;
         Ok(length)
     }
 }

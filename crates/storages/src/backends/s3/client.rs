@@ -8,19 +8,19 @@
 
 use super::{
     addressing::{
-        S3Addressing, Target, admit_behind_proxy, can_be_a_host, endpoint, is_location, proxy_of,
-        region_of,
+        S3Addressing, Target, bucket_region, ensure_allowed_behind_proxy, is_location,
+        parse_endpoint, proxy_for, supports_virtual_host,
     },
     as_of::BucketAsOf,
-    listing::page,
+    listing::parse_page,
     login::{Login, Logins},
     multipart_journal::MultipartJournal,
-    request::{BucketRequest, LARGE, Reply, later},
+    request::{BucketRequest, LARGE_BYTES, Reply, retry_reason},
 };
 use crate::{
     backends::last_progress::LastProgress,
     pool,
-    rate_limiter::{PIECE, RateLimiter, TrafficClass},
+    rate_limiter::{PIECE_BYTES, RateLimiter, TrafficClass},
 };
 use bytes::BytesMut;
 use futures::{StreamExt, stream};
@@ -70,89 +70,89 @@ impl Default for Limits {
 pub struct Client {
     /// The storage's name, for people.
     pub name: String,
-    pub place: S3Location,
+    pub location: S3Location,
     pub limits: Limits,
     /// All that is sent and received passes it.
-    pub pace: Arc<RateLimiter>,
+    pub limiter: Arc<RateLimiter>,
     /// Where uploads in parts are noted before they begin.
-    pub begun: Option<MultipartJournal>,
+    pub journal: Option<MultipartJournal>,
     pub logins: Logins,
     pub is_proxied: bool,
-    pub past: Option<BucketAsOf>,
+    pub past_view: Option<BucketAsOf>,
     http: reqwest::Client,
     handle: Handle,
     /// Large transfers may be throttled for hours. Small requests, such as those of the WAL
     /// archive, must not wait for them.
-    large: Semaphore,
-    small: Semaphore,
+    large_permits: Semaphore,
+    small_permits: Semaphore,
     /// Whether the server takes `DeleteObjects`, as far as is known.
     pub deletes_batches: AtomicBool,
-    door: OnceCell<S3Addressing>,
+    addressing: OnceCell<S3Addressing>,
     /// Whether the server knows `If-None-Match` on writes, as far as is known.
-    conditional: AtomicBool,
+    supports_if_none_match: AtomicBool,
     /// Since when nothing succeeds, once the storage was given up.
-    given_up: Mutex<Option<Instant>>,
+    given_up_at: Mutex<Option<Instant>>,
 }
 
 /// An attempt that came to nothing.
 struct FailedAttempt {
     quiet_since: Instant,
-    why: String,
-    pause: Option<Duration>,
+    reason: String,
+    retry_after: Option<Duration>,
     /// The server answered "later".
     is_busy: bool,
     /// Asking again would not help.
-    last_word: Option<Error>,
+    fatal_error: Option<Error>,
 }
 
 impl Client {
     /// To be called on the runtime that will carry the requests.
     pub fn new(
         name: &str,
-        place: &S3Location,
+        location: &S3Location,
         secret: Option<&Secret>,
         limits: Limits,
-        pace: Arc<RateLimiter>,
+        limiter: Arc<RateLimiter>,
     ) -> Result<Self> {
         let secret = secret.ok_or_else(|| {
             Error::invalid("secret_key", format!("storage {name} has no secret access key; remove it and add it again with its secret key"))
         })?;
         Ok(Client {
             name: name.to_owned(),
-            http: super::addressing::http(place, limits.timeout / 6)?,
-            is_proxied: proxy_of(&endpoint(&place.endpoint)?).is_some(),
-            past: place.as_of.map(BucketAsOf::new).transpose()?,
-            place: place.clone(),
+            http: super::addressing::http_client(location, limits.timeout / 6)?,
+            is_proxied: proxy_for(&parse_endpoint(&location.endpoint)?).is_some(),
+            past_view: location.as_of.map(BucketAsOf::new).transpose()?,
+            location: location.clone(),
             limits,
-            pace,
-            begun: None,
-            logins: Logins::new(Login::new(place, secret)),
+            limiter,
+            journal: None,
+            logins: Logins::new(Login::new(location, secret)),
             handle: Handle::current(),
-            large: Semaphore::new(limits.requests),
-            small: Semaphore::new(limits.requests),
+            large_permits: Semaphore::new(limits.requests),
+            small_permits: Semaphore::new(limits.requests),
             deletes_batches: AtomicBool::new(true),
-            door: OnceCell::new(),
-            conditional: AtomicBool::new(true),
-            given_up: Mutex::default(),
+            addressing: OnceCell::new(),
+            supports_if_none_match: AtomicBool::new(true),
+            given_up_at: Mutex::default(),
         })
     }
 
-    pub fn noting(self, begun: Option<MultipartJournal>) -> Self {
-        Client { begun, ..self }
+    pub fn with_journal(self, journal: Option<MultipartJournal>) -> Self {
+        Client { journal, ..self }
     }
 
     /// Takes the place of the storage's `earlier` client, which may still be at work.
-    pub fn following(mut self, earlier: Option<&Client>) -> Self {
+    pub fn replacing(mut self, earlier: Option<&Client>) -> Self {
         if let Some(earlier) = earlier {
-            self.logins.follow(&earlier.logins);
+            self.logins.link_earlier(&earlier.logins);
         }
         self
     }
 
     /// What is under way goes on with the credentials of `spec`.
-    pub fn renew(&self, spec: &StorageSpec) {
-        if let (StorageLocation::S3(place), Some(secret)) = (&spec.place, &spec.secret) {
-            self.logins.replace(&Login::new(place, secret));
+    pub fn update_credentials(&self, spec: &StorageSpec) {
+        if let (StorageLocation::S3(location), Some(secret)) = (&spec.place, &spec.secret) {
+            self.logins.replace(&Login::new(location, secret));
         }
     }
 
@@ -163,83 +163,93 @@ impl Client {
     }
 
     pub fn is_conditional(&self) -> bool {
-        self.conditional.load(Ordering::Relaxed)
+        self.supports_if_none_match.load(Ordering::Relaxed)
     }
 
     pub fn forget_conditional(&self) {
-        self.conditional.store(false, Ordering::Relaxed);
+        self.supports_if_none_match.store(false, Ordering::Relaxed);
     }
 
-    pub async fn door(&self) -> Result<&S3Addressing> {
-        self.door.get_or_try_init(|| find_door(self)).await
+    pub async fn addressing(&self) -> Result<&S3Addressing> {
+        self.addressing.get_or_try_init(|| detect_addressing(self)).await
     }
 
     /// The answer, whatever it says, as long as it is one.
-    pub async fn send(&self, ask: &BucketRequest) -> Result<Reply> {
-        match &self.past {
-            Some(past) => past.send(self, ask).await,
-            None => self.send_as_is(ask).await,
+    pub async fn send(&self, request: &BucketRequest) -> Result<Reply> {
+        match &self.past_view {
+            Some(past_view) => past_view.send(self, request).await,
+            None => self.send_current(request).await,
         }
     }
 
     /// To the bucket as it is now.
-    pub async fn send_as_is(&self, ask: &BucketRequest) -> Result<Reply> {
-        let door = self.door().await?;
-        let reply = self.send_to(door, ask, self.current_timeout()).await?;
-        let is_plain_read = matches!(ask.method, Method::GET | Method::HEAD)
-            && !ask.key.is_empty()
-            && ask.query.is_empty();
+    pub async fn send_current(&self, request: &BucketRequest) -> Result<Reply> {
+        let addressing = self.addressing().await?;
+        let reply = self.send_to(addressing, request, self.current_timeout()).await?;
+        let is_plain_read = matches!(request.method, Method::GET | Method::HEAD)
+            && !request.key.is_empty()
+            && request.query.is_empty();
         match is_plain_read
             && matches!(
                 (reply.status, reply.code().as_str()),
                 (403, "" | "AccessDenied") | (400, "")
             ) {
-            true => self.explained(door, &ask.key, reply).await,
+            true => self.explain_denial(addressing, &request.key, reply).await,
             false => Ok(reply),
         }
     }
 
     /// Some servers answer 403 for a missing object, and no refusal of a `HEAD` has a reason. A
     /// list of that key tells both.
-    async fn explained(&self, door: &S3Addressing, key: &str, refused: Reply) -> Result<Reply> {
-        let ask = BucketRequest::new(Method::GET, "")
+    async fn explain_denial(
+        &self,
+        addressing: &S3Addressing,
+        key: &str,
+        denied: Reply,
+    ) -> Result<Reply> {
+        let request = BucketRequest::new(Method::GET, "")
             .query("list-type", "2")
             .query("max-keys", "1")
             .query("prefix", key);
-        let list = self.send_to(door, &ask, self.current_timeout()).await?;
-        let mut found = Vec::new();
-        match page(&list.body, &mut found) {
-            Ok(next) if found.first().map_or(next.is_none(), |first| first.key != key) => {
+        let listing = self.send_to(addressing, &request, self.current_timeout()).await?;
+        let mut objects = Vec::new();
+        match parse_page(&listing.body, &mut objects) {
+            Ok(next) if objects.first().map_or(next.is_none(), |first| first.key != key) => {
                 Ok(Reply::missing())
             }
-            Err(_) if matches!(list.status, 400 | 403) && refused.body.is_empty() => Ok(list),
-            _ => Ok(refused),
+            Err(_) if matches!(listing.status, 400 | 403) && denied.body.is_empty() => Ok(listing),
+            _ => Ok(denied),
         }
     }
 
     /// Without trying again.
-    pub async fn once(&self, ask: &BucketRequest) -> Result<Reply> {
-        self.send_to(self.door().await?, ask, Duration::ZERO).await
+    pub async fn send_once(&self, request: &BucketRequest) -> Result<Reply> {
+        self.send_to(self.addressing().await?, request, Duration::ZERO).await
     }
 
     /// The same as `send`, where anything but success is an error.
-    pub async fn must(&self, doing: &str, ask: &BucketRequest) -> Result<Reply> {
-        let reply = self.send(ask).await?;
-        if reply.is_good() { Ok(reply) } else { Err(self.refusal(doing, &ask.key, &reply)) }
+    pub async fn send_ok(&self, action: &str, request: &BucketRequest) -> Result<Reply> {
+        let reply = self.send(request).await?;
+        if reply.is_success() {
+            Ok(reply)
+        } else {
+            Err(self.response_error(action, &request.key, &reply))
+        }
     }
 
     pub async fn send_to(
         &self,
-        door: &S3Addressing,
-        ask: &BucketRequest,
+        addressing: &S3Addressing,
+        request: &BucketRequest,
         timeout: Duration,
     ) -> Result<Reply> {
-        let payload = ask.payload();
-        let ask = &if ask.method == Method::PUT { ask.summed() } else { ask.clone() };
+        let payload = request.payload_hash();
+        let request =
+            &if request.method == Method::PUT { request.with_md5() } else { request.clone() };
         let mut quiet_since: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
         // Those who ask a small question give up after a minute, and so do shortened attempts.
-        let busy = if timeout < self.limits.timeout || pool::is_asking() {
+        let busy_timeout = if timeout < self.limits.timeout || pool::is_in_quick_lane() {
             timeout
         } else {
             self.limits.busy
@@ -247,87 +257,94 @@ impl Client {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let miss = match self.attempt(door, ask, &payload).await {
+            let failure = match self.attempt(addressing, request, &payload).await {
                 Ok(reply) => {
-                    self.note(true);
+                    self.record_outcome(true);
                     return Ok(Reply { attempts, ..reply });
                 }
-                Err(miss) => miss,
+                Err(failure) => failure,
             };
-            if let Some(e) = miss.last_word {
+            if let Some(e) = failure.fatal_error {
                 return Err(e.context(format!("storage {}", self.name)));
             }
-            let since = *failing_since.get_or_insert(miss.quiet_since);
-            quiet_since = (!miss.is_busy).then(|| quiet_since.unwrap_or(miss.quiet_since));
-            let pause = miss.pause.unwrap_or_else(|| self.pause(attempts));
-            if since.elapsed() + pause >= busy
-                || quiet_since.is_some_and(|quiet| quiet.elapsed() + pause >= timeout)
+            let since = *failing_since.get_or_insert(failure.quiet_since);
+            quiet_since = (!failure.is_busy).then(|| quiet_since.unwrap_or(failure.quiet_since));
+            let pause = failure.retry_after.unwrap_or_else(|| self.backoff(attempts));
+            if since.elapsed() + pause >= busy_timeout
+                || quiet_since.is_some_and(|since| since.elapsed() + pause >= timeout)
             {
                 // That a question got no answer in time must not cut short the transfers that may
                 // still wait.
-                if !miss.is_busy || busy >= self.limits.busy {
-                    self.note(false);
+                if !failure.is_busy || busy_timeout >= self.limits.busy {
+                    self.record_outcome(false);
                 }
-                return Err(self.gone(&door.host, since.elapsed(), &miss.why));
+                return Err(self.unreachable_error(
+                    &addressing.host,
+                    since.elapsed(),
+                    &failure.reason,
+                ));
             }
-            tracing::debug!("storage {}: {}; retrying", self.name, miss.why);
+            tracing::debug!("storage {}: {}; retrying", self.name, failure.reason);
             tokio::time::sleep(pause).await;
         }
     }
 
-    fn note(&self, good: bool) {
-        let mut given_up = self.given_up.lock();
-        *given_up = if good { None } else { Some(Instant::now()) };
+    fn record_outcome(&self, succeeded: bool) {
+        let mut given_up_at = self.given_up_at.lock();
+        *given_up_at = if succeeded { None } else { Some(Instant::now()) };
     }
 
     fn current_timeout(&self) -> Duration {
-        let given_up = *self.given_up.lock();
-        match given_up {
+        let given_up_at = *self.given_up_at.lock();
+        match given_up_at {
             Some(at) if at.elapsed() < self.limits.timeout => self.limits.timeout / 20,
             _ => self.limits.timeout,
         }
     }
 
     /// The backoff doubles from a 600th of the timeout to a tenth, and half of it is random.
-    fn pause(&self, attempts: u32) -> Duration {
-        let whole = (self.limits.timeout / 600) * 2u32.pow(attempts.min(6));
-        whole.mul_f64(0.5 + rand::random::<f64>() / 2.0)
+    fn backoff(&self, attempts: u32) -> Duration {
+        let backoff = (self.limits.timeout / 600) * 2u32.pow(attempts.min(6));
+        backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0)
     }
 
     async fn attempt(
         &self,
-        door: &S3Addressing,
-        ask: &BucketRequest,
+        addressing: &S3Addressing,
+        request: &BucketRequest,
         payload: &str,
     ) -> Result<Reply, FailedAttempt> {
-        let turn = if ask.is_large() { &self.large } else { &self.small }.acquire().await.ok();
-        let beat = LastProgress::new();
-        let missed = |why: String| FailedAttempt {
-            quiet_since: beat.last(),
-            why,
-            pause: None,
+        let permit = if request.is_large() { &self.large_permits } else { &self.small_permits }
+            .acquire()
+            .await
+            .ok();
+        let last_progress = LastProgress::new();
+        let failed = |reason: String| FailedAttempt {
+            quiet_since: last_progress.last(),
+            reason,
+            retry_after: None,
             is_busy: false,
-            last_word: None,
+            fatal_error: None,
         };
-        let answer = tokio::select! {
-            answer = self.exchange(door, ask, payload, &beat, turn) => {
-                answer.map_err(|(why, last_word)| FailedAttempt { last_word, ..missed(why) })?
+        let reply = tokio::select! {
+            reply = self.exchange(addressing, request, payload, &last_progress, permit) => {
+                reply.map_err(|(reason, fatal_error)| FailedAttempt { fatal_error, ..failed(reason) })?
             }
-            () = beat.stalled(self.limits.timeout / 3) => return Err(missed("no answer".into())),
+            () = last_progress.stalled(self.limits.timeout / 3) => return Err(failed("no answer".into())),
         };
-        match later(ask, &answer) {
-            None => Ok(answer),
-            Some(why) => {
+        match retry_reason(request, &reply) {
+            None => Ok(reply),
+            Some(reason) => {
                 // An answer is a sign of life for those who watch the storage, also without a body.
-                self.pace.count(1);
-                let asked = answer
+                self.limiter.count_transferred(1);
+                let retry_after = reply
                     .header("retry-after")
-                    .and_then(|v| v.parse().ok())
+                    .and_then(|value| value.parse().ok())
                     .map(Duration::from_secs);
                 Err(FailedAttempt {
-                    pause: asked.map(|d| d.min(self.limits.timeout / 6)),
+                    retry_after: retry_after.map(|duration| duration.min(self.limits.timeout / 6)),
                     is_busy: true,
-                    ..missed(why)
+                    ..failed(reason)
                 })
             }
         }
@@ -335,114 +352,130 @@ impl Client {
 
     async fn exchange(
         &self,
-        door: &S3Addressing,
-        ask: &BucketRequest,
+        addressing: &S3Addressing,
+        request: &BucketRequest,
         payload: &str,
-        beat: &LastProgress,
-        mut turn: Option<SemaphorePermit<'_>>,
+        last_progress: &LastProgress,
+        mut permit: Option<SemaphorePermit<'_>>,
     ) -> Result<Reply, (String, Option<Error>)> {
-        let Target { url, path } =
-            door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
+        let Target { url, path } = addressing
+            .target(&request.key, &request.query_text())
+            .map_err(|e| (e.message.clone(), Some(e)))?;
         // Without TLS, nothing else keeps a name from changing its meaning.
         if self.is_proxied && url.scheme() == "http" {
-            admit_behind_proxy(&url)
+            ensure_allowed_behind_proxy(&url)
                 .await
                 .map_err(|e| (e.message.clone(), Some(e).filter(|e| !e.is_transient())))?;
         }
         let Login { access_key, secret, token } = self.logins.current();
         let token = token.map(|token| ("x-amz-security-token", token.reveal().to_owned()));
-        let asked: Vec<_> = ask.headers.iter().cloned().chain(token).collect();
+        let headers: Vec<_> = request.headers.iter().cloned().chain(token).collect();
         let signer = Signer {
             access_key: &access_key,
             secret: &secret,
-            region: &door.region,
+            region: &addressing.region,
             service: "s3",
         };
-        let query = ask.query_text();
-        let what = CanonicalRequest {
-            method: ask.method.as_str(),
-            host: &door.host,
+        let query = request.query_text();
+        let canonical = CanonicalRequest {
+            method: request.method.as_str(),
+            host: &addressing.host,
             path: &path,
             query: &query,
-            headers: &asked,
+            headers: &headers,
             payload,
         };
-        let signed = signer.headers(&what, jiff::Timestamp::now());
-        let mut request = self.http.request(ask.method.clone(), url);
-        for (name, value) in asked.iter().chain(&signed) {
-            request = request.header(*name, value);
+        let signed = signer.headers(&canonical, jiff::Timestamp::now());
+        let mut http_request = self.http.request(request.method.clone(), url);
+        for (name, value) in headers.iter().chain(&signed) {
+            http_request = http_request.header(*name, value);
         }
-        if matches!(ask.method, Method::PUT | Method::POST) {
-            request =
-                request.header("content-length", ask.size()).body(moving(ask, beat, &self.pace));
+        if matches!(request.method, Method::PUT | Method::POST) {
+            http_request = http_request
+                .header("content-length", request.size())
+                .body(throttled_body(request, last_progress, &self.limiter));
         }
-        let mut response = request.send().await.map_err(plain)?;
-        self.pace.meter.add(ask.billed());
-        beat.touch();
+        let mut response = http_request.send().await.map_err(describe_error)?;
+        self.limiter.meter.add(request.billing_class());
+        last_progress.touch();
         let status = response.status().as_u16();
         let headers = response.headers().clone();
         let is_large = |received: usize| {
-            received > LARGE
-                || headers.get("content-length").and_then(length).is_some_and(|n| n > LARGE)
+            received > LARGE_BYTES
+                || headers
+                    .get("content-length")
+                    .and_then(parse_length)
+                    .is_some_and(|n| n > LARGE_BYTES)
         };
         let mut body = BytesMut::new();
-        while let Some(piece) = response.chunk().await.map_err(plain)? {
-            beat.touch();
-            if is_large(body.len()) && !ask.is_large() {
+        while let Some(piece) = response.chunk().await.map_err(describe_error)? {
+            last_progress.touch();
+            if is_large(body.len()) && !request.is_large() {
                 // To wait for a turn among the large ones would leave the connection idle until the
                 // server closes it.
-                drop(turn.take());
+                drop(permit.take());
             }
-            self.pace.pass_in(lane(is_large(body.len())), piece.len(), || beat.touch()).await;
-            beat.touch();
-            if body.len() + piece.len() > ask.most.max(64 << 10) {
-                return Err((format!("the answer has more than {} bytes", ask.most), None));
+            self.limiter
+                .acquire_as(traffic_class(is_large(body.len())), piece.len(), || {
+                    last_progress.touch()
+                })
+                .await;
+            last_progress.touch();
+            if body.len() + piece.len() > request.max_response_bytes.max(64 << 10) {
+                return Err((
+                    format!("the answer has more than {} bytes", request.max_response_bytes),
+                    None,
+                ));
             }
-            self.pace.meter.received(piece.len());
+            self.limiter.meter.count_received(piece.len());
             body.extend_from_slice(&piece);
         }
         Ok(Reply { status, headers, body: body.freeze(), attempts: 0 })
     }
 
-    fn gone(&self, host: &str, quiet: Duration, why: &str) -> Error {
+    fn unreachable_error(&self, host: &str, elapsed: Duration, reason: &str) -> Error {
         let through = if self.is_proxied { " through the proxy" } else { "" };
         let message = format!(
             "storage {} did not answer correctly for {} s ({host}{through}: {}); check that it is running and reachable from this host",
             self.name,
-            quiet.as_secs(),
-            why
+            elapsed.as_secs(),
+            reason
         );
         Error::unavailable(ErrorCode::StorageUnreachable, message)
     }
 }
 
-fn length(header: &HeaderValue) -> Option<usize> {
+fn parse_length(header: &HeaderValue) -> Option<usize> {
     header.to_str().ok()?.parse().ok()
 }
 
-fn lane(is_large: bool) -> TrafficClass {
+fn traffic_class(is_large: bool) -> TrafficClass {
     if is_large { TrafficClass::Bulk } else { TrafficClass::Express }
 }
 
 /// The body in small pieces, at the storage's pace, each of them a sign of life when it is taken.
-fn moving(ask: &BucketRequest, beat: &LastProgress, pace: &Arc<RateLimiter>) -> reqwest::Body {
-    let mut small = Vec::new();
-    for piece in &ask.body {
+fn throttled_body(
+    request: &BucketRequest,
+    last_progress: &LastProgress,
+    limiter: &Arc<RateLimiter>,
+) -> reqwest::Body {
+    let mut pieces = Vec::new();
+    for piece in &request.body {
         let mut rest = piece.clone();
         while !rest.is_empty() {
-            small.push(rest.split_to(rest.len().min(PIECE)));
+            pieces.push(rest.split_to(rest.len().min(PIECE_BYTES)));
         }
     }
-    let lane = lane(ask.is_large());
-    let beat = beat.clone();
-    let pace = pace.clone();
-    reqwest::Body::wrap_stream(stream::iter(small).then(move |piece| {
-        let beat = beat.clone();
-        let pace = pace.clone();
+    let class = traffic_class(request.is_large());
+    let last_progress = last_progress.clone();
+    let limiter = limiter.clone();
+    reqwest::Body::wrap_stream(stream::iter(pieces).then(move |piece| {
+        let last_progress = last_progress.clone();
+        let limiter = limiter.clone();
         async move {
-            pace.pass_in(lane, piece.len(), || beat.touch()).await;
-            beat.touch();
-            pace.meter.sent(piece.len());
+            limiter.acquire_as(class, piece.len(), || last_progress.touch()).await;
+            last_progress.touch();
+            limiter.meter.count_sent(piece.len());
             Ok::<_, Infallible>(piece)
         }
     }))
@@ -450,66 +483,70 @@ fn moving(ask: &BucketRequest, beat: &LastProgress, pace: &Arc<RateLimiter>) -> 
 
 /// The innermost cause: the outer ones only repeat the URL. And our own word, where it is a
 /// refusal.
-fn plain(e: reqwest::Error) -> (String, Option<Error>) {
+fn describe_error(e: reqwest::Error) -> (String, Option<Error>) {
     let mut cause: &(dyn std::error::Error + 'static) = &e;
-    let mut own = None;
+    let mut fatal_error = None;
     loop {
-        own = own.or_else(|| cause.downcast_ref::<Error>().filter(|e| !e.is_transient()).cloned());
+        fatal_error = fatal_error
+            .or_else(|| cause.downcast_ref::<Error>().filter(|e| !e.is_transient()).cloned());
         match cause.source() {
             Some(inner) => cause = inner,
-            None => return (sanitize(&cause.to_string()), own),
+            None => return (sanitize(&cause.to_string()), fatal_error),
         }
     }
 }
 
 /// Finds the addressing style and the region by asking for the bucket's location.
-async fn find_door(client: &Client) -> Result<S3Addressing> {
-    let place = &client.place;
+async fn detect_addressing(client: &Client) -> Result<S3Addressing> {
+    let location = &client.location;
     if client.is_proxied {
-        admit_behind_proxy(&endpoint(&place.endpoint)?).await?;
+        ensure_allowed_behind_proxy(&parse_endpoint(&location.endpoint)?).await?;
     }
-    let given = place.s3_region.as_deref();
-    let styles: &[bool] = match place.path_style {
+    let configured_region = location.s3_region.as_deref();
+    let styles: &[bool] = match location.path_style {
         PathStyle::On => &[true],
         PathStyle::Off => &[false],
-        PathStyle::Auto if can_be_a_host(place)? => &[false, true],
+        PathStyle::Auto if supports_virtual_host(location)? => &[false, true],
         PathStyle::Auto => &[true],
     };
-    if let (Some(_), [style]) = (given, styles) {
-        return S3Addressing::new(place, *style, given);
+    if let (Some(_), [is_path_style]) = (configured_region, styles) {
+        return S3Addressing::new(location, *is_path_style, configured_region);
     }
-    let mut last = Err(Error::internal("no style to try"));
-    for (n, style) in styles.iter().enumerate() {
+    let mut result = Err(Error::internal("no style to try"));
+    for (attempt, is_path_style) in styles.iter().enumerate() {
         // An address style that gets no answer is given up sooner.
-        let timeout =
-            if n + 1 < styles.len() { client.limits.timeout / 10 } else { client.limits.timeout };
-        let door = S3Addressing::new(place, *style, given)?;
-        last = ask_location(client, door, timeout).await;
-        if last.is_ok() {
-            return last;
+        let timeout = if attempt + 1 < styles.len() {
+            client.limits.timeout / 10
+        } else {
+            client.limits.timeout
+        };
+        let addressing = S3Addressing::new(location, *is_path_style, configured_region)?;
+        result = request_location(client, addressing, timeout).await;
+        if result.is_ok() {
+            return result;
         }
     }
-    last
+    result
 }
 
-async fn ask_location(
+async fn request_location(
     client: &Client,
-    door: S3Addressing,
+    addressing: S3Addressing,
     timeout: Duration,
 ) -> Result<S3Addressing> {
-    let question = BucketRequest::new(Method::GET, "").query("location", "");
-    let reply = client.send_to(&door, &question, timeout).await?;
-    if let Some(region) = region_of(&reply).filter(|_| client.place.s3_region.is_none()) {
-        return S3Addressing::new(&client.place, door.is_path_style(), Some(&region));
+    let request = BucketRequest::new(Method::GET, "").query("location", "");
+    let reply = client.send_to(&addressing, &request, timeout).await?;
+    if let Some(region) = bucket_region(&reply).filter(|_| client.location.s3_region.is_none()) {
+        return S3Addressing::new(&client.location, addressing.is_path_style(), Some(&region));
     }
     // A bucket that is not there, or a page of something that is no S3 server at all. A refusal may
     // be either's; where there is a choice the path is the safer one.
-    let refused = reply.status == 403 && client.place.path_style == PathStyle::Off;
-    let knows = refused || reply.is_good() && is_location(&reply);
-    let virtual_miss = !door.is_path_style() && !knows;
-    if virtual_miss || reply.status == 404 {
-        return Err(client.refusal("finding", "", &reply));
+    let is_denied = reply.status == 403 && client.location.path_style == PathStyle::Off;
+    let is_understood = is_denied || reply.is_success() && is_location(&reply);
+    let is_wrong_style = !addressing.is_path_style() && !is_understood;
+    if is_wrong_style || reply.status == 404 {
+        return Err(client.response_error("finding", "", &reply));
     }
     // 403 and 501 to this question still mean that the style is understood.
-    Ok(door)
+    Ok(addressing)
 }

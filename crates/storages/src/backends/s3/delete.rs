@@ -11,28 +11,28 @@ use reqwest::Method;
 use std::sync::atomic::Ordering;
 
 /// The most keys that S3 takes in one request.
-const BATCH: usize = 1000;
+const MAX_BATCH_KEYS: usize = 1000;
 /// Single deletions under way at a time.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 
 impl S3 {
     pub(super) async fn delete(&self, key: &str) -> Result<()> {
         let reply = self.client.send(&BucketRequest::new(Method::DELETE, key)).await?;
         match reply.status {
             404 if reply.code() != "NoSuchBucket" => Ok(()),
-            _ if reply.is_good() => Ok(()),
-            403 => self.locked_or_refused(key, &reply).await,
-            _ => Err(self.client.refusal("removing", key, &reply)),
+            _ if reply.is_success() => Ok(()),
+            403 => self.deletion_error(key, &reply).await,
+            _ => Err(self.client.response_error("removing", key, &reply)),
         }
     }
 
     /// What a batch did not delete is deleted singly, so that it fails with the error of a single
     /// deletion.
     pub(super) async fn delete_all(&self, keys: &[String]) -> Result<()> {
-        for batch in keys.chunks(BATCH) {
-            let left = self.delete_batch(batch).await?;
-            stream::iter(left.iter().map(Ok))
-                .try_for_each_concurrent(AT_ONCE, |key| self.delete(key))
+        for batch in keys.chunks(MAX_BATCH_KEYS) {
+            let remaining = self.delete_batch(batch).await?;
+            stream::iter(remaining.iter().map(Ok))
+                .try_for_each_concurrent(CONCURRENCY, |key| self.delete(key))
                 .await?;
         }
         Ok(())
@@ -56,10 +56,10 @@ impl S3 {
                 &BucketRequest::new(Method::POST, "")
                     .query("delete", "")
                     .body(&[body.into()])
-                    .summed(),
+                    .with_md5(),
             )
             .await?;
-        if !reply.is_good() {
+        if !reply.is_success() {
             self.client.deletes_batches.store(false, Ordering::Relaxed);
             return Ok(keys.to_vec());
         }

@@ -12,7 +12,8 @@
 //! Names are hashes, so the first pages of a long list are a fair sample of it.
 
 use super::{
-    client::Client, listing::page, prefix::S3, request::BucketRequest, versions::ObjectHistory, xml,
+    client::Client, listing::parse_page, prefix::S3, request::BucketRequest,
+    versions::ObjectHistory, xml,
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -30,26 +31,26 @@ use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 /// those of the config.
 pub const TOMBSTONE: &str = "config.removed";
 /// Pages of each directory, for the daily check and after a disaster.
-const BRIEF: usize = 1;
-const THOROUGH: usize = 20;
+const BRIEF_PAGES: usize = 1;
+const THOROUGH_PAGES: usize = 20;
 /// Objects that are asked about singly, for each question.
-const SAMPLE: usize = 5;
-const RECORDS: usize = 100;
-const AT_ONCE: usize = 8;
+const SAMPLE_SIZE: usize = 5;
+const MAX_SNAPSHOT_FILES: usize = 100;
+const CONCURRENCY: usize = 8;
 /// No object of a repository is larger.
-const LARGEST: u64 = 256 << 20;
+const MAX_OBJECT_BYTES: u64 = 256 << 20;
 /// Deletions that follow each other so closely are one act.
-const BURST: SignedDuration = SignedDuration::from_secs(2);
+const BURST_GAP: SignedDuration = SignedDuration::from_secs(2);
 
 /// What happened, and when it began.
 type Finding = (String, Timestamp);
 
 /// The config since the repository was last made.
-struct Config {
+struct ConfigHistory {
     history: ObjectHistory,
     is_removed: bool,
     /// When Mainstay removed an earlier repository in the same place.
-    replaces: Option<Timestamp>,
+    previous_removed_at: Option<Timestamp>,
 }
 
 /// A directory of the repository, or a sample of it.
@@ -76,7 +77,7 @@ impl Directory {
     }
 
     /// When the last objects began to go, if none is left.
-    fn emptied(&self) -> Option<Finding> {
+    fn find_emptying(&self) -> Option<Finding> {
         let written = self
             .objects
             .iter()
@@ -88,7 +89,7 @@ impl Directory {
         times.sort_by_key(|at| Reverse(*at));
         let began = times
             .into_iter()
-            .reduce(|began, at| if began.duration_since(at) <= BURST { at } else { began })?;
+            .reduce(|began, at| if began.duration_since(at) <= BURST_GAP { at } else { began })?;
         (!self.has_objects()).then(|| (format!("all {}s were deleted", self.noun), began))
     }
 
@@ -99,20 +100,20 @@ impl Directory {
 
 impl S3 {
     /// The repository in that spot of the place.
-    pub fn at(client: Arc<Client>, (project, cluster, edition): &RepositoryId) -> Self {
+    pub fn for_repository(client: Arc<Client>, (project, cluster, edition): &RepositoryId) -> Self {
         S3::new(client, &format!("{project}/{}", directory_name(cluster, *edition)))
     }
 
     /// The repositories that the place has or had.
-    pub fn repositories_ever(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
+    pub fn all_repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let S3 { client, prefix, .. } = S3::new(client, "");
         let mut found = Vec::new();
         for project in client
-            .wait(client.directories_ever(&prefix))?
+            .wait(client.all_directories(&prefix))?
             .iter()
             .filter_map(|name| ProjectId::parse(name))
         {
-            let names = client.wait(client.directories_ever(&format!("{prefix}{project}/")))?;
+            let names = client.wait(client.all_directories(&format!("{prefix}{project}/")))?;
             found.extend(
                 names
                     .iter()
@@ -133,24 +134,31 @@ impl S3 {
         if !client.wait(S3::new(client.clone(), "").has_versions())? {
             return Ok(None);
         }
-        let spots: Vec<(RepositoryId, Option<&ExpectedRepository>)> = match expected {
-            Some(all) => all
+        let repositories: Vec<(RepositoryId, Option<&ExpectedRepository>)> = match expected {
+            Some(repositories) => repositories
                 .iter()
-                .map(|one| ((one.project.clone(), one.cluster.clone(), edition), Some(one)))
+                .map(|repository| {
+                    (
+                        (repository.project.clone(), repository.cluster.clone(), edition),
+                        Some(repository),
+                    )
+                })
                 .collect(),
-            None => S3::repositories_ever(client.clone())?
+            None => S3::all_repositories(client.clone())?
                 .into_iter()
-                .map(|spot| (spot, None))
+                .map(|repository| (repository, None))
                 .collect(),
         };
-        let searches = stream::iter(spots).map(|(spot, expected)| async move {
-            let found = S3::at(client.clone(), &spot).deletions(expected).await?;
+        let searches = stream::iter(repositories).map(|(repository, expected)| async move {
+            let found = S3::for_repository(client.clone(), &repository)
+                .find_in_repository(expected)
+                .await?;
             Ok::<Vec<_>, Error>(
                 found
                     .into_iter()
-                    .map(|(what, at)| ForeignDeletion {
-                        cluster: spot.1.clone(),
-                        what,
+                    .map(|(description, at)| ForeignDeletion {
+                        cluster: repository.1.clone(),
+                        what: description,
                         at: at.into(),
                     })
                     .collect(),
@@ -163,44 +171,47 @@ impl S3 {
     async fn has_versions(&self) -> Result<bool> {
         let reply =
             self.client.send(&BucketRequest::new(Method::GET, "").query("versioning", "")).await?;
-        Ok(match reply.is_good() {
+        Ok(match reply.is_success() {
             true => !xml::parse(&reply.body, |root| xml::text(root, "Status"))?.is_empty(),
             false => reply.status == 403,
         })
     }
 
-    async fn config_history(&self) -> Result<Option<Config>> {
-        let mut all = Vec::new();
+    async fn config_history(&self) -> Result<Option<ConfigHistory>> {
+        let mut histories = Vec::new();
         self.client
-            .histories(&format!("{}config", self.prefix), THOROUGH, |history| all.push(history))
+            .histories(&format!("{}config", self.prefix), THOROUGH_PAGES, |history| {
+                histories.push(history)
+            })
             .await?;
-        let named = |name: &str| {
-            all.iter().find(|history| history.key.strip_prefix(&self.prefix) == Some(name))
+        let find_by_name = |name: &str| {
+            histories.iter().find(|history| history.key.strip_prefix(&self.prefix) == Some(name))
         };
-        let Some(mut history) = named("config").cloned() else { return Ok(None) };
-        let removed = named(TOMBSTONE).map(|tombstone| tombstone.versions[0].at);
-        let replaces = removed.filter(|removed| {
+        let Some(mut history) = find_by_name("config").cloned() else { return Ok(None) };
+        let removed = find_by_name(TOMBSTONE).map(|tombstone| tombstone.versions[0].at);
+        let previous_removed_at = removed.filter(|removed| {
             history
                 .versions
                 .iter()
                 .any(|version| version.content.is_some() && version.at > *removed)
         });
-        history.versions.retain(|version| Some(version.at) > replaces);
-        let is_removed = removed.is_some() && replaces.is_none() && history.current().is_none();
-        Ok(Some(Config { history, is_removed, replaces }))
+        history.versions.retain(|version| Some(version.at) > previous_removed_at);
+        let is_removed =
+            removed.is_some() && previous_removed_at.is_none() && history.current().is_none();
+        Ok(Some(ConfigHistory { history, is_removed, previous_removed_at }))
     }
 
     /// A new repository in the place of a deleted one would have another master key, so the old one
     /// could not come back.
-    pub(super) async fn refuse_deleted(&self) -> Result<()> {
+    pub(super) async fn ensure_not_deleted(&self) -> Result<()> {
         match self.config_history().await {
-            Ok(Some(Config { history, is_removed: false, .. }))
+            Ok(Some(ConfigHistory { history, is_removed: false, .. }))
                 if history.current().is_none() && history.changed_at().is_some() =>
             {
-                let at = self.shown(&self.prefix);
+                let url = self.url(&self.prefix);
                 let name = &self.client.name;
                 let message = format!(
-                    "somebody deleted the repository {at}, and the bucket still has its objects. `mainstay storage check {name}` shows \
+                    "somebody deleted the repository {url}, and the bucket still has its objects. `mainstay storage check {name}` shows \
                      how to get them back. To start new backups instead: mainstay storage rekey {name}"
                 );
                 Err(Error::unavailable(ErrorCode::StorageEmpty, message))
@@ -210,56 +221,74 @@ impl S3 {
         }
     }
 
-    async fn deletions(&self, expected: Option<&ExpectedRepository>) -> Result<Vec<Finding>> {
+    async fn find_in_repository(
+        &self,
+        expected: Option<&ExpectedRepository>,
+    ) -> Result<Vec<Finding>> {
         let Some(config) = self.config_history().await? else { return Ok(vec![]) };
         if config.is_removed && expected.is_none() {
             return Ok(vec![]);
         }
-        let pages = if expected.is_some() { BRIEF } else { THOROUGH };
+        let pages = if expected.is_some() { BRIEF_PAGES } else { THOROUGH_PAGES };
         let directory = async |name, noun| {
-            Ok::<_, Error>(self.directory(name, noun, pages).await?.written_after(config.replaces))
+            Ok::<_, Error>(
+                self.read_directory(name, noun, pages)
+                    .await?
+                    .written_after(config.previous_removed_at),
+            )
         };
-        let (keys, records, index, packs) = futures::try_join!(
+        let (keys, snapshot_files, index, packs) = futures::try_join!(
             directory("keys", "key file"),
             directory("snapshots", "snapshot record"),
             directory("index", "index file"),
             directory("data", "data file"),
         )?;
-        let mut found = Vec::from_iter(self.changed_config(&config.history).await?);
-        found.extend(keys.emptied());
+        let mut findings = Vec::from_iter(self.find_changed_config(&config.history).await?);
+        findings.extend(keys.find_emptying());
         match expected {
             Some(expected) => {
-                found.extend(self.deleted_records(expected).await?);
-                found.extend(expected.damaged.and_then(|complete| needed_packs(&packs, complete)));
+                findings.extend(self.find_deleted_snapshots(expected).await?);
+                findings.extend(
+                    expected
+                        .damaged
+                        .and_then(|completed_at| find_deleted_packs(&packs, completed_at)),
+                );
             }
             None => {
-                let is_pruned = |at| found.is_empty() && index.changed_after(at);
-                let emptied = records.emptied().filter(|(_, at)| !is_pruned(*at));
-                found.extend(emptied);
-                found.extend(self.locked_records(&records).await?);
+                let is_pruned = |at| findings.is_empty() && index.changed_after(at);
+                let emptied = snapshot_files.find_emptying().filter(|(_, at)| !is_pruned(*at));
+                findings.extend(emptied);
+                findings.extend(self.find_deleted_locked_snapshots(&snapshot_files).await?);
             }
         }
-        if records.has_objects() || !found.is_empty() {
-            found.extend([&index, &packs].into_iter().filter_map(Directory::emptied));
+        if snapshot_files.has_objects() || !findings.is_empty() {
+            findings.extend([&index, &packs].into_iter().filter_map(Directory::find_emptying));
         }
-        for directory in [&keys, &records, &index, &packs] {
-            found.extend(self.overwritten(directory).await?);
+        for directory in [&keys, &snapshot_files, &index, &packs] {
+            findings.extend(self.find_overwritten(directory).await?);
         }
-        Ok(found)
+        Ok(findings)
     }
 
-    async fn directory(&self, name: &str, noun: &'static str, pages: usize) -> Result<Directory> {
+    async fn read_directory(
+        &self,
+        name: &str,
+        noun: &'static str,
+        pages: usize,
+    ) -> Result<Directory> {
         let prefix = format!("{}{name}/", self.prefix);
         let mut objects = Vec::new();
         if !self.client.histories(&prefix, pages, |history| objects.push(history)).await? {
             // Among the markers of a busy WAL archive, the sample may have no current object at
             // all.
             let mut current = Vec::new();
-            let ask = BucketRequest::new(Method::GET, "")
+            let request = BucketRequest::new(Method::GET, "")
                 .query("prefix", prefix)
-                .query("max-keys", SAMPLE.to_string());
-            self.pages(ask, |body| Ok(page(body, &mut current)?.filter(|_| current.is_empty())))
-                .await?;
+                .query("max-keys", SAMPLE_SIZE.to_string());
+            self.for_each_page(request, |body| {
+                Ok(parse_page(body, &mut current)?.filter(|_| current.is_empty()))
+            })
+            .await?;
             current.retain(|listed| objects.iter().all(|history| history.key != listed.key));
             objects.extend(
                 self.histories_of(current.into_iter().map(|listed| listed.key).collect()).await?,
@@ -269,26 +298,35 @@ impl S3 {
     }
 
     async fn histories_of(&self, keys: Vec<String>) -> Result<Vec<ObjectHistory>> {
-        let asked = stream::iter(keys).map(|key| async move { self.client.history(&key).await });
-        Ok(asked.buffered(AT_ONCE).try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+        let requests = stream::iter(keys).map(|key| async move { self.client.history(&key).await });
+        Ok(requests
+            .buffered(CONCURRENCY)
+            .try_collect::<Vec<_>>()
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
     }
 
     pub(super) async fn read_version(&self, key: &str, version: &str) -> Result<Bytes> {
         let reply = self
             .client
             .send(
-                &BucketRequest { most: LARGEST as usize, ..BucketRequest::new(Method::GET, key) }
-                    .query("versionId", version),
+                &BucketRequest {
+                    max_response_bytes: MAX_OBJECT_BYTES as usize,
+                    ..BucketRequest::new(Method::GET, key)
+                }
+                .query("versionId", version),
             )
             .await?;
-        if reply.is_good() {
+        if reply.is_success() {
             Ok(reply.body)
         } else {
-            Err(self.client.version_refusal("reading a version of", key, &reply))
+            Err(self.client.version_error("reading a version of", key, &reply))
         }
     }
 
-    async fn changed_config(&self, config: &ObjectHistory) -> Result<Option<Finding>> {
+    async fn find_changed_config(&self, config: &ObjectHistory) -> Result<Option<Finding>> {
         let Some((at, original)) = config.changed_at().zip(config.original(Timestamp::MAX)) else {
             return Ok(None);
         };
@@ -303,15 +341,17 @@ impl S3 {
 
     /// The content decides: in a bucket that encrypts with its own keys, equal objects have
     /// different ETags.
-    async fn overwritten(&self, directory: &Directory) -> Result<Option<Finding>> {
+    async fn find_overwritten(&self, directory: &Directory) -> Result<Option<Finding>> {
         let mut changed: Vec<_> = directory
             .objects
             .iter()
-            .filter_map(|h| Some((h.changed_at()?, h.current()?, h.key.as_str())))
+            .filter_map(|history| {
+                Some((history.changed_at()?, history.current()?, history.key.as_str()))
+            })
             .collect();
         changed.sort_by_key(|(at, ..)| *at);
-        for (at, current, key) in changed.into_iter().take(SAMPLE) {
-            if current.size() > LARGEST
+        for (at, current, key) in changed.into_iter().take(SAMPLE_SIZE) {
+            if current.size() > MAX_OBJECT_BYTES
                 || !key.ends_with(&hex::encode(Sha256::digest(
                     self.read_version(key, &current.id).await?,
                 )))
@@ -322,40 +362,48 @@ impl S3 {
         Ok(None)
     }
 
-    async fn deleted_records(&self, expected: &ExpectedRepository) -> Result<Option<Finding>> {
+    async fn find_deleted_snapshots(
+        &self,
+        expected: &ExpectedRepository,
+    ) -> Result<Option<Finding>> {
         let prefix = format!("{}snapshots/", self.prefix);
-        let there: HashSet<String> =
-            self.below(&prefix).await?.into_iter().map(|listed| listed.key).collect();
+        let existing: HashSet<String> =
+            self.list_objects(&prefix).await?.into_iter().map(|listed| listed.key).collect();
         let missing: Vec<String> = expected
             .snapshots
             .iter()
             .map(|id| format!("{prefix}{id}"))
-            .filter(|key| !there.contains(key))
+            .filter(|key| !existing.contains(key))
             .collect();
-        let what = format!("{} of the catalogue went missing", pluralize(missing.len(), "backup"));
-        let histories = self.histories_of(missing.into_iter().take(RECORDS).collect()).await?;
-        Ok(histories.iter().filter_map(ObjectHistory::changed_at).min().map(|at| (what, at)))
+        let description =
+            format!("{} of the catalogue went missing", pluralize(missing.len(), "backup"));
+        let histories =
+            self.histories_of(missing.into_iter().take(MAX_SNAPSHOT_FILES).collect()).await?;
+        Ok(histories.iter().filter_map(ObjectHistory::changed_at).min().map(|at| (description, at)))
     }
 
     /// Mainstay deletes no record that it has locked. A bucket's default lock is on everything, and
     /// says nothing.
-    async fn locked_records(&self, records: &Directory) -> Result<Option<Finding>> {
-        let mut deleted: Vec<_> = records
+    async fn find_deleted_locked_snapshots(
+        &self,
+        snapshot_files: &Directory,
+    ) -> Result<Option<Finding>> {
+        let mut deleted: Vec<_> = snapshot_files
             .deleted()
-            .filter_map(|(h, at)| Some((h.key.as_str(), h.original(at)?, at)))
+            .filter_map(|(history, at)| Some((history.key.as_str(), history.original(at)?, at)))
             .collect();
         if deleted.is_empty() {
             return Ok(None);
         }
-        let Some(rule) = self.lock_rule().await? else { return Ok(None) };
+        let Some(rule) = self.read_lock_config().await? else { return Ok(None) };
         // Those that lasted less than a minute are mostly parts of the WAL archive.
         let minute = SignedDuration::from_mins(1);
         deleted
             .sort_by_key(|(_, version, at)| Reverse((at.duration_since(version.at) > minute, *at)));
-        let mut asks = Vec::new();
-        for (key, version, at) in deleted.into_iter().take(RECORDS) {
-            let by_default = version.at.checked_add(rule.default).unwrap_or(Timestamp::MAX);
-            asks.push(async move {
+        let mut checks = Vec::new();
+        for (key, version, at) in deleted.into_iter().take(MAX_SNAPSHOT_FILES) {
+            let default_lock_end = version.at.checked_add(rule.default).unwrap_or(Timestamp::MAX);
+            checks.push(async move {
                 let reply = self
                     .client
                     .send(&BucketRequest::new(Method::HEAD, key).query("versionId", &version.id))
@@ -365,13 +413,13 @@ impl S3 {
                     .and_then(|text| text.parse().ok());
                 Ok::<_, Error>(
                     until
-                        .filter(|until| until.duration_since(at.max(by_default)) > minute)
+                        .filter(|until| until.duration_since(at.max(default_lock_end)) > minute)
                         .map(|_| at),
                 )
             });
         }
         let times: Vec<Option<Timestamp>> =
-            stream::iter(asks).buffered(AT_ONCE).try_collect().await?;
+            stream::iter(checks).buffered(CONCURRENCY).try_collect().await?;
         Ok(times
             .into_iter()
             .flatten()
@@ -381,11 +429,11 @@ impl S3 {
 }
 
 /// Only the index tells these packs from pruned ones, so they count only beside a damaged backup.
-fn needed_packs(packs: &Directory, complete: Time) -> Option<Finding> {
-    let complete = Timestamp::from_microsecond(complete.micros()).ok()?;
+fn find_deleted_packs(packs: &Directory, completed_at: Time) -> Option<Finding> {
+    let completed_at = Timestamp::from_microsecond(completed_at.micros()).ok()?;
     let first = packs
         .deleted()
-        .filter(|(pack, at)| *at > complete && pack.original(complete).is_some())
+        .filter(|(pack, at)| *at > completed_at && pack.original(completed_at).is_some())
         .map(|(_, at)| at)
         .min()?;
     Some(("data files that a damaged backup may need were deleted".into(), first))
@@ -400,7 +448,7 @@ mod tests {
     fn a_directory_was_emptied_when_its_last_burst_of_deletions_began() {
         let emptied = |objects: &[&[(i64, &str)]]| {
             let objects = objects.iter().map(|events| history("k", events)).collect();
-            Directory { noun: "file", objects }.emptied().map(|(_, at)| at.as_second())
+            Directory { noun: "file", objects }.find_emptying().map(|(_, at)| at.as_second())
         };
         let expired = [(1, "a"), (50, "")];
         let first = [(2, "b"), (100, "")];

@@ -6,12 +6,12 @@
 
 use super::{
     lifecycle::Rules,
-    multipart::is_gone,
+    multipart::is_upload_gone,
     prefix::S3,
-    request::{BucketRequest, Reply, answer, http_date},
+    request::{BucketRequest, Reply, describe_reply, http_date},
     xml,
 };
-use crate::backends::check::{is_full, written_row, wrong_setting_row};
+use crate::backends::check::{is_full, write_row, wrong_setting_row};
 use bytes::Bytes;
 use jiff::Timestamp;
 use mainstay_drivers::storage::{S3Location, StorageReport};
@@ -21,29 +21,29 @@ use roxmltree::Node;
 use sha2::{Digest, Sha256};
 
 /// Signatures are refused at a quarter of an hour.
-const SKEW_SECONDS: i64 = 300;
+const MAX_SKEW_SECONDS: i64 = 300;
 /// The least size of a part that is not the last, by S3's rules.
-const PART: usize = 5 << 20;
+const MIN_PART_BYTES: usize = 5 << 20;
 
 pub async fn check(s3: &S3) -> StorageReport {
     let mut rows = Vec::new();
-    let reached = reach(s3, &mut rows).await;
-    if let Some(past) = &s3.client.past {
-        rows.push(Check::skipped("write", past.read_only(&s3.client.name)));
-    } else if reached {
+    let is_reached = check_access(s3, &mut rows).await;
+    if let Some(past_view) = &s3.client.past_view {
+        rows.push(Check::skipped("write", past_view.read_only_message(&s3.client.name)));
+    } else if is_reached {
         let probe = Probe {
             s3,
             key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()),
         };
-        let full = probe.run(&mut rows).await;
-        let versioning = versioning(s3).await;
+        let is_storage_full = probe.run(&mut rows).await;
+        let versioning = check_versioning(s3).await;
         let is_versioned = versioning.ok;
         rows.push(versioning);
-        rows.push(object_lock(s3).await);
-        let rules = rules(s3).await;
-        rows.push(lifecycle(s3, &rules));
-        rows.extend(is_versioned.then(|| old_versions(s3, &rules)));
-        rows.push(match full {
+        rows.push(check_object_lock(s3).await);
+        let rules = read_lifecycle_rules(s3).await;
+        rows.push(check_lifecycle(s3, &rules));
+        rows.extend(is_versioned.then(|| check_old_versions(s3, &rules)));
+        rows.push(match is_storage_full {
             true => Check::new(
                 "space",
                 false,
@@ -58,15 +58,15 @@ pub async fn check(s3: &S3) -> StorageReport {
     StorageReport { rows, free_bytes: None, total_bytes: None }
 }
 
-fn row(name: &str, outcome: Result<()>, good: &str) -> Check {
+fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match outcome {
-        Ok(()) => Check::new(name, true, good),
+        Ok(()) => Check::new(name, true, success_detail),
         Err(e) => Check::new(name, false, e.message),
     }
 }
 
 /// Sign-in, the bucket, and how far apart the clocks are.
-async fn reach(s3: &S3, rows: &mut Vec<Check>) -> bool {
+async fn check_access(s3: &S3, rows: &mut Vec<Check>) -> bool {
     let list = BucketRequest::new(Method::GET, "")
         .query("list-type", "2")
         .query("max-keys", "1")
@@ -74,22 +74,27 @@ async fn reach(s3: &S3, rows: &mut Vec<Check>) -> bool {
     let sent = s3.client.send(&list).await;
     let code = sent.as_ref().map(Reply::code).unwrap_or_default();
     let reply = sent.and_then(|reply| {
-        if reply.is_good() { Ok(reply) } else { Err(s3.client.refusal("listing", "", &reply)) }
+        if reply.is_success() {
+            Ok(reply)
+        } else {
+            Err(s3.client.response_error("listing", "", &reply))
+        }
     });
     let cause = reply.as_ref().err().and_then(|e| wrong_setting(s3, e, &code));
-    let door = s3.client.door().await.ok();
-    let style =
-        door.map_or("", |d| if d.is_path_style() { "path style" } else { "virtual-host style" });
-    let region = door.map_or("", |d| d.region.as_str());
-    let good = format!("login successful; requests use {style} and the region {region}");
-    let date = reply.as_ref().ok().and_then(|r| http_date(r.header("date")?));
-    let reached = reply.is_ok();
-    rows.push(row("reach", reply.map(drop), &good));
+    let addressing = s3.client.addressing().await.ok();
+    let style = addressing.map_or("", |addressing| {
+        if addressing.is_path_style() { "path style" } else { "virtual-host style" }
+    });
+    let region = addressing.map_or("", |addressing| addressing.region.as_str());
+    let success_detail = format!("login successful; requests use {style} and the region {region}");
+    let date = reply.as_ref().ok().and_then(|reply| http_date(reply.header("date")?));
+    let is_reached = reply.is_ok();
+    rows.push(outcome_row("reach", reply.map(drop), &success_detail));
     rows.extend(cause);
-    if reached {
-        rows.push(clock(date));
+    if is_reached {
+        rows.push(check_clock(date));
     }
-    reached
+    is_reached
 }
 
 /// `code` is the server's name for the error.
@@ -109,19 +114,21 @@ fn wrong_setting(s3: &S3, error: &Error, code: &str) -> Option<Check> {
     }
 }
 
-fn clock(date: Option<Timestamp>) -> Check {
+fn check_clock(date: Option<Timestamp>) -> Check {
     let Some(date) = date else {
         return Check::skipped("clock", "unknown: the server does not report its time");
     };
     let skew = Timestamp::now().duration_since(date).as_secs();
-    let apart = skew.unsigned_abs();
-    match skew.abs() <= SKEW_SECONDS {
-        true => {
-            Check::new("clock", true, format!("{apart} s difference to the clock of the server"))
-        }
+    let skew_seconds = skew.unsigned_abs();
+    match skew.abs() <= MAX_SKEW_SECONDS {
+        true => Check::new(
+            "clock",
+            true,
+            format!("{skew_seconds} s difference to the clock of the server"),
+        ),
         false => {
             let detail = format!(
-                "the clocks of this host and the server differ by {apart} s; from 900 s on, the server refuses all requests; set \
+                "the clocks of this host and the server differ by {skew_seconds} s; from 900 s on, the server refuses all requests; set \
                  both with NTP"
             );
             Check::new("clock", false, detail)
@@ -140,47 +147,52 @@ impl Probe<'_> {
     async fn run(&self, rows: &mut Vec<Check>) -> bool {
         let content: Bytes =
             (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
-        let wrote = self.s3.client.must("writing", &self.put(&content)).await.map(drop);
-        let written = wrote.is_ok();
-        let full = is_full(&wrote);
-        rows.push(written_row("write", wrote, "a test object was written"));
-        if !written {
-            return full;
+        let write_result =
+            self.s3.client.send_ok("writing", &self.put_request(&content)).await.map(drop);
+        let is_written = write_result.is_ok();
+        let is_storage_full = is_full(&write_result);
+        rows.push(write_row("write", write_result, "a test object was written"));
+        if !is_written {
+            return is_storage_full;
         }
-        rows.push(row(
+        rows.push(outcome_row(
             "read",
-            self.read(&content).await,
+            self.check_read(&content).await,
             "the test object was read back and is identical",
         ));
-        rows.push(row(
+        rows.push(outcome_row(
             "ranged_read",
-            self.ranges(&content).await,
+            self.check_ranged_read(&content).await,
             "a part of the test object was read back",
         ));
-        rows.push(row(
+        rows.push(outcome_row(
             "list_after_write",
-            self.listed(true).await,
+            self.check_listing(true).await,
             "the test object was in the list immediately",
         ));
-        rows.push(self.conditional(&content).await);
-        rows.push(self.checksums().await);
-        rows.push(row(
+        rows.push(self.check_conditional_put(&content).await);
+        rows.push(self.check_checksums().await);
+        rows.push(outcome_row(
             "multipart",
-            self.multipart().await,
+            self.check_multipart().await,
             "a multipart upload was started and aborted, and nothing is left of it",
         ));
-        rows.push(self.delete().await);
+        rows.push(self.check_delete().await);
         false
     }
 
-    fn put(&self, content: &Bytes) -> BucketRequest {
+    fn put_request(&self, content: &Bytes) -> BucketRequest {
         BucketRequest::new(Method::PUT, &self.key).body(std::slice::from_ref(content))
     }
 
-    async fn read(&self, content: &Bytes) -> Result<()> {
-        let there =
-            self.s3.client.must("reading", &BucketRequest::new(Method::GET, &self.key)).await?.body;
-        match there == content {
+    async fn check_read(&self, content: &Bytes) -> Result<()> {
+        let read_back = self
+            .s3
+            .client
+            .send_ok("reading", &BucketRequest::new(Method::GET, &self.key))
+            .await?
+            .body;
+        match read_back == content {
             true => Ok(()),
             false => Err(Error::integrity(
                 "the server returned different data than was written; do not use it for backups",
@@ -188,8 +200,8 @@ impl Probe<'_> {
         }
     }
 
-    async fn ranges(&self, content: &Bytes) -> Result<()> {
-        match self.s3.range(&self.key, 1000, 5000).await? == content[1000..6000] {
+    async fn check_ranged_read(&self, content: &Bytes) -> Result<()> {
+        match self.s3.read_range(&self.key, 1000, 5000).await? == content[1000..6000] {
             true => Ok(()),
             false => Err(Error::integrity(
                 "the server returned a different part than requested; do not use it for backups",
@@ -197,9 +209,10 @@ impl Probe<'_> {
         }
     }
 
-    async fn listed(&self, wanted: bool) -> Result<()> {
-        let there = self.s3.below(&self.key).await?.iter().any(|l| l.key == self.key);
-        match there == wanted {
+    async fn check_listing(&self, is_expected: bool) -> Result<()> {
+        let is_listed =
+            self.s3.list_objects(&self.key).await?.iter().any(|object| object.key == self.key);
+        match is_listed == is_expected {
             true => Ok(()),
             false => Err(Error::failed(
                 ErrorCode::StaleList,
@@ -208,38 +221,38 @@ impl Probe<'_> {
         }
     }
 
-    async fn conditional(&self, content: &Bytes) -> Check {
-        const INSTEAD: &str = "objects are named by their content, and Mainstay checks before it writes the config of a repository";
+    async fn check_conditional_put(&self, content: &Bytes) -> Check {
+        const FALLBACK: &str = "objects are named by their content, and Mainstay checks before it writes the config of a repository";
         let name = "conditional_put";
-        match self.s3.client.send(&self.put(content).header("if-none-match", "*")).await {
+        match self.s3.client.send(&self.put_request(content).header("if-none-match", "*")).await {
             Ok(reply) if reply.status == 412 => {
                 Check::new(name, true, "existing objects are not overwritten")
             }
-            Ok(reply) if reply.is_good() => {
-                Check::skipped(name, format!("the server ignores If-None-Match; {INSTEAD}"))
+            Ok(reply) if reply.is_success() => {
+                Check::skipped(name, format!("the server ignores If-None-Match; {FALLBACK}"))
             }
             Ok(reply) => Check::skipped(
                 name,
-                format!("the server does not support If-None-Match ({}); {INSTEAD}", reply.status),
+                format!("the server does not support If-None-Match ({}); {FALLBACK}", reply.status),
             ),
             Err(e) => Check::new(name, false, e.message),
         }
     }
 
     /// A wrong checksum must not be taken.
-    async fn checksums(&self) -> Check {
+    async fn check_checksums(&self) -> Check {
         let name = "checksums";
         let wrong = hex::encode(Sha256::digest(b"something else"));
-        let ask = BucketRequest {
+        let request = BucketRequest {
             key: format!("{}-sum", self.key),
             hash: Some(wrong),
-            ..self.put(&Bytes::from_static(b"something"))
+            ..self.put_request(&Bytes::from_static(b"something"))
         };
         // Whether it was taken is looked at; how it is refused differs, down to 500.
-        let _ = self.s3.client.once(&ask).await;
-        match self.s3.head(&ask.key).await {
+        let _ = self.s3.client.send_once(&request).await;
+        match self.s3.head(&request.key).await {
             Ok(Some(_)) => {
-                let _ = self.s3.delete(&ask.key).await;
+                let _ = self.s3.delete(&request.key).await;
                 Check::skipped(
                     name,
                     "the server accepts data that does not match its signature; Mainstay verifies everything it writes",
@@ -250,29 +263,33 @@ impl Probe<'_> {
         }
     }
 
-    async fn multipart(&self) -> Result<()> {
+    async fn check_multipart(&self) -> Result<()> {
         let key = format!("{}-parts", self.key);
-        let content = vec![Bytes::from(vec![7; PART]), Bytes::from_static(b"end")];
-        let note = self.s3.client.begun.as_ref().map(|begun| begun.note(&key)).transpose()?;
-        let made = self
+        let content = vec![Bytes::from(vec![7; MIN_PART_BYTES]), Bytes::from_static(b"end")];
+        let entry =
+            self.s3.client.journal.as_ref().map(|journal| journal.record(&key)).transpose()?;
+        let created = self
             .s3
             .client
-            .must("starting to write", &BucketRequest::new(Method::POST, &key).query("uploads", ""))
+            .send_ok(
+                "starting to write",
+                &BucketRequest::new(Method::POST, &key).query("uploads", ""),
+            )
             .await?;
-        let upload = xml::parse(&made.body, |root| xml::text(root, "UploadId"))?;
-        let part = self.s3.part(&key, &upload, 1, &content).await.map(drop);
-        match (note, self.s3.abort(&key, &upload).await) {
-            (Some(note), true) => note.done(),
-            (Some(note), false) => note.undone(),
+        let upload_id = xml::parse(&created.body, |root| xml::text(root, "UploadId"))?;
+        let part = self.s3.upload_part(&key, &upload_id, 1, &content).await.map(drop);
+        match (entry, self.s3.abort(&key, &upload_id).await) {
+            (Some(entry), true) => entry.remove(),
+            (Some(entry), false) => entry.mark_interrupted(),
             _ => {}
         }
-        let left = self
+        let parts = self
             .s3
             .client
-            .send(&BucketRequest::new(Method::GET, &key).query("uploadId", &upload))
+            .send(&BucketRequest::new(Method::GET, &key).query("uploadId", &upload_id))
             .await?;
         part?;
-        match is_gone(&left) {
+        match is_upload_gone(&parts) {
             true => Ok(()),
             false => {
                 let message = "an aborted upload still exists; give the access key the permissions s3:AbortMultipartUpload and \
@@ -283,7 +300,7 @@ impl Probe<'_> {
     }
 
     /// A storage that only grows is a choice some make; it is told apart from one that is broken.
-    async fn delete(&self) -> Check {
+    async fn check_delete(&self) -> Check {
         let name = "delete";
         match self.s3.delete(&self.key).await {
             Err(e) if e.kind == mainstay_model::ErrorKind::Forbidden => Check::skipped(
@@ -295,9 +312,9 @@ impl Probe<'_> {
                 ),
             ),
             Err(e) => Check::new(name, false, e.message),
-            Ok(()) => row(
+            Ok(()) => outcome_row(
                 name,
-                self.listed(false).await,
+                self.check_listing(false).await,
                 "the test object was deleted, and is no longer in the list",
             ),
         }
@@ -305,9 +322,9 @@ impl Probe<'_> {
 }
 
 /// Reads one of the bucket's settings: `None` if it is not set, or why it is unknown.
-async fn setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
+async fn read_setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
     match s3.client.send(&BucketRequest::new(Method::GET, "").query(name, "")).await {
-        Ok(reply) if reply.is_good() => Ok(Some(reply.body)),
+        Ok(reply) if reply.is_success() => Ok(Some(reply.body)),
         Ok(reply) if reply.status == 404 => Ok(None),
         Ok(reply) if reply.status == 501 || reply.code() == "NotImplemented" => {
             Err("the server does not support this request".into())
@@ -315,17 +332,17 @@ async fn setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
         Ok(reply) if reply.status == 403 => {
             Err("the access key has no permission to read it".into())
         }
-        Ok(reply) => Err(format!("the server answered {}", answer(&reply))),
+        Ok(reply) => Err(format!("the server answered {}", describe_reply(&reply))),
         Err(e) => Err(e.message),
     }
 }
 
-async fn versioning(s3: &S3) -> Check {
+async fn check_versioning(s3: &S3) -> Check {
     let name = "versioning";
-    match setting(s3, "versioning").await {
-        Err(why) => Check::skipped(
+    match read_setting(s3, "versioning").await {
+        Err(reason) => Check::skipped(
             name,
-            format!("unknown: {why}; without versioning, deleted backups cannot be recovered"),
+            format!("unknown: {reason}; without versioning, deleted backups cannot be recovered"),
         ),
         Ok(found) => match found
             .and_then(|body| xml::parse(&body, |root| xml::text(root, "Status")).ok())
@@ -342,7 +359,7 @@ async fn versioning(s3: &S3) -> Check {
     }
 }
 
-async fn object_lock(s3: &S3) -> Check {
+async fn check_object_lock(s3: &S3) -> Check {
     let name = "object_lock";
     let read = |root: Node| {
         let rule = |name| {
@@ -354,11 +371,11 @@ async fn object_lock(s3: &S3) -> Check {
         (
             rule("ObjectLockEnabled"),
             rule("Mode"),
-            rule("Days").or_else(|| rule("Years").map(|y| format!("{y} years ="))),
+            rule("Days").or_else(|| rule("Years").map(|years| format!("{years} years ="))),
         )
     };
-    match setting(s3, "object-lock").await {
-        Err(why) => Check::skipped(name, format!("unknown: {why}")),
+    match read_setting(s3, "object-lock").await {
+        Err(reason) => Check::skipped(name, format!("unknown: {reason}")),
         Ok(found) => match found.and_then(|body| xml::parse(&body, read).ok()) {
             Some((Some(enabled), mode, days)) if enabled == "Enabled" => {
                 let detail = match (mode, days) {
@@ -380,8 +397,8 @@ async fn object_lock(s3: &S3) -> Check {
 }
 
 /// The bucket's lifecycle rules, or why they are unknown.
-async fn rules(s3: &S3) -> Result<Rules, String> {
-    match setting(s3, "lifecycle").await? {
+async fn read_lifecycle_rules(s3: &S3) -> Result<Rules, String> {
+    match read_setting(s3, "lifecycle").await? {
         None => Ok(Rules::default()),
         Some(body) => {
             xml::parse(&body, |root| Rules::read(root, &s3.prefix)).map_err(|e| e.message)
@@ -390,25 +407,25 @@ async fn rules(s3: &S3) -> Result<Rules, String> {
 }
 
 /// Rules of the bucket that would take backups away behind everybody's back.
-fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
+fn check_lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let name = "lifecycle";
-    let below = below(&s3.client.place);
-    let unknown = |why: &str| {
+    let prefix = describe_prefix(&s3.client.location);
+    let unknown = |reason: &str| {
         Check::skipped(
             name,
             format!(
-                "unknown: {why}; make sure that no lifecycle rule of the bucket deletes objects in {below}"
+                "unknown: {reason}; make sure that no lifecycle rule of the bucket deletes objects in {prefix}"
             ),
         )
     };
     match rules {
-        Err(why) => unknown(why),
+        Err(reason) => unknown(reason),
         Ok(Rules { harmful, .. }) if !harmful.is_empty() => {
             let rules = harmful.join(", ");
-            let why = format!(
-                "lifecycle rules of the bucket would delete or archive backups: {rules}; exclude {below} from them, or choose another prefix"
+            let reason = format!(
+                "lifecycle rules of the bucket would delete or archive backups: {rules}; exclude {prefix} from them, or choose another prefix"
             );
-            Check::new(name, false, why)
+            Check::new(name, false, reason)
         }
         Ok(Rules { unknown: rules, .. }) if !rules.is_empty() => {
             unknown(&format!("unknown rules: {}", rules.join(", ")))
@@ -422,11 +439,11 @@ fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
 }
 
 /// A bucket with versioning frees no space by itself.
-fn old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
+fn check_old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let name = "old_versions";
     let rule = format!(
         "a lifecycle rule that deletes noncurrent versions in {}, for example after 30 days",
-        below(&s3.client.place)
+        describe_prefix(&s3.client.location)
     );
     match rules {
         Ok(rules) if rules.expires_versions => {
@@ -436,14 +453,14 @@ fn old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
             name,
             format!("expired backups stay in the bucket and on the bill for ever; add {rule}"),
         ),
-        Err(why) => {
-            Check::skipped(name, format!("unknown: {why}; make sure that the bucket has {rule}"))
+        Err(reason) => {
+            Check::skipped(name, format!("unknown: {reason}; make sure that the bucket has {rule}"))
         }
     }
 }
 
-fn below(place: &S3Location) -> String {
-    if place.prefix.is_empty() { "the bucket".into() } else { format!("{}/", place.prefix) }
+fn describe_prefix(location: &S3Location) -> String {
+    if location.prefix.is_empty() { "the bucket".into() } else { format!("{}/", location.prefix) }
 }
 
 #[cfg(test)]
@@ -452,9 +469,9 @@ mod tests {
 
     #[test]
     fn clocks_that_are_apart_are_said() {
-        assert!(clock(Some(Timestamp::now())).ok);
-        assert!(!clock(Some("2020-01-01T00:00:00Z".parse().unwrap())).ok);
-        let unknown = clock(None);
+        assert!(check_clock(Some(Timestamp::now())).ok);
+        assert!(!check_clock(Some("2020-01-01T00:00:00Z".parse().unwrap())).ok);
+        let unknown = check_clock(None);
         assert!(!unknown.ok);
         assert!(unknown.optional);
     }

@@ -24,9 +24,9 @@ impl Rules {
         if root.tag_name().name() != "LifecycleConfiguration" {
             rules.unknown.push("the server's answer is not a list of rules".into());
         }
-        for (n, node) in elements(root).enumerate() {
+        for (index, node) in elements(root).enumerate() {
             let verdict = match node.tag_name().name() {
-                "Rule" => verdict(node, prefix),
+                "Rule" => evaluate_rule(node, prefix),
                 // MinIO notes there when the rules were last changed.
                 "ExpiryUpdatedAt" => Ok(None),
                 other => Err(format!("\"{}\" is unknown", sanitize(other))),
@@ -34,11 +34,11 @@ impl Rules {
             rules.expires_versions |= expires_versions(node, prefix);
             let name = Some(text(node, "ID"))
                 .filter(|id| !id.is_empty())
-                .map_or(format!("rule {}", n + 1), |id| format!("\"{}\"", sanitize(&id)));
+                .map_or(format!("rule {}", index + 1), |id| format!("\"{}\"", sanitize(&id)));
             match verdict {
                 Ok(None) => {}
-                Ok(Some(does)) => rules.harmful.push(format!("{name} ({does})")),
-                Err(why) => rules.unknown.push(format!("{name} ({why})")),
+                Ok(Some(effect)) => rules.harmful.push(format!("{name} ({effect})")),
+                Err(reason) => rules.unknown.push(format!("{name} ({reason})")),
             }
         }
         rules
@@ -53,12 +53,12 @@ fn child<'a, 'i>(node: Node<'a, 'i>, name: &str) -> Option<Node<'a, 'i>> {
     elements(node).find(|n| n.tag_name().name() == name)
 }
 
-fn verdict(rule: Node, prefix: &str) -> Verdict {
+fn evaluate_rule(rule: Node, prefix: &str) -> Verdict {
     let status = text(rule, "Status");
     match (child(rule, "Action"), status.as_str()) {
         (_, "Disabled") => Ok(None),
-        (Some(action), _) => google(rule, action, prefix),
-        (None, "Enabled") => amazon(rule, prefix),
+        (Some(action), _) => evaluate_google_rule(rule, action, prefix),
+        (None, "Enabled") => evaluate_amazon_rule(rule, prefix),
         (None, "") => Err("it has no status and no action".into()),
         (None, other) => Err(format!("its status is \"{}\"", sanitize(other))),
     }
@@ -69,70 +69,73 @@ fn expires_versions(rule: Node, prefix: &str) -> bool {
     let filters =
         rule.descendants().filter(|n| matches!(n.tag_name().name(), "Prefix" | "MatchesPrefix"));
     let mut prefixes = filters.map(|n| n.text().unwrap_or_default().trim()).peekable();
-    let covers = prefixes.peek().is_none() || prefixes.any(|of| prefix.starts_with(of));
+    let covers =
+        prefixes.peek().is_none() || prefixes.any(|rule_prefix| prefix.starts_with(rule_prefix));
     // Most objects have one version only, so a rule that keeps some old versions frees nothing.
-    let spares =
+    let keeps_some =
         has(&["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "NewerNoncurrentVersions"]);
-    let is_noncurrent = child(rule, "Condition").is_some_and(|all| text(all, "IsLive") == "false")
+    let is_noncurrent = child(rule, "Condition")
+        .is_some_and(|condition| text(condition, "IsLive") == "false")
         || has(&["DaysSinceNoncurrentTime"]);
     let deletes = has(&["NoncurrentVersionExpiration"]) || has(&["Delete"]) && is_noncurrent;
-    text(rule, "Status") != "Disabled" && covers && !spares && deletes
+    text(rule, "Status") != "Disabled" && covers && !keeps_some && deletes
 }
 
 /// Whether a rule for names that begin with `of` is one for anything below `prefix`.
-fn reaches(of: &str, prefix: &str) -> bool {
-    prefix.starts_with(of) || of.starts_with(prefix)
+fn overlaps(rule_prefix: &str, prefix: &str) -> bool {
+    prefix.starts_with(rule_prefix) || rule_prefix.starts_with(prefix)
 }
 
 /// The first thing that harms, else the first that is not understood.
-fn worst(acts: impl Iterator<Item = Verdict>) -> Verdict {
+fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     let mut unknown = None;
-    for act in acts {
-        match act {
+    for verdict in verdicts {
+        match verdict {
             Ok(None) => {}
-            Ok(Some(does)) => return Ok(Some(does)),
-            Err(why) => unknown = unknown.or(Some(why)),
+            Ok(Some(effect)) => return Ok(Some(effect)),
+            Err(reason) => unknown = unknown.or(Some(reason)),
         }
     }
     unknown.map_or(Ok(None), Err)
 }
 
-fn amazon(rule: Node, prefix: &str) -> Verdict {
-    let inside = |name: &str| rule.descendants().find(|n| n.tag_name().name() == name);
-    let of = inside("Prefix").and_then(|n| n.text()).unwrap_or_default();
+fn evaluate_amazon_rule(rule: Node, prefix: &str) -> Verdict {
+    let find = |name: &str| rule.descendants().find(|n| n.tag_name().name() == name);
+    let rule_prefix = find("Prefix").and_then(|n| n.text()).unwrap_or_default();
     // A rule for one tag leaves alone what has none, and ours has none.
-    if inside("Tag").is_some() || !reaches(of, prefix) {
+    if find("Tag").is_some() || !overlaps(rule_prefix, prefix) {
         return Ok(None);
     }
-    let act = |node: Node| match node.tag_name().name() {
+    let evaluate_action = |node: Node| match node.tag_name().name() {
         "ID" | "Status" | "Filter" | "Prefix" => Ok(None),
         // These affect only deleted objects and unfinished uploads.
         "NoncurrentVersionExpiration"
         | "AbortIncompleteMultipartUpload"
         | "DelMarkerExpiration" => Ok(None),
-        "Expiration" => expiration(node),
-        "Transition" => transition(node, "objects"),
+        "Expiration" => evaluate_expiration(node),
+        "Transition" => evaluate_transition(node, "objects"),
         // Deleted backups are recovered from these.
-        "NoncurrentVersionTransition" => transition(node, "old versions"),
+        "NoncurrentVersionTransition" => evaluate_transition(node, "old versions"),
         other => Err(format!("\"{}\" is unknown", sanitize(other))),
     };
-    worst(elements(rule).map(act))
-        .map(|does| does.map(|does| format!("prefix \"{}\", {does}", sanitize(of))))
+    worst(elements(rule).map(evaluate_action)).map(|effect| {
+        effect.map(|effect| format!("prefix \"{}\", {effect}", sanitize(rule_prefix)))
+    })
 }
 
 /// An object in an archive cannot be read until it was restored, which takes hours.
-fn transition(node: Node, what: &str) -> Verdict {
+fn evaluate_transition(node: Node, subject: &str) -> Verdict {
     match text(node, "StorageClass").as_str() {
-        class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives {what} to {class}"))),
+        class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives {subject} to {class}"))),
         "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
-        "INTELLIGENT_TIERING" => {
-            Err(format!("it moves {what} to INTELLIGENT_TIERING, whose archive tiers must be off"))
-        }
-        other => Err(format!("it moves {what} to \"{}\"", sanitize(other))),
+        "INTELLIGENT_TIERING" => Err(format!(
+            "it moves {subject} to INTELLIGENT_TIERING, whose archive tiers must be off"
+        )),
+        other => Err(format!("it moves {subject} to \"{}\"", sanitize(other))),
     }
 }
 
-fn expiration(node: Node) -> Verdict {
+fn evaluate_expiration(node: Node) -> Verdict {
     match (text(node, "Days"), text(node, "Date"), text(node, "ExpiredObjectDeleteMarker")) {
         (days, _, _) if !days.is_empty() => {
             Ok(Some(format!("deletes after {} days", sanitize(&days))))
@@ -141,46 +144,48 @@ fn expiration(node: Node) -> Verdict {
             Ok(Some(format!("deletes from {} on", sanitize(&date))))
         }
         // The mark that something was removed goes, and nothing else.
-        (_, _, mark) if !mark.is_empty() => Ok(None),
+        (_, _, delete_marker) if !delete_marker.is_empty() => Ok(None),
         _ => Err("it has no time for the deletion".into()),
     }
 }
 
-fn google(rule: Node, action: Node, prefix: &str) -> Verdict {
+fn evaluate_google_rule(rule: Node, action: Node, prefix: &str) -> Verdict {
     let conditions: Vec<(&str, String)> = child(rule, "Condition")
         .into_iter()
         .flat_map(elements)
-        .flat_map(|c| {
-            c.descendants()
-                .filter(Node::is_text)
-                .map(move |t| (c.tag_name().name(), t.text().unwrap_or_default().trim().to_owned()))
+        .flat_map(|condition| {
+            condition.descendants().filter(Node::is_text).map(move |node| {
+                (condition.tag_name().name(), node.text().unwrap_or_default().trim().to_owned())
+            })
         })
         .filter(|(_, value)| !value.is_empty())
         .collect();
-    let of: Vec<&str> = conditions
+    let rule_prefixes: Vec<&str> = conditions
         .iter()
         .filter(|(name, _)| *name == "MatchesPrefix")
         .map(|(_, value)| value.as_str())
         .collect();
-    if !of.is_empty() && !of.iter().any(|of| reaches(of, prefix)) {
+    if !rule_prefixes.is_empty()
+        && !rule_prefixes.iter().any(|rule_prefix| overlaps(rule_prefix, prefix))
+    {
         return Ok(None);
     }
-    let act = |node: Node| match node.tag_name().name() {
-        "Delete" => removal(&conditions),
+    let evaluate_action = |node: Node| match node.tag_name().name() {
+        "Delete" => evaluate_google_delete(&conditions),
         // All of Google's storage classes can be read at once, and an unfinished upload is not a
         // backup.
         "SetStorageClass" | "AbortIncompleteMultipartUpload" => Ok(None),
         other => Err(format!("its action \"{}\" is unknown", sanitize(other))),
     };
     match elements(action).next() {
-        Some(_) => worst(elements(action).map(act)),
+        Some(_) => worst(elements(action).map(evaluate_action)),
         None => Err("its action is empty".into()),
     }
 }
 
 /// All conditions must hold, so one that never holds for a backup makes the rule harmless.
-fn removal(conditions: &[(&str, String)]) -> Verdict {
-    let spares = |(name, value): &(&str, String)| match *name {
+fn evaluate_google_delete(conditions: &[(&str, String)]) -> Verdict {
+    let excludes_backups = |(name, value): &(&str, String)| match *name {
         "IsLive" => value == "false",
         "NumNewerVersions" | "NumberOfNewerVersions" => value != "0",
         "DaysSinceNoncurrentTime"
@@ -189,7 +194,7 @@ fn removal(conditions: &[(&str, String)]) -> Verdict {
         | "CustomTimeBefore" => true,
         _ => false,
     };
-    if conditions.iter().any(spares) {
+    if conditions.iter().any(excludes_backups) {
         return Ok(None);
     }
     let value =
@@ -211,19 +216,19 @@ mod tests {
         parse(text.as_bytes(), |root| Rules::read(root, "backups/")).unwrap()
     }
 
-    fn amazons(id: &str, status: &str, prefix: &str, act: &str) -> String {
+    fn amazon_rule(id: &str, status: &str, prefix: &str, action: &str) -> String {
         format!(
-            "<Rule><ID>{id}</ID><Status>{status}</Status><Filter><Prefix>{prefix}</Prefix></Filter>{act}</Rule>"
+            "<Rule><ID>{id}</ID><Status>{status}</Status><Filter><Prefix>{prefix}</Prefix></Filter>{action}</Rule>"
         )
     }
 
-    fn googles(action: &str, conditions: &str) -> String {
+    fn google_rule(action: &str, conditions: &str) -> String {
         format!("<Rule><Action>{action}</Action><Condition>{conditions}</Condition></Rule>")
     }
 
     #[test]
     fn only_rules_that_reach_the_prefix_are_named() {
-        let rule = amazons;
+        let rule = amazon_rule;
         let expire = "<Expiration><Days>30</Days></Expiration>";
         let text = [
             rule("all", "Enabled", "", expire),
@@ -252,10 +257,10 @@ mod tests {
     #[test]
     fn old_versions_expire_only_by_a_rule_for_all_of_them() {
         let rule = |status, prefix, more| {
-            let act = format!(
+            let action = format!(
                 "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>{more}</NoncurrentVersionExpiration>"
             );
-            read(&amazons("old", status, prefix, &act)).expires_versions
+            read(&amazon_rule("old", status, prefix, &action)).expires_versions
         };
         assert!(rule("Enabled", "", ""));
         assert!(rule("Enabled", "backups/", ""));
@@ -275,18 +280,18 @@ mod tests {
             ("GLACIER_IR", (0, 0)),
             ("STANDARD_IA", (0, 0)),
         ] {
-            let act = format!(
+            let action = format!(
                 "<NoncurrentVersionTransition><StorageClass>{class}</StorageClass></NoncurrentVersionTransition>"
             );
-            let rules = read(&amazons("old", "Enabled", "", &act));
+            let rules = read(&amazon_rule("old", "Enabled", "", &action));
             assert_eq!((rules.harmful.len(), rules.unknown.len()), expected, "{class}: {rules:?}");
-            assert_eq!(read(&amazons("old", "Enabled", "logs/", &act)), Rules::default());
+            assert_eq!(read(&amazon_rule("old", "Enabled", "logs/", &action)), Rules::default());
         }
     }
 
     #[test]
     fn googles_rules_are_known_too() {
-        for (conditions, does) in [
+        for (conditions, effect) in [
             ("<Age>30</Age>", "deletes after 30 days"),
             (
                 "<CreatedBefore>2027-01-01</CreatedBefore>",
@@ -299,10 +304,10 @@ mod tests {
             ("<Age>7</Age><IsLive>true</IsLive>", "deletes after 7 days"),
             ("", "deletes objects"),
         ] {
-            let rules = read(&googles("<Delete/>", conditions));
+            let rules = read(&google_rule("<Delete/>", conditions));
             assert_eq!(
                 rules,
-                Rules { harmful: vec![format!("rule 1 ({does})")], ..Rules::default() },
+                Rules { harmful: vec![format!("rule 1 ({effect})")], ..Rules::default() },
                 "{conditions}"
             );
         }
@@ -315,7 +320,7 @@ mod tests {
         ] {
             let expires_versions = conditions.contains("IsLive");
             assert_eq!(
-                read(&googles(action, conditions)),
+                read(&google_rule(action, conditions)),
                 Rules { expires_versions, ..Rules::default() },
                 "{action} {conditions}"
             );
@@ -324,34 +329,34 @@ mod tests {
 
     #[test]
     fn what_is_not_understood_is_never_harmless() {
-        for odd in [
+        for unclear in [
             "<Rule><ID>x</ID><Expire>30</Expire></Rule>".to_owned(),
-            amazons("x", "Sometimes", "", "<Expiration><Days>30</Days></Expiration>"),
-            amazons(
+            amazon_rule("x", "Sometimes", "", "<Expiration><Days>30</Days></Expiration>"),
+            amazon_rule(
                 "x",
                 "Enabled",
                 "",
                 "<AllVersionsExpiration><Days>3</Days></AllVersionsExpiration>",
             ),
-            amazons("x", "Enabled", "", "<Expiration><Weeks>3</Weeks></Expiration>"),
-            amazons(
+            amazon_rule("x", "Enabled", "", "<Expiration><Weeks>3</Weeks></Expiration>"),
+            amazon_rule(
                 "x",
                 "Enabled",
                 "",
                 "<Transition><StorageClass>ColdArchive</StorageClass></Transition>",
             ),
-            amazons(
+            amazon_rule(
                 "x",
                 "Enabled",
                 "",
                 "<Transition><StorageClass>INTELLIGENT_TIERING</StorageClass></Transition>",
             ),
-            googles("<Shred/>", "<Age>30</Age>"),
-            googles("", "<Age>30</Age>"),
+            google_rule("<Shred/>", "<Age>30</Age>"),
+            google_rule("", "<Age>30</Age>"),
             "<rules>3</rules>".to_owned(),
         ] {
-            let rules = read(&odd);
-            assert_eq!((rules.harmful.len(), rules.unknown.len()), (0, 1), "{odd}: {rules:?}");
+            let rules = read(&unclear);
+            assert_eq!((rules.harmful.len(), rules.unknown.len()), (0, 1), "{unclear}: {rules:?}");
         }
         let page = parse(b"<html><body/></html>", |root| Rules::read(root, "")).unwrap();
         assert!(!page.unknown.is_empty());

@@ -17,7 +17,7 @@ pub fn is_config(key: &str) -> bool {
     key.rsplit('/').next() == Some("config")
 }
 
-pub fn object(listed: ListedObject) -> Option<Object> {
+pub fn to_object(listed: ListedObject) -> Option<Object> {
     Some(Object {
         id: listed.key.rsplit('/').next()?.parse().ok()?,
         size: listed.size,
@@ -26,7 +26,7 @@ pub fn object(listed: ListedObject) -> Option<Object> {
 }
 
 /// Takes a page's objects in; the token of the next page where there is one.
-pub fn page(body: &[u8], found: &mut Vec<ListedObject>) -> Result<Option<String>> {
+pub fn parse_page(body: &[u8], objects: &mut Vec<ListedObject>) -> Result<Option<String>> {
     xml::parse(body, |root| {
         // The page of a proxy that wants a login would be a list without anything in it.
         if root.tag_name().name() != "ListBucketResult" {
@@ -46,9 +46,9 @@ pub fn page(body: &[u8], found: &mut Vec<ListedObject>) -> Result<Option<String>
                     "the storage lists an object without a size",
                 )
             })?;
-            found.push(ListedObject { key: xml::text(node, "Key"), size, modified });
+            objects.push(ListedObject { key: xml::text(node, "Key"), size, modified });
         }
-        Ok(next_page(root))
+        Ok(continuation_token(root))
     })?
 }
 
@@ -62,6 +62,6 @@ pub fn directory_names(root: roxmltree::Node, prefix: &str) -> Vec<String> {
         .collect()
 }
 
-pub fn next_page(root: roxmltree::Node) -> Option<String> {
+pub fn continuation_token(root: roxmltree::Node) -> Option<String> {
     (xml::text(root, "IsTruncated") == "true").then(|| xml::text(root, "NextContinuationToken"))
 }

@@ -14,21 +14,21 @@ pub struct Login {
 }
 
 impl Login {
-    pub fn new(place: &S3Location, secret: &Secret) -> Self {
+    pub fn new(location: &S3Location, secret: &Secret) -> Self {
         let (secret, token) = S3Location::split_secret(secret);
-        Login { access_key: place.access_key.clone(), secret, token }
+        Login { access_key: location.access_key.clone(), secret, token }
     }
 
     /// Why the server may have refused them with this code, and what to do.
-    pub fn rejection(&self, code: &str) -> String {
+    pub fn rejection_message(&self, code: &str) -> String {
         match &self.token {
             Some(_) => {
-                let why = if code == "ExpiredToken" {
+                let outcome = if code == "ExpiredToken" {
                     "have expired"
                 } else {
                     "were rejected and may have expired"
                 };
-                format!("the temporary credentials {why} ({code}); enter new ones")
+                format!("the temporary credentials {outcome} ({code}); enter new ones")
             }
             None if self.access_key.starts_with("ASIA") => format!(
                 "the server rejected the access key ({code}); a key that starts with ASIA is temporary and needs its session token; \
@@ -58,24 +58,24 @@ impl Login {
 
 /// The login of a client, and those of the storage's earlier clients that are still at work.
 pub struct Logins {
-    own: Arc<Mutex<Login>>,
+    current: Arc<Mutex<Login>>,
     earlier: Vec<Weak<Mutex<Login>>>,
 }
 
 impl Logins {
     pub fn new(login: Login) -> Self {
-        Logins { own: Arc::new(Mutex::new(login)), earlier: vec![] }
+        Logins { current: Arc::new(Mutex::new(login)), earlier: vec![] }
     }
 
     pub fn current(&self) -> Login {
-        self.own.lock().clone()
+        self.current.lock().clone()
     }
 
     fn all(&self) -> impl Iterator<Item = Arc<Mutex<Login>>> {
-        self.earlier.iter().filter_map(Weak::upgrade).chain([self.own.clone()])
+        self.earlier.iter().filter_map(Weak::upgrade).chain([self.current.clone()])
     }
 
-    pub fn follow(&mut self, earlier: &Logins) {
+    pub fn link_earlier(&mut self, earlier: &Logins) {
         self.earlier = earlier.all().map(|login| Arc::downgrade(&login)).collect();
     }
 

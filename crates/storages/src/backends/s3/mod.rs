@@ -12,6 +12,7 @@ mod bucket;
 mod client;
 mod delete;
 mod deletions;
+mod errors;
 mod health_check;
 mod lifecycle;
 mod listing;
@@ -20,7 +21,6 @@ mod multipart;
 mod multipart_journal;
 mod object_lock;
 mod prefix;
-mod refusal;
 mod request;
 mod side_files;
 mod undelete;
@@ -30,13 +30,13 @@ mod xml;
 
 pub use bucket::open_bucket;
 pub use client::{Client, Limits};
-pub use multipart_journal::Notes;
+pub use multipart_journal::MultipartJournals;
 pub use prefix::S3;
 
-use super::{Manual, Object, Objects, Put};
+use super::{ManualAccess, Object, Objects, PutOutcome};
 use bytes::Bytes;
 use jiff::Timestamp;
-use listing::object;
+use listing::to_object;
 use mainstay_drivers::storage::{
     PathStyle, RepositoryId, S3Location, StorageReport, parse_directory,
 };
@@ -52,7 +52,7 @@ impl S3 {
     pub fn check(client: Arc<Client>) -> StorageReport {
         let s3 = S3::new(client, "");
         s3.client.wait(async {
-            s3.take_back_left().await;
+            s3.abort_interrupted_uploads().await;
             health_check::check(&s3).await
         })
     }
@@ -61,70 +61,72 @@ impl S3 {
     pub fn repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let s3 = S3::new(client, "");
         s3.client.wait(async {
-            let mut found = Vec::new();
+            let mut repositories = Vec::new();
             for project in s3.directories(&s3.prefix).await? {
                 let Some(id) = ProjectId::parse(&project) else { continue };
-                let inside = format!("{}{project}/", s3.prefix);
-                for name in s3.directories(&inside).await? {
+                let project_prefix = format!("{}{project}/", s3.prefix);
+                for name in s3.directories(&project_prefix).await? {
                     let Some((cluster, edition)) = parse_directory(&name) else { continue };
-                    if s3.head(&format!("{inside}{name}/config")).await?.is_some() {
-                        found.push((id.clone(), cluster, edition));
+                    if s3.head(&format!("{project_prefix}{name}/config")).await?.is_some() {
+                        repositories.push((id.clone(), cluster, edition));
                     }
                 }
             }
-            Ok(found)
+            Ok(repositories)
         })
     }
 }
 
 impl Objects for S3 {
     fn location(&self) -> String {
-        self.shown(self.prefix.trim_end_matches('/'))
+        self.url(self.prefix.trim_end_matches('/'))
     }
 
     fn name(&self, kind: FileType, id: &Id) -> String {
-        self.shown(&self.key(kind, id))
+        self.url(&self.key(kind, id))
     }
 
     /// A bucket has no directories to make.
     fn create(&self) -> Result<()> {
-        self.client.wait(self.refuse_deleted())
+        self.client.wait(self.ensure_not_deleted())
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<Object>> {
         self.client.wait(async {
             if kind == FileType::Config {
-                let there = self.head(&self.key(kind, &Id::default())).await?;
-                return Ok(there
+                let config = self.head(&self.key(kind, &Id::default())).await?;
+                return Ok(config
                     .map(|(size, modified)| Object { id: Id::default(), size, modified })
                     .into_iter()
                     .collect());
             }
             let prefix = format!("{}{}/", self.prefix, kind.dirname());
-            Ok(self.below(&prefix).await?.into_iter().filter_map(object).collect())
+            Ok(self.list_objects(&prefix).await?.into_iter().filter_map(to_object).collect())
         })
     }
 
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
         let key = self.key(kind, id);
-        let ask =
-            BucketRequest { most: usize::MAX, ..BucketRequest::new(Method::GET, key.clone()) };
-        let body = self.client.wait(self.client.must("reading", &ask))?.body;
+        let request = BucketRequest {
+            max_response_bytes: usize::MAX,
+            ..BucketRequest::new(Method::GET, key.clone())
+        };
+        let body = self.client.wait(self.client.send_ok("reading", &request))?.body;
         if kind != FileType::Config && Id::new(Sha256::digest(&body).into()) != *id {
             return Err(Error::integrity(format!(
                 "{} is damaged: its content does not match its hash",
-                self.shown(&key)
+                self.url(&key)
             )));
         }
         Ok(body)
     }
 
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.wait(self.range(&self.key(kind, id), offset, length))
+        self.client.wait(self.read_range(&self.key(kind, id), offset, length))
     }
 
-    fn read_some(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
-        self.client.wait(self.stretch(&self.key(kind, id), offset, length))
+    fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
+        self.client.wait(self.read_range_up_to(&self.key(kind, id), offset, length))
     }
 
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
@@ -132,13 +134,13 @@ impl Objects for S3 {
         // The signature covers the hash, so the server refuses other bytes than those named so.
         let hash = (kind != FileType::Config).then(|| id.to_hex().to_string());
         self.client.wait(async {
-            let mut put = self.put(&key, content, hash.clone()).await;
-            if matches!(&put, Err(e) if e.code == ErrorCode::StorageUnfinished) {
-                put = self.put(&key, content, hash).await;
+            let mut outcome = self.put(&key, content, hash.clone()).await;
+            if matches!(&outcome, Err(e) if e.code == ErrorCode::StorageUnfinished) {
+                outcome = self.put(&key, content, hash).await;
             }
-            match put? {
-                Put::Written => Ok(()),
-                Put::Taken => self.same(&key, content).await,
+            match outcome? {
+                PutOutcome::Written => Ok(()),
+                PutOutcome::AlreadyExists => self.ensure_same_content(&key, content).await,
             }
         })
     }
@@ -153,11 +155,11 @@ impl Objects for S3 {
     }
 
     fn sweep(&self, age: Duration) -> Result<()> {
-        if self.client.past.is_some() {
+        if self.client.past_view.is_some() {
             return Ok(());
         }
         self.client.wait(async {
-            self.take_back_left().await;
+            self.abort_interrupted_uploads().await;
             self.abort_older(&self.prefix, age).await
         })
     }
@@ -174,8 +176,12 @@ impl Objects for S3 {
                     format!("{}{}", self.prefix, deletions::TOMBSTONE),
                 ))
                 .await;
-            let keys: Vec<String> =
-                self.below(&self.prefix).await?.into_iter().map(|object| object.key).collect();
+            let keys: Vec<String> = self
+                .list_objects(&self.prefix)
+                .await?
+                .into_iter()
+                .map(|object| object.key)
+                .collect();
             self.delete_all(&keys).await?;
             match self.abort_older(&self.prefix, Duration::ZERO).await {
                 Err(e) if e.is_transient() => Err(e),
@@ -188,43 +194,43 @@ impl Objects for S3 {
         })
     }
 
-    fn lock_clock(&self) -> Result<Option<Timestamp>> {
-        let rule = self.client.wait(self.lock_rule())?;
-        let now = rule.as_ref().map(|r| r.now);
-        *self.lock.lock() = rule;
+    fn object_lock_time(&self) -> Result<Option<Timestamp>> {
+        let config = self.client.wait(self.read_lock_config())?;
+        let now = config.as_ref().map(|config| config.now);
+        *self.lock_config.lock() = config;
         Ok(now)
     }
 
     fn lock(&self, kind: FileType, id: &Id, until: Timestamp) -> Result<()> {
-        let rule = self.lock.lock().clone();
-        match rule {
+        let config = self.lock_config.lock().clone();
+        match config {
             None => Ok(()),
-            Some(rule) => self.client.wait(self.lock_object(&self.key(kind, id), &rule, until)),
+            Some(config) => self.client.wait(self.lock_object(&self.key(kind, id), &config, until)),
         }
     }
 
-    fn moved(&self) -> u64 {
-        self.client.pace.moved()
+    fn transferred_bytes(&self) -> u64 {
+        self.client.limiter.transferred_bytes()
     }
 
-    fn is_past(&self) -> bool {
-        self.client.place.as_of.is_some()
+    fn is_past_view(&self) -> bool {
+        self.client.location.as_of.is_some()
     }
 
     fn may_keep_versions(&self) -> bool {
         true
     }
 
-    fn is_far(&self) -> bool {
+    fn is_remote(&self) -> bool {
         true
     }
 
-    fn manual(&self) -> Manual {
+    fn manual_access(&self) -> ManualAccess {
         let login = self.client.logins.current();
-        let S3Location { s3_region, path_style, ca, .. } = &self.client.place;
+        let S3Location { s3_region, path_style, ca, .. } = &self.client.location;
         let region = s3_region
             .as_ref()
-            .map(|r| format!(" AWS_DEFAULT_REGION={}", super::quoted(r)))
+            .map(|region| format!(" AWS_DEFAULT_REGION={}", super::shell_quote(region)))
             .unwrap_or_default();
         let mut options = String::new();
         match path_style {
@@ -235,17 +241,20 @@ impl Objects for S3 {
         if ca.is_some() {
             options.push_str(" --cacert CA_FILE");
         }
-        let keys = format!("export AWS_ACCESS_KEY_ID={}{region}", super::quoted(&login.access_key));
-        let mut before =
-            vec![keys, "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into()];
+        let export_key =
+            format!("export AWS_ACCESS_KEY_ID={}{region}", super::shell_quote(&login.access_key));
+        let mut before = vec![
+            export_key,
+            "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into(),
+        ];
         before.extend(
             login.token.map(|_| "read -rs AWS_SESSION_TOKEN && export AWS_SESSION_TOKEN".into()),
         );
         before.extend(
-            self.client.past.as_ref().map(|_| {
+            self.client.past_view.as_ref().map(|_| {
                 "# restic reads no old versions: run mainstay storage undelete first".into()
             }),
         );
-        Manual { before, options }
+        ManualAccess { before, options }
     }
 }

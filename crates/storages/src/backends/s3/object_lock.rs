@@ -6,7 +6,7 @@
 //! pruning works as usual, and the data stays until its lock expires.
 
 use super::{
-    prefix::{Lock, S3},
+    prefix::{LockConfig, S3},
     request::{BucketRequest, Reply, http_date},
     xml,
 };
@@ -21,22 +21,27 @@ fn retained_until(head: &Reply) -> Option<Timestamp> {
 
 impl S3 {
     /// `None` where the bucket has no object lock, or the access key may not know.
-    pub(super) async fn lock_rule(&self) -> Result<Option<Lock>> {
+    pub(super) async fn read_lock_config(&self) -> Result<Option<LockConfig>> {
         let reply =
             self.client.send(&BucketRequest::new(Method::GET, "").query("object-lock", "")).await?;
-        if !reply.is_good() {
+        if !reply.is_success() {
             return Ok(None);
         }
         let (enabled, mode, days) = xml::parse(&reply.body, |root| {
-            let rule = |name| {
+            let element_text = |name| {
                 root.descendants()
                     .find(|n| n.tag_name().name() == name)
                     .and_then(|n| n.text())
                     .map(str::to_owned)
             };
-            let number =
-                |name| rule(name).and_then(|text| text.parse::<u16>().ok()).map_or(0, i64::from);
-            (rule("ObjectLockEnabled"), rule("Mode"), number("Days") + 366 * number("Years"))
+            let number = |name| {
+                element_text(name).and_then(|text| text.parse::<u16>().ok()).map_or(0, i64::from)
+            };
+            (
+                element_text("ObjectLockEnabled"),
+                element_text("Mode"),
+                number("Days") + 366 * number("Years"),
+            )
         })?;
         if enabled.as_deref() != Some("Enabled") {
             return Ok(None);
@@ -53,59 +58,64 @@ impl S3 {
         })?;
         // Users with a special permission can remove governance locks; no user can remove
         // compliance locks. So compliance is the choice of the bucket's owner.
-        let mode = mode.filter(|m| m == "COMPLIANCE").unwrap_or_else(|| "GOVERNANCE".into());
-        Ok(Some(Lock { now, mode, default: SignedDuration::from_hours(24 * days) }))
+        let mode = mode.filter(|mode| mode == "COMPLIANCE").unwrap_or_else(|| "GOVERNANCE".into());
+        Ok(Some(LockConfig { now, mode, default: SignedDuration::from_hours(24 * days) }))
     }
 
     pub(super) async fn locked_until(&self, key: &str) -> Result<Option<Timestamp>> {
         Ok(retained_until(
-            &self.client.must("reading", &BucketRequest::new(Method::HEAD, key)).await?,
+            &self.client.send_ok("reading", &BucketRequest::new(Method::HEAD, key)).await?,
         ))
     }
 
     /// Why an object was not removed: some servers refuse what is locked instead of marking it.
-    pub(super) async fn locked_or_refused(&self, key: &str, reply: &Reply) -> Result<()> {
+    pub(super) async fn deletion_error(&self, key: &str, reply: &Reply) -> Result<()> {
         match self.locked_until(key).await {
             Ok(Some(until)) => Err(Error::conflict(
                 ErrorCode::ObjectLocked,
                 format!(
                     "{} is locked until {until} and cannot be deleted before then",
-                    self.shown(key)
+                    self.url(key)
                 ),
             )),
-            _ => Err(self.client.refusal("removing", key, reply)),
+            _ => Err(self.client.response_error("removing", key, reply)),
         }
     }
 
     /// Longer locks stay. What is there is looked at again: a server that says yes and locks
     /// nothing is one more that must not be believed.
-    pub(super) async fn lock_object(&self, key: &str, rule: &Lock, until: Timestamp) -> Result<()> {
-        let holds = |t: Option<Timestamp>| t.is_some_and(|t| t >= until);
-        let head = self.client.must("reading", &BucketRequest::new(Method::HEAD, key)).await?;
-        if holds(retained_until(&head)) {
+    pub(super) async fn lock_object(
+        &self,
+        key: &str,
+        config: &LockConfig,
+        until: Timestamp,
+    ) -> Result<()> {
+        let is_long_enough = |time: Option<Timestamp>| time.is_some_and(|time| time >= until);
+        let head = self.client.send_ok("reading", &BucketRequest::new(Method::HEAD, key)).await?;
+        if is_long_enough(retained_until(&head)) {
             return Ok(());
         }
         // Servers refuse to change the mode of an object's lock, so it stays when the bucket's
         // default changes.
-        let own_mode = head
+        let existing_mode = head
             .header("x-amz-object-lock-mode")
             .filter(|mode| ["GOVERNANCE", "COMPLIANCE"].contains(mode));
         let body: Bytes = format!(
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode><RetainUntilDate>{}</RetainUntilDate></Retention>",
-            own_mode.unwrap_or(&rule.mode),
+            existing_mode.unwrap_or(&config.mode),
             until.to_zoned(TimeZone::UTC).strftime("%Y-%m-%dT%H:%M:%S.000Z")
         )
         .into();
-        let ask = BucketRequest::new(Method::PUT, key).query("retention", "").body(&[body]);
-        self.client.must("locking", &ask).await?;
-        match holds(self.locked_until(key).await?) {
+        let request = BucketRequest::new(Method::PUT, key).query("retention", "").body(&[body]);
+        self.client.send_ok("locking", &request).await?;
+        match is_long_enough(self.locked_until(key).await?) {
             true => Ok(()),
             false => Err(Error::failed(
                 ErrorCode::NotLocked,
                 format!(
                     "{} could not be locked until {until}; give the access key the permissions s3:PutObjectRetention and \
                      s3:GetObjectRetention",
-                    self.shown(key)
+                    self.url(key)
                 ),
             )),
         }

@@ -2,11 +2,11 @@
 
 use super::{
     client::Client,
-    listing::{ListedObject, directory_names, is_config, next_page, page},
+    listing::{ListedObject, continuation_token, directory_names, is_config, parse_page},
     request::{BucketRequest, Reply, http_date},
     xml,
 };
-use crate::backends::{Put, path_of};
+use crate::backends::{PutOutcome, object_path};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -20,12 +20,12 @@ pub struct S3 {
     /// Ends with a slash.
     pub prefix: String,
     /// As it was when it was last asked what time it is.
-    pub lock: Mutex<Option<Lock>>,
+    pub lock_config: Mutex<Option<LockConfig>>,
 }
 
 /// How the bucket locks, and what time it is there.
 #[derive(Debug, Clone)]
-pub struct Lock {
+pub struct LockConfig {
     pub now: Timestamp,
     pub mode: String,
     /// How long the bucket locks every new object by itself.
@@ -34,60 +34,67 @@ pub struct Lock {
 
 impl S3 {
     /// The objects below `<the storage's prefix>/<below>/`.
-    pub fn new(client: Arc<Client>, below: &str) -> Self {
-        let parts = [client.place.prefix.as_str(), below];
+    pub fn new(client: Arc<Client>, path: &str) -> Self {
+        let parts = [client.location.prefix.as_str(), path];
         let prefix = parts.iter().filter(|p| !p.is_empty()).map(|p| format!("{p}/")).collect();
-        S3 { client, prefix, lock: Mutex::default() }
+        S3 { client, prefix, lock_config: Mutex::default() }
     }
 
     pub fn key(&self, kind: FileType, id: &Id) -> String {
-        format!("{}{}", self.prefix, path_of(kind, id))
+        format!("{}{}", self.prefix, object_path(kind, id))
     }
 
-    pub fn new_only(&self, ask: BucketRequest) -> BucketRequest {
-        if self.client.is_conditional() { ask.header("if-none-match", "*") } else { ask }
+    pub fn if_absent(&self, request: BucketRequest) -> BucketRequest {
+        if self.client.is_conditional() { request.header("if-none-match", "*") } else { request }
     }
 
     /// Whether the server refused the condition rather than the write; from then on it is left out.
-    pub fn refuses_condition(&self, ask: &BucketRequest, reply: &Reply) -> bool {
-        let conditional = ask.headers.iter().any(|(n, _)| *n == "if-none-match");
-        let (code, why) = xml::fault(&reply.body);
-        let why = why.to_ascii_lowercase();
+    pub fn refuses_condition(&self, request: &BucketRequest, reply: &Reply) -> bool {
+        let has_condition = request.headers.iter().any(|(n, _)| *n == "if-none-match");
+        let (code, message) = xml::error_details(&reply.body);
+        let message = message.to_ascii_lowercase();
         // Where the server names what it misses, it is not the condition.
-        let of_another =
-            ["content-md5", "checksum", "object lock"].iter().any(|header| why.contains(header));
-        let refused = conditional
-            && !of_another
+        let names_other_header = ["content-md5", "checksum", "object lock"]
+            .iter()
+            .any(|header| message.contains(header));
+        let is_refused = has_condition
+            && !names_other_header
             && (reply.status == 501
                 || reply.status == 400
                     && matches!(
                         code.as_str(),
                         "NotImplemented" | "InvalidArgument" | "InvalidRequest"
                     ));
-        if refused {
+        if is_refused {
             self.client.forget_conditional();
         }
-        refused
+        is_refused
     }
 
-    pub async fn put(&self, key: &str, content: &[Bytes], hash: Option<String>) -> Result<Put> {
+    pub async fn put(
+        &self,
+        key: &str,
+        content: &[Bytes],
+        hash: Option<String>,
+    ) -> Result<PutOutcome> {
         // Some servers accept the condition and ignore it.
         if is_config(key) && self.head(key).await?.is_some() {
-            return Ok(Put::Taken);
+            return Ok(PutOutcome::AlreadyExists);
         }
         if content.iter().map(Bytes::len).sum::<usize>() > self.client.limits.part {
             return self.put_in_parts(key, content).await;
         }
-        let plain = BucketRequest { hash, ..BucketRequest::new(Method::PUT, key).body(content) };
-        let ask = self.new_only(plain.clone());
-        let reply = self.client.send(&ask).await?;
+        let unconditional =
+            BucketRequest { hash, ..BucketRequest::new(Method::PUT, key).body(content) };
+        let request = self.if_absent(unconditional.clone());
+        let reply = self.client.send(&request).await?;
         match reply.status {
-            412 => Ok(Put::Taken),
-            _ if self.refuses_condition(&ask, &reply) => {
-                self.client.must("writing", &plain).await.map(|_| Put::Written)
+            412 => Ok(PutOutcome::AlreadyExists),
+            _ if self.refuses_condition(&request, &reply) => {
+                self.client.send_ok("writing", &unconditional).await.map(|_| PutOutcome::Written)
             }
-            _ if reply.is_good() => Ok(Put::Written),
-            _ => Err(self.client.refusal("writing", key, &reply)),
+            _ if reply.is_success() => Ok(PutOutcome::Written),
+            _ => Err(self.client.response_error("writing", key, &reply)),
         }
     }
 
@@ -96,78 +103,82 @@ impl S3 {
         let reply = self.client.send(&BucketRequest::new(Method::HEAD, key)).await?;
         match reply.status {
             404 => Ok(None),
-            _ if reply.is_good() => {
-                let size = reply.header("content-length").and_then(|v| v.parse().ok()).unwrap_or(0);
+            _ if reply.is_success() => {
+                let size = reply
+                    .header("content-length")
+                    .and_then(|value| value.parse().ok())
+                    .unwrap_or(0);
                 let modified = reply
                     .header("last-modified")
                     .and_then(http_date)
                     .map_or(SystemTime::UNIX_EPOCH, SystemTime::from);
                 Ok(Some((size, modified)))
             }
-            _ => Err(self.client.refusal("reading", key, &reply)),
+            _ => Err(self.client.response_error("reading", key, &reply)),
         }
     }
 
-    pub async fn same(&self, key: &str, content: &[Bytes]) -> Result<()> {
+    pub async fn ensure_same_content(&self, key: &str, content: &[Bytes]) -> Result<()> {
         let size = content.iter().map(Bytes::len).sum();
-        let ask = BucketRequest { most: size, ..BucketRequest::new(Method::GET, key) };
-        let there = self.client.must("reading", &ask).await?.body;
-        if there == content.concat() {
+        let request =
+            BucketRequest { max_response_bytes: size, ..BucketRequest::new(Method::GET, key) };
+        let existing = self.client.send_ok("reading", &request).await?.body;
+        if existing == content.concat() {
             return Ok(());
         }
         Err(Error::integrity(format!(
             "{} already exists with different content; move it away and try again",
-            self.shown(key)
+            self.url(key)
         )))
     }
 
     /// Everything below `prefix`.
-    pub async fn below(&self, prefix: &str) -> Result<Vec<ListedObject>> {
-        if let Some(past) = &self.client.past {
-            return past.below(&self.client, prefix).await;
+    pub async fn list_objects(&self, prefix: &str) -> Result<Vec<ListedObject>> {
+        if let Some(past_view) = &self.client.past_view {
+            return past_view.list_objects(&self.client, prefix).await;
         }
-        let mut found = Vec::new();
-        self.pages(BucketRequest::new(Method::GET, "").query("prefix", prefix), |body| {
-            page(body, &mut found)
+        let mut objects = Vec::new();
+        self.for_each_page(BucketRequest::new(Method::GET, "").query("prefix", prefix), |body| {
+            parse_page(body, &mut objects)
         })
         .await?;
-        Ok(found)
+        Ok(objects)
     }
 
     /// The names between `prefix` and the next slash.
     pub async fn directories(&self, prefix: &str) -> Result<Vec<String>> {
-        if self.client.past.is_some() {
-            return self.client.directories_ever(prefix).await;
+        if self.client.past_view.is_some() {
+            return self.client.all_directories(prefix).await;
         }
-        let mut found = Vec::new();
-        let ask =
+        let mut names = Vec::new();
+        let request =
             BucketRequest::new(Method::GET, "").query("prefix", prefix).query("delimiter", "/");
-        self.pages(ask, |body| {
+        self.for_each_page(request, |body| {
             xml::parse(body, |root| {
-                found.extend(directory_names(root, prefix));
-                next_page(root)
+                names.extend(directory_names(root, prefix));
+                continuation_token(root)
             })
         })
         .await?;
-        Ok(found)
+        Ok(names)
     }
 
     /// Asks for a list page by page; `take` returns the token of the next one.
-    pub async fn pages(
+    pub async fn for_each_page(
         &self,
         first: BucketRequest,
-        mut take: impl FnMut(&[u8]) -> Result<Option<String>>,
+        mut parse: impl FnMut(&[u8]) -> Result<Option<String>>,
     ) -> Result<()> {
         let first = first.query("list-type", "2");
         let mut token = String::new();
         loop {
-            let ask = if token.is_empty() {
+            let request = if token.is_empty() {
                 first.clone()
             } else {
                 first.clone().query("continuation-token", token.clone())
             };
-            let reply = self.client.must("listing", &ask).await?;
-            match take(&reply.body)? {
+            let reply = self.client.send_ok("listing", &request).await?;
+            match parse(&reply.body)? {
                 None => return Ok(()),
                 Some(next) if next == token || next.is_empty() => {
                     let message = format!("storage {} returns an endless list", self.client.name);
@@ -179,34 +190,34 @@ impl S3 {
     }
 
     /// `length` bytes from `offset`, and those only.
-    pub async fn range(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
-        let bytes = self.stretch(key, offset, length).await?;
+    pub async fn read_range(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
+        let bytes = self.read_range_up_to(key, offset, length).await?;
         match bytes.len() == length {
             true => Ok(bytes),
             false => Err(Error::integrity(format!(
                 "{} is incomplete: {length} bytes at {offset} are missing",
-                self.shown(key)
+                self.url(key)
             ))),
         }
     }
 
     /// Up to `length` bytes from `offset`.
-    pub async fn stretch(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
-        let Some(last) = (offset + length as u64).checked_sub(1).filter(|_| length > 0) else {
+    pub async fn read_range_up_to(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
+        let Some(last_byte) = (offset + length as u64).checked_sub(1).filter(|_| length > 0) else {
             return Ok(Bytes::new());
         };
-        let range = format!("bytes={offset}-{last}");
-        let ask = BucketRequest {
-            most: length,
+        let range = format!("bytes={offset}-{last_byte}");
+        let request = BucketRequest {
+            max_response_bytes: length,
             ..BucketRequest::new(Method::GET, key).header("range", range)
         };
-        let reply = self.client.must("reading", &ask).await?;
-        let begins = reply
+        let reply = self.client.send_ok("reading", &request).await?;
+        let range_start = reply
             .header("content-range")
-            .and_then(|r| r.strip_prefix("bytes "))
-            .and_then(|r| r.split_once('-'))
+            .and_then(|header| header.strip_prefix("bytes "))
+            .and_then(|header| header.split_once('-'))
             .map(|(from, _)| from);
-        if reply.status != 206 || begins != Some(offset.to_string().as_str()) {
+        if reply.status != 206 || range_start != Some(offset.to_string().as_str()) {
             let message = format!(
                 "storage {} cannot read parts of objects ({}); use another server",
                 self.client.name, reply.status
@@ -216,11 +227,11 @@ impl S3 {
         Ok(reply.body)
     }
 
-    pub fn shown(&self, key: &str) -> String {
+    pub fn url(&self, key: &str) -> String {
         format!(
             "s3:{}/{}/{key}",
-            self.client.place.endpoint.trim_end_matches('/'),
-            self.client.place.bucket
+            self.client.location.endpoint.trim_end_matches('/'),
+            self.client.location.bucket
         )
     }
 }

@@ -22,7 +22,7 @@ pub struct BucketRequest {
     /// The body's SHA-256 in hex, where it is known already.
     pub hash: Option<String>,
     /// More than this is not taken as an answer.
-    pub most: usize,
+    pub max_response_bytes: usize,
 }
 
 pub struct Reply {
@@ -39,15 +39,20 @@ pub const CONFLICT: &str = "ConditionalRequestConflict";
 pub const COPY_SOURCE: &str = "x-amz-copy-source";
 pub const MD5: &str = "content-md5";
 /// Answers other than objects are small.
-const SMALL: usize = 32 << 20;
+const DEFAULT_MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// Transfers of more bytes are large.
-pub const LARGE: usize = 1 << 20;
+pub const LARGE_BYTES: usize = 1 << 20;
 /// Characters of a server's own message that are passed on.
-const MESSAGE: usize = 300;
+const MAX_MESSAGE_CHARS: usize = 300;
 
 impl BucketRequest {
     pub fn new(method: Method, key: impl Into<String>) -> Self {
-        BucketRequest { method, key: key.into(), most: SMALL, ..BucketRequest::default() }
+        BucketRequest {
+            method,
+            key: key.into(),
+            max_response_bytes: DEFAULT_MAX_RESPONSE_BYTES,
+            ..BucketRequest::default()
+        }
     }
     pub fn query(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.query.push((name, value.into()));
@@ -68,11 +73,12 @@ impl BucketRequest {
 
     /// The size of a whole object is known only from the answer.
     pub fn is_large(&self) -> bool {
-        self.size() > LARGE
-            || self.most > LARGE && self.headers.iter().any(|(name, _)| *name == "range")
+        self.size() > LARGE_BYTES
+            || self.max_response_bytes > LARGE_BYTES
+                && self.headers.iter().any(|(name, _)| *name == "range")
     }
 
-    pub fn payload(&self) -> String {
+    pub fn payload_hash(&self) -> String {
         if let Some(hash) = &self.hash {
             return hash.clone();
         }
@@ -86,9 +92,9 @@ impl BucketRequest {
 
     /// What is written carries a checksum of its own: buckets that lock what is written take
     /// nothing without, and this is the one that every server knows.
-    pub fn summed(&self) -> BucketRequest {
-        let is_there = self.headers.iter().any(|(name, _)| *name == MD5);
-        if is_there || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE) {
+    pub fn with_md5(&self) -> BucketRequest {
+        let has_md5 = self.headers.iter().any(|(name, _)| *name == MD5);
+        if has_md5 || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE) {
             return self.clone();
         }
         let mut hash = Md5::new();
@@ -97,7 +103,7 @@ impl BucketRequest {
     }
 
     /// This one request, in the class in which providers bill it.
-    pub fn billed(&self) -> TrafficCounters {
+    pub fn billing_class(&self) -> TrafficCounters {
         let has = |name| self.query.iter().any(|(n, _)| *n == name);
         let is_list = self.method == Method::GET
             && ["list-type", "versions", "uploads", "uploadId"].into_iter().any(has);
@@ -113,10 +119,13 @@ impl BucketRequest {
     }
 
     pub fn query_text(&self) -> String {
-        let mut pairs: Vec<_> =
-            self.query.iter().map(|(n, v)| (encoded(n, false), encoded(v, false))).collect();
+        let mut pairs: Vec<_> = self
+            .query
+            .iter()
+            .map(|(name, value)| (encoded(name, false), encoded(value, false)))
+            .collect();
         pairs.sort();
-        pairs.iter().map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join("&")
+        pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
     }
 }
 
@@ -124,37 +133,38 @@ impl Reply {
     pub fn missing() -> Self {
         Reply { status: 404, headers: HeaderMap::new(), body: Bytes::new(), attempts: 1 }
     }
-    pub fn is_good(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).and_then(|v| v.to_str().ok())
+        self.headers.get(name).and_then(|value| value.to_str().ok())
     }
     /// The code an S3 server gives its refusal, empty where it gave none.
     pub fn code(&self) -> String {
-        xml::fault(&self.body).0
+        xml::error_details(&self.body).0
     }
 }
 
 pub fn http_date(text: &str) -> Option<Timestamp> {
-    jiff::fmt::rfc2822::parse(text).ok().map(|z| z.timestamp())
+    jiff::fmt::rfc2822::parse(text).ok().map(|zoned| zoned.timestamp())
 }
 
 /// The status, and the server's own code and message.
-pub fn answer(reply: &Reply) -> String {
-    let (code, message) = xml::fault(&reply.body);
-    let message: String = message.chars().take(MESSAGE).map(|c| sanitize(&c.to_string())).collect();
+pub fn describe_reply(reply: &Reply) -> String {
+    let (code, message) = xml::error_details(&reply.body);
+    let message: String =
+        message.chars().take(MAX_MESSAGE_CHARS).map(|c| sanitize(&c.to_string())).collect();
     let status = format!("{} {}", reply.status, sanitize(&code));
     if message.is_empty() { status.trim_end().into() } else { format!("{status}: {message}") }
 }
 
 /// Why the same may be asked again, for answers that say so. An upload whose end met another's has
 /// to begin anew.
-pub fn later(ask: &BucketRequest, reply: &Reply) -> Option<String> {
-    if ask.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
+pub fn retry_reason(request: &BucketRequest, reply: &Reply) -> Option<String> {
+    if request.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
         return None;
     }
-    let again = match reply.status {
+    let is_retryable = match reply.status {
         // From 520 on they are Cloudflare's, in front of R2 and others.
         408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
         400 | 409 => matches!(
@@ -162,10 +172,10 @@ pub fn later(ask: &BucketRequest, reply: &Reply) -> Option<String> {
             "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT
         ),
         // A long answer begins before the work is done, so its error comes inside a 200.
-        200 if matches!(ask.method, Method::PUT | Method::POST) => {
+        200 if matches!(request.method, Method::PUT | Method::POST) => {
             matches!(reply.code().as_str(), "InternalError" | "SlowDown")
         }
         _ => false,
     };
-    again.then(|| format!("it answered {}", answer(reply)))
+    is_retryable.then(|| format!("it answered {}", describe_reply(reply)))
 }

@@ -1,7 +1,7 @@
 //! Lock files and markers of damage in a bucket.
 
-use super::{listing::object, prefix::S3, request::BucketRequest};
-use crate::backends::{Object, Put, SideFiles};
+use super::{listing::to_object, prefix::S3, request::BucketRequest};
+use crate::backends::{Object, PutOutcome, SideFiles};
 use bytes::Bytes;
 use mainstay_model::Result;
 use reqwest::Method;
@@ -15,8 +15,8 @@ impl S3 {
 
 impl SideFiles for S3 {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
-        let found = self.client.wait(self.below(&format!("{}{dir}/", self.prefix)))?;
-        Ok(found.into_iter().filter_map(object).collect())
+        let objects = self.client.wait(self.list_objects(&format!("{}{dir}/", self.prefix)))?;
+        Ok(objects.into_iter().filter_map(to_object).collect())
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
@@ -24,7 +24,7 @@ impl SideFiles for S3 {
             .client
             .wait(
                 self.client
-                    .must("reading", &BucketRequest::new(Method::GET, self.side_key(dir, id))),
+                    .send_ok("reading", &BucketRequest::new(Method::GET, self.side_key(dir, id))),
             )?
             .body)
     }
@@ -34,8 +34,8 @@ impl SideFiles for S3 {
         let content = [content];
         self.client.wait(async {
             match self.put(&key, &content, None).await? {
-                Put::Written => Ok(()),
-                Put::Taken => self.same(&key, &content).await,
+                PutOutcome::Written => Ok(()),
+                PutOutcome::AlreadyExists => self.ensure_same_content(&key, &content).await,
             }
         })
     }

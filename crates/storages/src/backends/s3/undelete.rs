@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The config is last, as in a new repository. Snapshots are first: a prune refuses to run while
 /// they lack data, but would take data without them for unused.
 const ORDER: [&str; 5] = ["snapshots/", "index/", "data/", "keys/", "config"];
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// Packs that were deleted so long before the time come back too. Older ones were pruned.
-const MARGIN: SignedDuration = SignedDuration::from_hours(24);
+const PACK_MARGIN: SignedDuration = SignedDuration::from_hours(24);
 
 impl S3 {
     /// How many objects of that time came back; `None` if a new repository was made in this place
@@ -32,25 +32,25 @@ impl S3 {
 
     async fn undelete(&self, time: Timestamp, progress: &Progress) -> Result<Option<u64>> {
         let config = self.client.history(&format!("{}config", self.prefix)).await?;
-        let Some((config, then)) =
+        let Some((config, old_config)) =
             config.as_ref().and_then(|config| Some((config, config.as_of(time, time)?)))
         else {
             return Ok(Some(0));
         };
-        if self.is_made_again(config, then).await? {
+        if self.was_recreated(config, old_config).await? {
             return Ok(None);
         }
         let deletes_markers = AtomicBool::new(true);
         let mut count = 0;
-        for part in ORDER {
-            let lost = self.lost(part, time, progress).await?;
+        for directory in ORDER {
+            let lost = self.find_lost(directory, time, progress).await?;
             let restore =
                 |(history, wanted)| self.restore(history, wanted, &deletes_markers, progress);
             stream::iter(lost.iter().map(|(history, wanted)| Ok((history, wanted))))
-                .try_for_each_concurrent(AT_ONCE, restore)
+                .try_for_each_concurrent(CONCURRENCY, restore)
                 .await?;
             if !lost.is_empty() {
-                self.confirm(part, time, progress).await?;
+                self.confirm(directory, time, progress).await?;
             }
             count += lost.len() as u64;
         }
@@ -58,11 +58,11 @@ impl S3 {
     }
 
     /// Another config after a deletion, with key files of its own.
-    async fn is_made_again(&self, config: &ObjectHistory, then: &Version) -> Result<bool> {
+    async fn was_recreated(&self, config: &ObjectHistory, old_config: &Version) -> Result<bool> {
         let deleted = config
             .versions
             .iter()
-            .find(|version| version.content.is_none() && version.at > then.at);
+            .find(|version| version.content.is_none() && version.at > old_config.at);
         let Some((current, deleted)) = config.current().zip(deleted) else { return Ok(false) };
         let mut has_new_key = false;
         let is_new = |key: &ObjectHistory| {
@@ -75,18 +75,18 @@ impl S3 {
             .await?;
         Ok(has_new_key
             && self.read_version(&config.key, &current.id).await?
-                != self.read_version(&config.key, &then.id).await?)
+                != self.read_version(&config.key, &old_config.id).await?)
     }
 
     /// The objects that are not what they were, each with the version that it had.
-    async fn lost(
+    async fn find_lost(
         &self,
-        part: &str,
+        directory: &str,
         time: Timestamp,
         progress: &Progress,
     ) -> Result<Vec<(ObjectHistory, Version)>> {
-        let prefix = format!("{}{part}", self.prefix);
-        let packs_since = time.checked_sub(MARGIN).unwrap_or(time);
+        let prefix = format!("{}{directory}", self.prefix);
+        let packs_since = time.checked_sub(PACK_MARGIN).unwrap_or(time);
         let mut lost = Vec::new();
         let mut seen = 0u64;
         let compare = |history: ObjectHistory| {
@@ -98,7 +98,7 @@ impl S3 {
                 .cloned();
             lost.extend(
                 wanted
-                    .filter(|_| part.ends_with('/') || history.key == prefix)
+                    .filter(|_| directory.ends_with('/') || history.key == prefix)
                     .map(|wanted| (history, wanted)),
             );
         };
@@ -107,11 +107,11 @@ impl S3 {
     }
 
     /// A copy may have another ETag, so only its size is compared.
-    async fn confirm(&self, part: &str, time: Timestamp, progress: &Progress) -> Result<()> {
-        let lost = self.lost(part, time, progress).await?;
+    async fn confirm(&self, directory: &str, time: Timestamp, progress: &Progress) -> Result<()> {
+        let lost = self.find_lost(directory, time, progress).await?;
         lost.iter().find(|(history, wanted)| history.current().map(Version::size) != Some(wanted.size())).map_or(Ok(()), |(history, _)| {
-            let why = "did not come back; if somebody is still deleting objects, disable that access key and try again";
-            Err(Error::failed(ErrorCode::StorageRefused, format!("{} {why}", self.shown(&history.key))))
+            let advice = "did not come back; if somebody is still deleting objects, disable that access key and try again";
+            Err(Error::failed(ErrorCode::StorageRefused, format!("{} {advice}", self.url(&history.key))))
         })
     }
 
@@ -133,36 +133,36 @@ impl S3 {
         let key = &history.key;
         let markers: Vec<&Version> =
             history.versions.iter().take_while(|version| version.content.is_none()).collect();
-        let mut is_back = history
+        let mut is_restored = history
             .versions
             .get(markers.len())
-            .is_some_and(|below| below.content == wanted.content);
+            .is_some_and(|previous| previous.content == wanted.content);
         for marker in markers {
-            is_back &= deletes_markers.load(Ordering::Relaxed);
-            if is_back
+            is_restored &= deletes_markers.load(Ordering::Relaxed);
+            if is_restored
                 && !self
                     .client
                     .send(&BucketRequest::new(Method::DELETE, key).query("versionId", &marker.id))
                     .await?
-                    .is_good()
+                    .is_success()
             {
                 deletes_markers.store(false, Ordering::Relaxed);
-                is_back = false;
+                is_restored = false;
             }
         }
-        if !is_back {
+        if !is_restored {
             let source = format!(
                 "/{}/{}?versionId={}",
-                self.client.place.bucket,
+                self.client.location.bucket,
                 encoded(key, true),
                 encoded(&wanted.id, false)
             );
-            let ask = BucketRequest::new(Method::PUT, key)
+            let request = BucketRequest::new(Method::PUT, key)
                 .header(COPY_SOURCE, source)
                 .header("x-amz-metadata-directive", "REPLACE");
-            let reply = self.client.send(&ask).await?;
-            if !reply.is_good() || !reply.code().is_empty() {
-                return Err(self.client.version_refusal("copying an old version of", key, &reply));
+            let reply = self.client.send(&request).await?;
+            if !reply.is_success() || !reply.code().is_empty() {
+                return Err(self.client.version_error("copying an old version of", key, &reply));
             }
         }
         progress.add(wanted.size());

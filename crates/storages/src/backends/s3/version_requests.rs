@@ -19,35 +19,35 @@ impl Client {
     pub async fn histories(
         &self,
         prefix: &str,
-        pages: usize,
-        mut take: impl FnMut(ObjectHistory),
+        max_pages: usize,
+        mut visit: impl FnMut(ObjectHistory),
     ) -> Result<bool> {
-        let mut open: BTreeMap<String, Vec<Version>> = BTreeMap::new();
-        let mut hand_over = |open: &mut BTreeMap<String, Vec<Version>>, keep: usize| {
-            while open.len() > keep
-                && let Some((key, mut versions)) = open.pop_first()
+        let mut pending: BTreeMap<String, Vec<Version>> = BTreeMap::new();
+        let mut flush = |pending: &mut BTreeMap<String, Vec<Version>>, held_back: usize| {
+            while pending.len() > held_back
+                && let Some((key, mut versions)) = pending.pop_first()
             {
                 // Some servers list delete markers apart from versions.
                 versions.sort_by_key(|version| Reverse((version.is_latest, version.at)));
-                take(ObjectHistory { key, versions });
+                visit(ObjectHistory { key, versions });
             }
         };
-        let ask = BucketRequest::new(Method::GET, "").query("prefix", prefix);
-        let is_all = self
-            .version_pages(ask, pages, |root| {
+        let request = BucketRequest::new(Method::GET, "").query("prefix", prefix);
+        let is_complete = self
+            .for_each_version_page(request, max_pages, |root| {
                 for node in root
                     .children()
                     .filter(|node| matches!(node.tag_name().name(), "Version" | "DeleteMarker"))
                 {
-                    open.entry(xml::text(node, "Key")).or_default().push(version(node)?);
+                    pending.entry(xml::text(node, "Key")).or_default().push(parse_version(node)?);
                 }
                 // The last key may go on in the next page.
-                hand_over(&mut open, 1);
+                flush(&mut pending, 1);
                 Ok(())
             })
             .await?;
-        hand_over(&mut open, usize::from(!is_all));
-        Ok(is_all)
+        flush(&mut pending, usize::from(!is_complete));
+        Ok(is_complete)
     }
 
     pub async fn history(&self, key: &str) -> Result<Option<ObjectHistory>> {
@@ -60,53 +60,53 @@ impl Client {
     }
 
     /// The names between `prefix` and the next slash, also those in which everything is deleted.
-    pub async fn directories_ever(&self, prefix: &str) -> Result<Vec<String>> {
-        let mut found = Vec::new();
-        let ask =
+    pub async fn all_directories(&self, prefix: &str) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        let request =
             BucketRequest::new(Method::GET, "").query("prefix", prefix).query("delimiter", "/");
-        self.version_pages(ask, usize::MAX, |root| {
-            found.extend(directory_names(root, prefix));
+        self.for_each_version_page(request, usize::MAX, |root| {
+            names.extend(directory_names(root, prefix));
             Ok(())
         })
         .await?;
-        found.sort();
-        found.dedup();
-        Ok(found)
+        names.sort();
+        names.dedup();
+        Ok(names)
     }
 
-    async fn version_pages(
+    async fn for_each_version_page(
         &self,
         first: BucketRequest,
-        pages: usize,
-        mut take: impl FnMut(Node) -> Result<()>,
+        max_pages: usize,
+        mut visit: impl FnMut(Node) -> Result<()>,
     ) -> Result<bool> {
-        let mut after = [String::new(), String::new()];
-        for _ in 0..pages {
-            let mut ask = first.clone().query("versions", "");
-            ask.query.extend(
+        let mut markers = [String::new(), String::new()];
+        for _ in 0..max_pages {
+            let mut request = first.clone().query("versions", "");
+            request.query.extend(
                 ["key-marker", "version-id-marker"]
                     .into_iter()
-                    .zip(after.clone())
+                    .zip(markers.clone())
                     .filter(|(_, value)| !value.is_empty()),
             );
-            let reply = self.send_as_is(&ask).await?;
-            if !reply.is_good() {
-                return Err(self.version_refusal("listing the versions in", "", &reply));
+            let reply = self.send_current(&request).await?;
+            if !reply.is_success() {
+                return Err(self.version_error("listing the versions in", "", &reply));
             }
-            let next = xml::parse(&reply.body, |root| {
+            let next_markers = xml::parse(&reply.body, |root| {
                 if root.tag_name().name() != "ListVersionsResult" {
-                    return Err(protocol("the storage's answer is not a list of versions"));
+                    return Err(protocol_error("the storage's answer is not a list of versions"));
                 }
-                take(root)?;
+                visit(root)?;
                 Ok((xml::text(root, "IsTruncated") == "true")
                     .then(|| ["NextKeyMarker", "NextVersionIdMarker"].map(|n| xml::text(root, n))))
             })??;
-            match next {
+            match next_markers {
                 None => return Ok(true),
-                Some(next) if next == after || next[0].is_empty() => {
-                    return Err(protocol("the storage returns an endless list"));
+                Some(next_markers) if next_markers == markers || next_markers[0].is_empty() => {
+                    return Err(protocol_error("the storage returns an endless list"));
                 }
-                Some(next) => after = next,
+                Some(next_markers) => markers = next_markers,
             }
         }
         Ok(false)
@@ -114,53 +114,59 @@ impl Client {
 }
 
 impl BucketAsOf {
-    pub async fn send(&self, client: &Client, ask: &BucketRequest) -> Result<Reply> {
-        if !matches!(ask.method, Method::GET | Method::HEAD) {
-            return Err(Error::forbidden(self.read_only(&client.name)));
+    pub async fn send(&self, client: &Client, request: &BucketRequest) -> Result<Reply> {
+        if !matches!(request.method, Method::GET | Method::HEAD) {
+            return Err(Error::forbidden(self.read_only_message(&client.name)));
         }
-        if ask.key.is_empty() {
-            return client.send_as_is(ask).await;
+        if request.key.is_empty() {
+            return client.send_current(request).await;
         }
-        let is_known = self.known().versions.contains_key(&ask.key);
-        if !is_known && let Some(history) = client.history(&ask.key).await? {
-            self.choose(&history);
+        let is_cached = self.cache().versions.contains_key(&request.key);
+        if !is_cached && let Some(history) = client.history(&request.key).await? {
+            self.select_version(&history);
         }
-        let Some(version) = self.known().versions.get(&ask.key).cloned() else {
+        let Some(version) = self.cache().versions.get(&request.key).cloned() else {
             return Ok(Reply::missing());
         };
-        match client.send_as_is(&ask.clone().query("versionId", version)).await? {
+        match client.send_current(&request.clone().query("versionId", version)).await? {
             reply if reply.status == 403 => {
-                Err(client.version_refusal("reading an old version of", &ask.key, &reply))
+                Err(client.version_error("reading an old version of", &request.key, &reply))
             }
             reply => Ok(reply),
         }
     }
 
-    pub(super) async fn below(&self, client: &Client, prefix: &str) -> Result<Vec<ListedObject>> {
-        let known = self.known().lists.get(prefix).cloned();
-        if let Some(known) = known {
-            return Ok(known);
+    pub(super) async fn list_objects(
+        &self,
+        client: &Client,
+        prefix: &str,
+    ) -> Result<Vec<ListedObject>> {
+        let cached = self.cache().lists.get(prefix).cloned();
+        if let Some(cached) = cached {
+            return Ok(cached);
         }
-        let mut found = Vec::new();
+        let mut objects = Vec::new();
         // The locks of that time hold nothing up any more.
         if !prefix.ends_with("/locks/") {
             client
-                .histories(prefix, usize::MAX, |history| found.extend(self.choose(&history)))
+                .histories(prefix, usize::MAX, |history| {
+                    objects.extend(self.select_version(&history))
+                })
                 .await?;
         }
-        self.known().lists.insert(prefix.into(), found.clone());
-        Ok(found)
+        self.cache().lists.insert(prefix.into(), objects.clone());
+        Ok(objects)
     }
 }
 
-fn version(node: Node) -> Result<Version> {
+fn parse_version(node: Node) -> Result<Version> {
     let at = xml::text(node, "LastModified")
         .parse()
-        .map_err(|_| protocol("the storage lists a version without a time"))?;
+        .map_err(|_| protocol_error("the storage lists a version without a time"))?;
     let size = || {
         xml::text(node, "Size")
             .parse()
-            .map_err(|_| protocol("the storage lists a version without a size"))
+            .map_err(|_| protocol_error("the storage lists a version without a size"))
     };
     let content = if node.tag_name().name() == "Version" {
         Some((size()?, xml::text(node, "ETag")))
@@ -175,6 +181,6 @@ fn version(node: Node) -> Result<Version> {
     })
 }
 
-fn protocol(why: &str) -> Error {
-    Error::failed(ErrorCode::StorageProtocol, why)
+fn protocol_error(reason: &str) -> Error {
+    Error::failed(ErrorCode::StorageProtocol, reason)
 }

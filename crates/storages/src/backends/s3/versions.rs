@@ -54,12 +54,12 @@ impl ObjectHistory {
     /// What a reader gets as of `time`. Packs that were deleted after `packs_since` are there too:
     /// they do no harm, and may be needed if `time` is a little late.
     pub fn as_of(&self, time: Timestamp, packs_since: Timestamp) -> Option<&Version> {
-        let then = self.versions.iter().find(|version| version.at <= time)?;
+        let version_then = self.versions.iter().find(|version| version.at <= time)?;
         let is_pack = self.key.rsplit('/').nth(2) == Some("data");
-        match &then.content {
+        match &version_then.content {
             // Its name is no hash: a repository that was removed and made again has another config.
-            Some(_) if is_config(&self.key) => Some(then),
-            None if !is_pack || then.at < packs_since => None,
+            Some(_) if is_config(&self.key) => Some(version_then),
+            None if !is_pack || version_then.at < packs_since => None,
             _ => self.original(time),
         }
     }

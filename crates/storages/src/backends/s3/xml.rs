@@ -12,10 +12,10 @@ pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> T) -> Result<T> {
     Ok(read(document.root_element()))
 }
 
-fn unreadable(why: impl std::fmt::Display) -> Error {
+fn unreadable(reason: impl std::fmt::Display) -> Error {
     Error::failed(
         ErrorCode::StorageProtocol,
-        format!("the storage's answer is not the XML of an S3 server: {why}"),
+        format!("the storage's answer is not the XML of an S3 server: {reason}"),
     )
 }
 
@@ -29,7 +29,7 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// `Code` and `Message` of an error reply, empty where there are none.
-pub fn fault(body: &[u8]) -> (String, String) {
+pub fn error_details(body: &[u8]) -> (String, String) {
     let read = |root: Node| match root.tag_name().name() {
         "Error" => (text(root, "Code"), text(root, "Message")),
         _ => Default::default(),

@@ -1,15 +1,15 @@
 //! One directory on an SFTP server: writing, reading, listing and removing its files by path.
 
 use super::{
-    link::{Link, Outcome, Session, SftpStatus, said},
-    requests::{AT_ONCE, entries, make_dir, make_dirs, read, stage},
+    client::{Outcome, Session, SftpClient, SftpStatus, status_of},
+    requests::{CONCURRENCY, entries, make_dir, make_dirs, read, stage},
 };
-use crate::backends::{LOCKS, Object, Put, check::usable, path_of};
+use crate::backends::{LOCKS, Object, PutOutcome, check::usable_blocks, object_path};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use russh_sftp::{
-    client::error::Error as Fault,
+    client::error::Error as SftpError,
     extensions::STATVFS,
     protocol::{File, FileAttributes},
 };
@@ -21,231 +21,256 @@ use std::{
 
 const TMP: &str = "tmp";
 /// With less room than this a write that fails for no reason failed for that.
-const FULL: u64 = 1 << 20;
+const FULL_BELOW_BYTES: u64 = 1 << 20;
 
 pub struct Sftp {
-    pub link: Arc<Link>,
+    pub client: Arc<SftpClient>,
     pub root: String,
 }
 
 impl Sftp {
-    pub fn new(link: Arc<Link>, below: &str) -> Self {
-        let root = format!("{}/{below}", link.place.path.trim_end_matches('/'));
-        Sftp { link, root: root.trim_end_matches('/').to_owned() }
+    pub fn new(client: Arc<SftpClient>, path: &str) -> Self {
+        let root = format!("{}/{path}", client.location.path.trim_end_matches('/'));
+        Sftp { client, root: root.trim_end_matches('/').to_owned() }
     }
 
     pub fn path(&self, kind: FileType, id: &Id) -> String {
-        format!("{}/{}", self.root, path_of(kind, id))
+        format!("{}/{}", self.root, object_path(kind, id))
     }
 
-    pub fn shown(&self, path: &str) -> String {
-        let p = &self.link.place;
-        let host = if p.host.contains(':') { format!("[{}]", p.host) } else { p.host.clone() };
-        format!("sftp://{}@{host}:{}/{path}", p.user, p.port)
+    pub fn url(&self, path: &str) -> String {
+        let location = &self.client.location;
+        let host = if location.host.contains(':') {
+            format!("[{}]", location.host)
+        } else {
+            location.host.clone()
+        };
+        format!("sftp://{}@{host}:{}/{path}", location.user, location.port)
     }
 
     /// What a refusal means and what to do about it.
-    pub fn refusal(&self, doing: &str, path: &str, fault: &Fault) -> Error {
-        let head = format!("{doing} {} in storage {}", self.shown(path), self.link.name);
-        match said(fault) {
+    pub fn request_error(&self, action: &str, path: &str, error: &SftpError) -> Error {
+        let context = format!("{action} {} in storage {}", self.url(path), self.client.name);
+        match status_of(error) {
             Some(SftpStatus::NoSuchFile) => Error::integrity(format!(
-                "{head}: not found; if a disk is not mounted there, mount it; otherwise backups that need this file are damaged"
+                "{context}: not found; if a disk is not mounted there, mount it; otherwise backups that need this file are damaged"
             )),
-            Some(SftpStatus::Denied) => Error::forbidden(format!(
-                "{head}: the user {} has no permission for this; give it write access there",
-                self.link.place.user
+            Some(SftpStatus::PermissionDenied) => Error::forbidden(format!(
+                "{context}: the user {} has no permission for this; give it write access there",
+                self.client.location.user
             )),
             // SFTP has no word for a full disk; servers put it into the text, or say only
             // "Failure".
-            _ if fault.to_string().contains("No space") => Error::new(
+            _ if error.to_string().contains("No space") => Error::new(
                 ErrorKind::NoSpace,
                 ErrorCode::NoSpace,
-                format!("{head}: no space left; free some space, or use a larger disk"),
+                format!("{context}: no space left; free some space, or use a larger disk"),
             ),
             _ => Error::failed(
                 ErrorCode::StorageRefused,
-                format!("{head}: the server answered \"{fault}\"; check whether its disk is full"),
+                format!(
+                    "{context}: the server answered \"{error}\"; check whether its disk is full"
+                ),
             ),
         }
     }
 
     /// Of a write. Most servers say only "Failure" of a full disk, so its room is looked at.
-    pub async fn refusal_to_write(&self, path: &str, fault: &Fault) -> Error {
-        let e = self.refusal("writing", path, fault);
-        let full =
-            async || room(self).await.is_ok_and(|room| room.is_some_and(|(free, _)| free < FULL));
-        if e.code != ErrorCode::StorageRefused || !full().await {
+    pub async fn write_error(&self, path: &str, error: &SftpError) -> Error {
+        let e = self.request_error("writing", path, error);
+        let is_full = async || {
+            disk_space(self)
+                .await
+                .is_ok_and(|space| space.is_some_and(|(free, _)| free < FULL_BELOW_BYTES))
+        };
+        if e.code != ErrorCode::StorageRefused || !is_full().await {
             return e;
         }
-        let head = format!("writing {} in storage {}", self.shown(path), self.link.name);
+        let context = format!("writing {} in storage {}", self.url(path), self.client.name);
         Error::new(
             ErrorKind::NoSpace,
             ErrorCode::NoSpace,
-            format!("{head}: no space left; free some space, or use a larger disk"),
+            format!("{context}: no space left; free some space, or use a larger disk"),
         )
-        .with_internal_detail(fault)
+        .with_internal_detail(error)
     }
 
-    pub async fn must<T>(
+    pub async fn run<T>(
         &self,
-        doing: &str,
+        action: &str,
         path: &str,
         work: impl AsyncFn(&Session) -> Outcome<T>,
     ) -> Result<T> {
-        self.link.with(work).await?.map_err(|fault| self.refusal(doing, path, &fault))
+        self.client
+            .with_session(work)
+            .await?
+            .map_err(|error| self.request_error(action, path, &error))
     }
 
     /// The same, where what is not there is no error.
-    pub async fn maybe<T>(
+    pub async fn run_optional<T>(
         &self,
-        doing: &str,
+        action: &str,
         path: &str,
         work: impl AsyncFn(&Session) -> Outcome<T>,
     ) -> Result<Option<T>> {
-        match self.link.with(work).await? {
-            Ok(done) => Ok(Some(done)),
-            Err(fault) if said(&fault) == Some(SftpStatus::NoSuchFile) => Ok(None),
-            Err(fault) => Err(self.refusal(doing, path, &fault)),
+        match self.client.with_session(work).await? {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if status_of(&error) == Some(SftpStatus::NoSuchFile) => Ok(None),
+            Err(error) => Err(self.request_error(action, path, &error)),
         }
     }
 
     pub async fn stat(&self, path: &str) -> Result<Option<FileAttributes>> {
-        Ok(self.maybe("reading", path, async |s| s.sftp.lstat(path).await).await?.map(|a| a.attrs))
+        Ok(self
+            .run_optional("reading", path, async |session| session.sftp.lstat(path).await)
+            .await?
+            .map(|reply| reply.attrs))
     }
 
-    pub async fn entries(&self, dir: &str) -> Result<Option<Vec<File>>> {
-        self.maybe("listing", dir, async |s| entries(s, dir).await).await
+    pub async fn list_dir(&self, dir: &str) -> Result<Option<Vec<File>>> {
+        self.run_optional("listing", dir, async |session| entries(session, dir).await).await
     }
 
     pub async fn make_dirs(&self, path: &str) -> Result<()> {
-        match self.link.with(async |s| make_dirs(s, path).await).await? {
+        match self.client.with_session(async |session| make_dirs(session, path).await).await? {
             Ok(()) => Ok(()),
-            Err(fault) => Err(self.refusal_to_write(path, &fault).await),
+            Err(error) => Err(self.write_error(path, &error).await),
         }
     }
 
     pub async fn remove_file(&self, path: &str) -> Result<()> {
-        self.maybe("removing", path, async |s| s.sftp.remove(path).await).await.map(drop)
+        self.run_optional("removing", path, async |session| session.sftp.remove(path).await)
+            .await
+            .map(drop)
     }
 
-    pub async fn put(&self, path: &str, content: &[Bytes]) -> Result<Put> {
+    pub async fn put(&self, path: &str, content: &[Bytes]) -> Result<PutOutcome> {
         let staged = format!("{}/{TMP}/{:032x}", self.root, rand::random::<u128>());
-        let written = self.link.with(async |s| stage(s, &staged, content).await).await;
-        let done = match written {
+        let written =
+            self.client.with_session(async |session| stage(session, &staged, content).await).await;
+        let outcome = match written {
             Ok(Ok(())) => self.publish(&staged, path).await,
-            Ok(Err(fault)) => Err(self.refusal_to_write(&staged, &fault).await),
+            Ok(Err(error)) => Err(self.write_error(&staged, &error).await),
             Err(e) => Err(e),
         };
-        if !matches!(done, Ok(Put::Written)) && !matches!(&done, Err(e) if e.is_transient()) {
+        if !matches!(outcome, Ok(PutOutcome::Written))
+            && !matches!(&outcome, Err(e) if e.is_transient())
+        {
             let _ = self.remove_file(&staged).await;
         }
-        done
+        outcome
     }
 
     /// A rename fails where the name is taken, and with the same word for any other reason.
-    pub async fn publish(&self, staged: &str, path: &str) -> Result<Put> {
-        let rename = async || self.link.with(async |s| s.sftp.rename(staged, path).await).await;
+    pub async fn publish(&self, staged: &str, path: &str) -> Result<PutOutcome> {
+        let rename = async || {
+            self.client.with_session(async |session| session.sftp.rename(staged, path).await).await
+        };
         let mut renamed = rename().await?;
-        if renamed.as_ref().is_err_and(|f| said(f) == Some(SftpStatus::NoSuchFile))
+        if renamed.as_ref().is_err_and(|error| status_of(error) == Some(SftpStatus::NoSuchFile))
             && self.stat(staged).await?.is_some()
         {
             self.make_dirs(path.rsplit_once('/').map_or("/", |(dir, _)| dir)).await?;
             renamed = rename().await?;
         }
         match renamed {
-            Ok(_) => Ok(Put::Written),
+            Ok(_) => Ok(PutOutcome::Written),
             // Also where the reply to a rename was lost: then it is the same, which is looked at.
-            Err(_) if self.stat(path).await?.is_some() => Ok(Put::Taken),
-            Err(fault) => Err(self.refusal("naming", path, &fault)),
+            Err(_) if self.stat(path).await?.is_some() => Ok(PutOutcome::AlreadyExists),
+            Err(error) => Err(self.request_error("naming", path, &error)),
         }
     }
 
     pub async fn read_whole(&self, path: &str) -> Result<Bytes> {
-        self.must("reading", path, async |s| {
-            let size = s.sftp.stat(path).await?.attrs.size.unwrap_or(0);
-            read(s, path, 0, size as usize).await
+        self.run("reading", path, async |session| {
+            let size = session.sftp.stat(path).await?.attrs.size.unwrap_or(0);
+            read(session, path, 0, size as usize).await
         })
         .await
     }
 
-    pub async fn same(&self, path: &str, content: &[Bytes]) -> Result<()> {
+    pub async fn ensure_same_content(&self, path: &str, content: &[Bytes]) -> Result<()> {
         match self.read_whole(path).await? == content.concat() {
             true => Ok(()),
             false => Err(Error::integrity(format!(
                 "{} already exists with different content; move it away and try again",
-                self.shown(path)
+                self.url(path)
             ))),
         }
     }
 
-    pub async fn range(
+    pub async fn read_range(
         &self,
         path: &str,
         offset: u64,
         length: usize,
-        exact: bool,
+        is_exact: bool,
     ) -> Result<Bytes> {
-        let bytes =
-            self.must("reading", path, async |s| read(s, path, offset, length).await).await?;
-        match bytes.len() == length || !exact {
+        let bytes = self
+            .run("reading", path, async |session| read(session, path, offset, length).await)
+            .await?;
+        match bytes.len() == length || !is_exact {
             true => Ok(bytes),
             false => Err(Error::integrity(format!(
                 "{} is incomplete: {length} bytes at {offset} are missing",
-                self.shown(path)
+                self.url(path)
             ))),
         }
     }
 
-    pub async fn scan(&self, dir: &str) -> Result<Vec<Object>> {
-        let files = self.must("listing", dir, async |s| entries(s, dir).await).await?;
-        Ok(files.into_iter().filter_map(object).collect())
+    pub async fn list_objects(&self, dir: &str) -> Result<Vec<Object>> {
+        let files = self.run("listing", dir, async |session| entries(session, dir).await).await?;
+        Ok(files.into_iter().filter_map(to_object).collect())
     }
 
-    pub async fn packs(&self) -> Result<Vec<Object>> {
+    pub async fn list_packs(&self) -> Result<Vec<Object>> {
         let data = format!("{}/data", self.root);
-        let dirs = self.must("listing", &data, async |s| entries(s, &data).await).await?;
+        let dirs =
+            self.run("listing", &data, async |session| entries(session, &data).await).await?;
         let dirs: Vec<_> = dirs
             .into_iter()
-            .filter(|d| d.attrs.is_dir())
-            .map(|d| format!("{data}/{}", d.filename))
+            .filter(|dir| dir.attrs.is_dir())
+            .map(|dir| format!("{data}/{}", dir.filename))
             .collect();
         let lists: Vec<Vec<Object>> = stream::iter(&dirs)
-            .map(|dir| self.scan(dir))
-            .buffered(AT_ONCE / 4)
+            .map(|dir| self.list_objects(dir))
+            .buffered(CONCURRENCY / 4)
             .try_collect()
             .await?;
         Ok(lists.concat())
     }
 
-    pub async fn lay_out(&self) -> Result<()> {
+    pub async fn create_layout(&self) -> Result<()> {
         for dir in ["keys", "snapshots", "index", "data", LOCKS, TMP] {
             self.make_dirs(&format!("{}/{dir}", self.root)).await?;
         }
         let dirs: Vec<String> =
-            (0..=255u8).map(|n| format!("{}/data/{n:02x}", self.root)).collect();
+            (0..=255u8).map(|byte| format!("{}/data/{byte:02x}", self.root)).collect();
         stream::iter(&dirs)
-            .map(|dir| self.must("creating", dir, async |s| make_dir(s, dir).await))
-            .buffered(AT_ONCE / 2)
+            .map(|dir| self.run("creating", dir, async |session| make_dir(session, dir).await))
+            .buffered(CONCURRENCY / 2)
             .try_collect()
             .await
     }
 
     /// Depth first; what is a link is removed and not followed.
-    pub async fn remove_tree(&self, top: &str) -> Result<()> {
-        let mut open = vec![top.to_owned()];
+    pub async fn remove_tree(&self, root: &str) -> Result<()> {
+        let mut pending = vec![root.to_owned()];
         let mut dirs = Vec::new();
-        while let Some(dir) = open.pop() {
-            for entry in self.entries(&dir).await?.unwrap_or_default() {
+        while let Some(dir) = pending.pop() {
+            for entry in self.list_dir(&dir).await?.unwrap_or_default() {
                 let path = format!("{dir}/{}", entry.filename);
                 match entry.attrs.is_dir() && !entry.attrs.is_symlink() {
-                    true => open.push(path),
+                    true => pending.push(path),
                     false => self.remove_file(&path).await?,
                 }
             }
             dirs.push(dir);
         }
         for dir in dirs.iter().rev() {
-            self.maybe("removing", dir, async |s| s.sftp.rmdir(dir).await).await?;
+            self.run_optional("removing", dir, async |session| session.sftp.rmdir(dir).await)
+                .await?;
         }
         Ok(())
     }
@@ -255,36 +280,38 @@ impl Sftp {
         let prefix = format!(".removed-{name}-");
         match self.stat(&self.root).await? {
             Some(attrs) if attrs.is_dir() => {
-                let aside = format!("{project}/{prefix}{:016x}", rand::random::<u64>());
-                self.must("removing", &self.root, async |s| {
-                    s.sftp.rename(&self.root, &aside).await
+                let renamed = format!("{project}/{prefix}{:016x}", rand::random::<u64>());
+                self.run("removing", &self.root, async |session| {
+                    session.sftp.rename(&self.root, &renamed).await
                 })
                 .await?;
             }
             Some(_) => {
                 return Err(Error::forbidden(format!(
                     "{} is not a directory; move it away",
-                    self.shown(&self.root)
+                    self.url(&self.root)
                 )));
             }
             None => {}
         }
-        for left in self.entries(project).await?.unwrap_or_default() {
-            if left.filename.starts_with(&prefix) {
-                self.remove_tree(&format!("{project}/{}", left.filename)).await?;
+        for entry in self.list_dir(project).await?.unwrap_or_default() {
+            if entry.filename.starts_with(&prefix) {
+                self.remove_tree(&format!("{project}/{}", entry.filename)).await?;
             }
         }
         // The project's directory goes with its last repository.
-        let _ = self.link.with(async |s| s.sftp.rmdir(project).await).await?;
+        let _ = self.client.with_session(async |session| session.sftp.rmdir(project).await).await?;
         Ok(())
     }
 
     pub async fn sweep_tmp(&self, age: Duration) -> Result<()> {
         let dir = format!("{}/{TMP}", self.root);
-        for entry in self.entries(&dir).await?.unwrap_or_default() {
-            let old =
-                entry.attrs.modified().is_ok_and(|t| t.elapsed().is_ok_and(|past| past > age));
-            if old {
+        for entry in self.list_dir(&dir).await?.unwrap_or_default() {
+            let is_old = entry
+                .attrs
+                .modified()
+                .is_ok_and(|t| t.elapsed().is_ok_and(|elapsed| elapsed > age));
+            if is_old {
                 self.remove_file(&format!("{dir}/{}", entry.filename)).await?;
             }
         }
@@ -292,19 +319,24 @@ impl Sftp {
     }
 }
 
-pub fn object(file: File) -> Option<Object> {
+pub fn to_object(file: File) -> Option<Object> {
     let modified = file.attrs.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     Some(Object { id: file.filename.parse().ok()?, size: file.attrs.size.unwrap_or(0), modified })
 }
 
 /// Bytes that are free and that there are, where the server says so.
-pub async fn room(sftp: &Sftp) -> Result<Option<(u64, u64)>> {
-    if !sftp.must("asking", &sftp.root, async |s| Ok(s.has(STATVFS))).await? {
+pub async fn disk_space(sftp: &Sftp) -> Result<Option<(u64, u64)>> {
+    if !sftp.run("asking", &sftp.root, async |session| Ok(session.has_extension(STATVFS))).await? {
         return Ok(None);
     }
-    let fs = sftp
-        .must("reading the free space of", &sftp.root, async |s| s.sftp.statvfs(&sftp.root).await)
+    let stats = sftp
+        .run("reading the free space of", &sftp.root, async |session| {
+            session.sftp.statvfs(&sftp.root).await
+        })
         .await?;
-    let bytes = |blocks: u64| blocks.saturating_mul(fs.fragment_size);
-    Ok(Some((bytes(fs.blocks_avail), bytes(usable(fs.blocks, fs.blocks_free, fs.blocks_avail)))))
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size);
+    Ok(Some((
+        bytes(stats.blocks_avail),
+        bytes(usable_blocks(stats.blocks, stats.blocks_free, stats.blocks_avail)),
+    )))
 }

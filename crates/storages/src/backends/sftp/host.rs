@@ -13,28 +13,36 @@ pub fn is_fingerprint(text: &str) -> bool {
 }
 
 /// The key of the host that `text` pins, which is a key or a fingerprint.
-pub async fn pinned(name: Option<&str>, host: &str, port: u16, text: &str) -> Result<PublicKey> {
-    if !is_fingerprint(text) {
-        return PublicKey::from_openssh(text)
+pub async fn pinned_key(
+    storage: Option<&str>,
+    host: &str,
+    port: u16,
+    pin: &str,
+) -> Result<PublicKey> {
+    if !is_fingerprint(pin) {
+        return PublicKey::from_openssh(pin)
             .map_err(|e| Error::invalid("host_key", format!("not a valid public key: {e}")));
     }
-    let wanted = text.trim_end_matches('=');
-    let found = ssh::connect(&outgoing::resolve(host, port).await?, Some(wanted), None, None).await;
-    found.map(|(_, key)| key).map_err(|e| not_connected(name, host, wanted, e))
+    let expected = pin.trim_end_matches('=');
+    let found =
+        ssh::connect(&outgoing::resolve(host, port).await?, Some(expected), None, None).await;
+    found.map(|(_, key)| key).map_err(|e| connect_error(storage, host, expected, e))
 }
 
-pub fn not_connected(name: Option<&str>, host: &str, wanted: &str, e: NotConnected) -> Error {
+pub fn connect_error(storage: Option<&str>, host: &str, expected: &str, e: NotConnected) -> Error {
     match e {
-        NotConnected::OtherKeys(shown) => stranger(name, host, &shown.join(" and "), wanted),
+        NotConnected::OtherKeys(offered) => {
+            host_key_error(storage, host, &offered.join(" and "), expected)
+        }
         NotConnected::Failed(e) => transient(e),
     }
 }
 
-fn stranger(name: Option<&str>, host: &str, shown: &str, wanted: &str) -> Error {
-    let head = name.map(|name| format!("storage {name}: ")).unwrap_or_default();
-    let shown = if shown.is_empty() { "no key of a known type" } else { shown };
+fn host_key_error(storage: Option<&str>, host: &str, offered: &str, expected: &str) -> Error {
+    let context = storage.map(|storage| format!("storage {storage}: ")).unwrap_or_default();
+    let offered = if offered.is_empty() { "no key of a known type" } else { offered };
     let message = format!(
-        "{head}{host} has a different host key than expected: {shown}, not {wanted}. If the host key was changed on purpose, enter the new \
+        "{context}{host} has a different host key than expected: {offered}, not {expected}. If the host key was changed on purpose, enter the new \
          one; otherwise this may be a man-in-the-middle attack"
     );
     Error::forbidden(message).with_code(ErrorCode::HostKeyChanged)

@@ -1,7 +1,7 @@
 //! SFTP requests over one connection. The server's status, success or error, is returned to the
 //! caller as an `Outcome`.
 
-use super::link::{Outcome, Session, SftpStatus, said};
+use super::client::{Outcome, Session, SftpStatus, status_of};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use russh_sftp::{
@@ -10,11 +10,11 @@ use russh_sftp::{
 };
 
 /// What every server takes in one packet.
-const PACKET: usize = 32 << 10;
+const PACKET_BYTES: usize = 32 << 10;
 /// Requests on their way at a time.
-pub const AT_ONCE: usize = 64;
+pub const CONCURRENCY: usize = 64;
 
-fn mode(permissions: u32) -> FileAttributes {
+fn with_permissions(permissions: u32) -> FileAttributes {
     FileAttributes {
         size: None,
         uid: None,
@@ -28,83 +28,88 @@ fn mode(permissions: u32) -> FileAttributes {
 }
 
 /// What is in a directory, without the two that always are.
-pub async fn entries(s: &Session, dir: &str) -> Outcome<Vec<File>> {
-    let handle = s.sftp.opendir(dir).await?.handle;
-    let mut found = Vec::new();
-    let ended = loop {
-        match s.sftp.readdir(handle.as_str()).await {
-            Ok(names) => found.extend(
-                names.files.into_iter().filter(|f| !matches!(f.filename.as_str(), "." | "..")),
+pub async fn entries(session: &Session, dir: &str) -> Outcome<Vec<File>> {
+    let handle = session.sftp.opendir(dir).await?.handle;
+    let mut files = Vec::new();
+    let last_error = loop {
+        match session.sftp.readdir(handle.as_str()).await {
+            Ok(names) => files.extend(
+                names
+                    .files
+                    .into_iter()
+                    .filter(|file| !matches!(file.filename.as_str(), "." | "..")),
             ),
-            Err(fault) => break fault,
+            Err(error) => break error,
         }
     };
-    s.sftp.close(handle).await?;
-    if said(&ended) == Some(SftpStatus::End) { Ok(found) } else { Err(ended) }
+    session.sftp.close(handle).await?;
+    if status_of(&last_error) == Some(SftpStatus::EndOfFile) { Ok(files) } else { Err(last_error) }
 }
 
 /// Done already is done; servers have no word for that either.
-pub async fn make_dir(s: &Session, path: &str) -> Outcome<()> {
-    match s.sftp.mkdir(path, mode(0o700)).await {
+pub async fn make_dir(session: &Session, path: &str) -> Outcome<()> {
+    match session.sftp.mkdir(path, with_permissions(0o700)).await {
         Ok(_) => Ok(()),
-        Err(fault) => match s.sftp.stat(path).await {
-            Ok(there) if there.attrs.is_dir() => Ok(()),
-            _ => Err(fault),
+        Err(error) => match session.sftp.stat(path).await {
+            Ok(existing) if existing.attrs.is_dir() => Ok(()),
+            _ => Err(error),
         },
     }
 }
 
-pub async fn make_dirs(s: &Session, path: &str) -> Outcome<()> {
+pub async fn make_dirs(session: &Session, path: &str) -> Outcome<()> {
     let mut missing = vec![path];
     while let Some(dir) = missing.pop() {
-        match make_dir(s, dir).await {
+        match make_dir(session, dir).await {
             Ok(()) => {}
-            Err(fault) if said(&fault) == Some(SftpStatus::NoSuchFile) => {
+            Err(error) if status_of(&error) == Some(SftpStatus::NoSuchFile) => {
                 match dir.rsplit_once('/') {
                     Some((parent, _)) if !parent.is_empty() && missing.len() < 64 => {
                         missing.extend([dir, parent])
                     }
-                    _ => return Err(fault),
+                    _ => return Err(error),
                 }
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         }
     }
     Ok(())
 }
 
-pub async fn stage(s: &Session, path: &str, content: &[Bytes]) -> Outcome<()> {
+pub async fn stage(session: &Session, path: &str, content: &[Bytes]) -> Outcome<()> {
     // Truncated: a connection that broke may have left the first half.
     let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::TRUNCATE;
-    let handle = s.sftp.open(path, flags, mode(0o600)).await?.handle;
-    let written = fill(s, &handle, content).await;
+    let handle = session.sftp.open(path, flags, with_permissions(0o600)).await?.handle;
+    let written = write_packets(session, &handle, content).await;
     let synced = match written {
-        Ok(()) if s.has(FSYNC) => s.sftp.fsync(handle.as_str()).await.map(drop),
+        Ok(()) if session.has_extension(FSYNC) => {
+            session.sftp.fsync(handle.as_str()).await.map(drop)
+        }
         other => other,
     };
-    let closed = s.sftp.close(handle).await;
+    let closed = session.sftp.close(handle).await;
     synced?;
     closed.map(drop)
 }
 
-async fn fill(s: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
+async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
     let mut packets = Vec::new();
-    let mut at = 0u64;
+    let mut offset = 0u64;
     for piece in content {
-        for packet in piece.chunks(PACKET) {
-            packets.push((at, packet));
-            at += packet.len() as u64;
+        for packet in piece.chunks(PACKET_BYTES) {
+            packets.push((offset, packet));
+            offset += packet.len() as u64;
         }
     }
-    let send = |(at, packet): (u64, Vec<u8>)| async move {
-        s.pace.meter.sent(packet.len());
-        s.sftp.write(handle, at, packet).await.map(drop)
+    let send = |(offset, packet): (u64, Vec<u8>)| async move {
+        session.limiter.meter.count_sent(packet.len());
+        session.sftp.write(handle, offset, packet).await.map(drop)
     };
-    let packets = stream::iter(packets).map(|(at, packet)| (at, packet.to_vec()));
+    let packets = stream::iter(packets).map(|(offset, packet)| (offset, packet.to_vec()));
     packets
-        .then(|packet| paced(s, packet.1.len(), packet))
+        .then(|packet| throttled(session, packet.1.len(), packet))
         .map(send)
-        .buffered(AT_ONCE)
+        .buffered(CONCURRENCY)
         .try_collect()
         .await
 }
@@ -112,51 +117,58 @@ async fn fill(s: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
 /// Returns `request` when the bandwidth allows its bytes. A transfer waits for one request at a
 /// time: if it booked all that may be on their way, every small request of others would queue
 /// behind megabytes.
-async fn paced<T>(s: &Session, bytes: usize, request: T) -> T {
-    s.pace.pass(bytes, || s.heard.touch()).await;
+async fn throttled<T>(session: &Session, bytes: usize, request: T) -> T {
+    session.limiter.acquire(bytes, || session.last_received.touch()).await;
     request
 }
 
 /// Up to `length` bytes: fewer where the file ends.
-pub async fn read(s: &Session, path: &str, offset: u64, length: usize) -> Outcome<Bytes> {
-    let handle = s.sftp.open(path, OpenFlags::READ, mode(0o600)).await?.handle;
+pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> Outcome<Bytes> {
+    let handle = session.sftp.open(path, OpenFlags::READ, with_permissions(0o600)).await?.handle;
     // Requests beyond the end would be charged to the bandwidth, and hold up others.
-    let size = if length > PACKET {
-        s.sftp.fstat(handle.as_str()).await.ok().and_then(|file| file.attrs.size)
+    let size = if length > PACKET_BYTES {
+        session.sftp.fstat(handle.as_str()).await.ok().and_then(|file| file.attrs.size)
     } else {
         None
     };
     let length =
         size.map_or(length, |size| size.saturating_sub(offset).min(length as u64) as usize);
-    let pieces = (0..length.div_ceil(PACKET)).map(|n| {
-        let from = n * PACKET;
-        (offset + from as u64, PACKET.min(length - from))
+    let pieces = (0..length.div_ceil(PACKET_BYTES)).map(|index| {
+        let from = index * PACKET_BYTES;
+        (offset + from as u64, PACKET_BYTES.min(length - from))
     });
-    let pieces = stream::iter(pieces).then(|(at, size)| paced(s, size, (at, size)));
-    let got: Outcome<Vec<Bytes>> =
-        pieces.map(|(at, size)| piece(s, &handle, at, size)).buffered(AT_ONCE).try_collect().await;
-    s.sftp.close(handle.as_str()).await?;
-    let mut whole = BytesMut::with_capacity(length);
-    for piece in got? {
-        whole.extend_from_slice(&piece);
-        if !whole.len().is_multiple_of(PACKET) {
+    let pieces = stream::iter(pieces).then(|(start, size)| throttled(session, size, (start, size)));
+    let results: Outcome<Vec<Bytes>> = pieces
+        .map(|(start, size)| read_packet(session, &handle, start, size))
+        .buffered(CONCURRENCY)
+        .try_collect()
+        .await;
+    session.sftp.close(handle.as_str()).await?;
+    let mut content = BytesMut::with_capacity(length);
+    for piece in results? {
+        content.extend_from_slice(&piece);
+        if !content.len().is_multiple_of(PACKET_BYTES) {
             break;
         }
     }
-    Ok(whole.freeze())
+    Ok(content.freeze())
 }
 
 /// A server may answer with less than it was asked for without being at the end.
-async fn piece(s: &Session, handle: &str, offset: u64, size: usize) -> Outcome<Bytes> {
+async fn read_packet(session: &Session, handle: &str, offset: u64, size: usize) -> Outcome<Bytes> {
     let mut bytes = BytesMut::with_capacity(size);
     while bytes.len() < size {
-        match s.sftp.read(handle, offset + bytes.len() as u64, (size - bytes.len()) as u32).await {
+        match session
+            .sftp
+            .read(handle, offset + bytes.len() as u64, (size - bytes.len()) as u32)
+            .await
+        {
             Ok(data) if data.data.is_empty() => break,
             Ok(data) => bytes.extend_from_slice(&data.data),
-            Err(fault) if said(&fault) == Some(SftpStatus::End) => break,
-            Err(fault) => return Err(fault),
+            Err(error) if status_of(&error) == Some(SftpStatus::EndOfFile) => break,
+            Err(error) => return Err(error),
         }
     }
-    s.pace.meter.received(bytes.len());
+    session.limiter.meter.count_received(bytes.len());
     Ok(bytes.freeze())
 }

@@ -1,7 +1,9 @@
 //! Lock files, markers of damage, and the room that is set aside on the server's disk.
 
-use super::directory::{Sftp, object, room};
-use crate::backends::{Object, Put, RESERVE_NAME, ROOM_FOR_RESERVE, SideFiles, reserve};
+use super::directory::{Sftp, disk_space, to_object};
+use crate::backends::{
+    MIN_FREE_FOR_RESERVE, Object, PutOutcome, RESERVE_NAME, SideFiles, reserve_content,
+};
 use bytes::Bytes;
 use mainstay_model::Result;
 use rustic_core::Id;
@@ -17,46 +19,47 @@ impl Sftp {
 
     pub(super) async fn put_reserve(&self) -> Result<()> {
         let path = self.reserve_path();
-        let has_room = room(self).await?.is_some_and(|(free, _)| free >= ROOM_FOR_RESERVE);
-        match !has_room || self.stat(&path).await?.is_some() {
+        let has_space =
+            disk_space(self).await?.is_some_and(|(free, _)| free >= MIN_FREE_FOR_RESERVE);
+        match !has_space || self.stat(&path).await?.is_some() {
             true => Ok(()),
-            false => self.put(&path, &[reserve()]).await.map(drop),
+            false => self.put(&path, &[reserve_content()]).await.map(drop),
         }
     }
 
-    pub(super) async fn take_reserve(&self) -> Result<bool> {
+    pub(super) async fn delete_reserve(&self) -> Result<bool> {
         let path = self.reserve_path();
-        let there = self.stat(&path).await?.is_some();
-        if there {
+        let exists = self.stat(&path).await?.is_some();
+        if exists {
             self.remove_file(&path).await?;
         }
-        Ok(there)
+        Ok(exists)
     }
 }
 
 impl SideFiles for Sftp {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>> {
         let dir = format!("{}/{dir}", self.root);
-        let found = self.link.wait(self.entries(&dir))?;
-        Ok(found.unwrap_or_default().into_iter().filter_map(object).collect())
+        let found = self.client.wait(self.list_dir(&dir))?;
+        Ok(found.unwrap_or_default().into_iter().filter_map(to_object).collect())
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
-        self.link.wait(self.read_whole(&self.side_path(dir, id)))
+        self.client.wait(self.read_whole(&self.side_path(dir, id)))
     }
 
     fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {
         let path = self.side_path(dir, id);
         let content = [content];
-        self.link.wait(async {
+        self.client.wait(async {
             match self.put(&path, &content).await? {
-                Put::Written => Ok(()),
-                Put::Taken => self.same(&path, &content).await,
+                PutOutcome::Written => Ok(()),
+                PutOutcome::AlreadyExists => self.ensure_same_content(&path, &content).await,
             }
         })
     }
 
     fn remove_in(&self, dir: &str, id: &Id) -> Result<()> {
-        self.link.wait(self.remove_file(&self.side_path(dir, id)))
+        self.client.wait(self.remove_file(&self.side_path(dir, id)))
     }
 }

@@ -10,19 +10,20 @@ use mainstay_model::{
 };
 
 const NAME: &str = "mainstay-index";
-const WITHOUT_DOT: &str =
+const OLD_ADDRESS_HINT: &str =
     ". If Mainstay 0.3 or earlier added this storage, write / for /./ in its address";
 
-pub struct Index(UnencryptedRepo);
+pub struct RepositoryList(UnencryptedRepo);
 
-impl Index {
+impl RepositoryList {
     /// `None` where the place itself can be listed.
-    pub fn of(there: &UnencryptedRepo) -> Option<Index> {
-        match *there.address {
+    pub fn for_storage(repo: &UnencryptedRepo) -> Option<RepositoryList> {
+        match *repo.address {
             Address::Local(_) => None,
-            Address::Ssh { .. } => {
-                Some(Index(UnencryptedRepo { url: there.address.url(NAME), ..there.clone() }))
-            }
+            Address::Ssh { .. } => Some(RepositoryList(UnencryptedRepo {
+                url: repo.address.url(NAME),
+                ..repo.clone()
+            })),
         }
     }
 
@@ -30,14 +31,17 @@ impl Index {
     /// since there are indexes.
     pub async fn list(&self) -> Result<Vec<RepositoryId>> {
         match self.0.archives().await {
-            Ok(all) => Ok(all.iter().filter_map(|archive| parse(&archive.name)).collect()),
+            Ok(archives) => Ok(archives
+                .iter()
+                .filter_map(|archive| parse_archive_name(&archive.name))
+                .collect()),
             Err(e) if e.kind == ErrorKind::NotFound => Err(Error::conflict(
                 ErrorCode::NotListable,
                 format!(
                     "there is no list of repositories at {}: it has no backups, or only backups of an old Mainstay version; list the \
                      directory on the Borg server and restore with borg yourself{}",
                     self.0.url,
-                    if self.0.url.contains("/./") { WITHOUT_DOT } else { "" }
+                    if self.0.url.contains("/./") { OLD_ADDRESS_HINT } else { "" }
                 ),
             )),
             Err(e) => Err(e),
@@ -45,40 +49,44 @@ impl Index {
     }
 
     /// Written down once; what is there already is done.
-    pub async fn note(&self, at: &RepositoryId) -> Result<()> {
+    pub async fn add(&self, repository: &RepositoryId) -> Result<()> {
         match self.0.archives().await {
-            Ok(all) if all.iter().any(|archive| parse(&archive.name).as_ref() == Some(at)) => {
+            Ok(archives)
+                if archives.iter().any(|archive| {
+                    parse_archive_name(&archive.name).as_ref() == Some(repository)
+                }) =>
+            {
                 return Ok(());
             }
-            Err(e) if e.kind == ErrorKind::NotFound => self.0.make().await?,
+            Err(e) if e.kind == ErrorKind::NotFound => self.0.create().await?,
             found => drop(found?),
         }
         // Of the empty directory it runs in: only the name matters.
         self.0
             .run(
                 &["create", "--files-cache=disabled"],
-                &[self.0.archive(&name(at)), ".".into()],
+                &[self.0.archive(&archive_name(repository)), ".".into()],
                 "",
             )
             .await
             .map(drop)
     }
 
-    pub async fn forget(&self, at: &RepositoryId) -> Result<()> {
-        match self.0.run(&["delete"], &[self.0.archive(&name(at))], "").await {
+    pub async fn remove(&self, repository: &RepositoryId) -> Result<()> {
+        match self.0.run(&["delete"], &[self.0.archive(&archive_name(repository))], "").await {
             Err(e) if e.kind == ErrorKind::NotFound || error_output::is_append_only(&e) => Ok(()),
-            done => done.map(drop),
+            result => result.map(drop),
         }
     }
 
-    pub async fn row(&self) -> Check {
+    pub async fn health_row(&self) -> Check {
         match self.list().await {
-            Ok(all) => Check::new(
+            Ok(archives) => Check::new(
                 "index",
                 true,
                 format!(
                     "the list that disaster recovery needs has {}",
-                    pluralize(all.len(), "repository")
+                    pluralize(archives.len(), "repository")
                 ),
             ),
             Err(e) if e.code == ErrorCode::NotListable => Check::new(
@@ -99,11 +107,11 @@ impl Index {
     }
 }
 
-fn name((project, cluster, edition): &RepositoryId) -> String {
+fn archive_name((project, cluster, edition): &RepositoryId) -> String {
     format!("{project}.{}", directory_name(cluster, *edition))
 }
 
-fn parse(name: &str) -> Option<RepositoryId> {
+fn parse_archive_name(name: &str) -> Option<RepositoryId> {
     let (project, directory) = name.split_once('.')?;
     let (cluster, edition) = parse_directory(directory)?;
     Some((ProjectId::parse(project)?, cluster, edition))
@@ -119,11 +127,11 @@ mod tests {
         let project = ProjectId::new();
         let cluster = ClusterId::new();
         for edition in [1, 2] {
-            let at = (project.clone(), cluster.clone(), edition);
-            assert_eq!(parse(&name(&at)), Some(at));
+            let repository = (project.clone(), cluster.clone(), edition);
+            assert_eq!(parse_archive_name(&archive_name(&repository)), Some(repository));
         }
         for other in ["", ".", "a.b", "../x.cl_1", &format!("{project}."), project.as_str()] {
-            assert_eq!(parse(other), None, "{other}");
+            assert_eq!(parse_archive_name(other), None, "{other}");
         }
     }
 }

@@ -15,9 +15,9 @@ use zstd::bulk::{Compressor, Decompressor};
 
 /// Bytes of nonce before and of tag after every sealed text.
 pub const OVERHEAD: usize = 32;
-pub const NONCE: usize = 16;
+pub const NONCE_BYTES: usize = 16;
 /// Of zstd.
-pub const LEVEL: i32 = 1;
+pub const ZSTD_LEVEL: i32 = 1;
 
 /// The hash of a blob's content.
 pub type BlobId = [u8; 32];
@@ -47,29 +47,29 @@ fn with_buffer<T>(
 }
 
 #[derive(Clone)]
-pub struct Seal {
+pub struct Cipher {
     key: Key,
     master: MasterKey,
 }
 
 /// A key derived from a password, laid out as the format wants it.
-impl From<[u8; 64]> for Seal {
+impl From<[u8; 64]> for Cipher {
     fn from(key: [u8; 64]) -> Self {
         let mut master = MasterKey::new();
         master.encrypt = key[..32].to_vec();
         master.mac.k = key[32..48].to_vec();
         master.mac.r = key[48..].to_vec();
-        Seal::new(master)
+        Cipher::new(master)
     }
 }
 
-impl Seal {
+impl Cipher {
     pub fn new(master: MasterKey) -> Self {
         let mut key = Key::default();
         key[..32].copy_from_slice(&master.encrypt);
         key[32..48].copy_from_slice(&master.mac.k);
         key[48..].copy_from_slice(&master.mac.r);
-        Seal { key, master }
+        Cipher { key, master }
     }
 
     pub fn master(&self) -> MasterKey {
@@ -82,9 +82,10 @@ impl Seal {
     }
 
     pub fn open_in_place<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8]> {
-        let broken = || Error::integrity("it cannot be decrypted, because its content was changed");
-        let length = sealed.len().checked_sub(OVERHEAD).ok_or_else(broken)?;
-        let (nonce, rest) = sealed.split_at_mut(NONCE);
+        let undecryptable =
+            || Error::integrity("it cannot be decrypted, because its content was changed");
+        let length = sealed.len().checked_sub(OVERHEAD).ok_or_else(undecryptable)?;
+        let (nonce, rest) = sealed.split_at_mut(NONCE_BYTES);
         let (text, tag) = rest.split_at_mut(length);
         let opened = Aes256CtrPoly1305Aes::new(&self.key).decrypt_in_place_detached(
             Nonce::from_slice(nonce),
@@ -92,19 +93,19 @@ impl Seal {
             text,
             Tag::from_slice(tag),
         );
-        opened.map(|()| &*text).map_err(|_| broken())
+        opened.map(|()| &*text).map_err(|_| undecryptable())
     }
 
-    pub fn close(&self, plain: &[u8]) -> Result<Vec<u8>> {
+    pub fn seal(&self, plain: &[u8]) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(plain.len() + OVERHEAD);
-        bytes.extend_from_slice(&[0; NONCE]);
+        bytes.extend_from_slice(&[0; NONCE_BYTES]);
         bytes.extend_from_slice(plain);
-        self.close_in_place(bytes)
+        self.seal_in_place(bytes)
     }
 
     /// `bytes` begin with room for the nonce.
-    pub fn close_in_place(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
-        let (nonce, text) = bytes.split_at_mut(NONCE);
+    pub fn seal_in_place(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
+        let (nonce, text) = bytes.split_at_mut(NONCE_BYTES);
         rand::rng().fill_bytes(nonce);
         let tag = Aes256CtrPoly1305Aes::new(&self.key).encrypt_in_place_detached(
             Nonce::from_slice(nonce),
@@ -153,17 +154,17 @@ impl Seal {
 
     /// Compresses and seals a blob. The result is opened again, as faulty memory would else go
     /// unnoticed until a restore.
-    pub fn close_blob(&self, plain: &[u8]) -> Result<Vec<u8>> {
+    pub fn seal_blob(&self, plain: &[u8]) -> Result<Vec<u8>> {
         let sealed =
             with_buffer(&SEALED, zstd::zstd_safe::compress_bound(plain.len()), |compressed| {
                 let length = COMPRESSOR.with_borrow_mut(|compressor| {
-                    compressor.set_compression_level(LEVEL)?;
+                    compressor.set_compression_level(ZSTD_LEVEL)?;
                     compressor.compress_to_buffer(plain, compressed)
                 });
-                self.close(&compressed[..length.map_err(Error::internal)?])
+                self.seal(&compressed[..length.map_err(Error::internal)?])
             })?;
-        match with_buffer(&PLAIN, plain.len(), |again| {
-            self.unpack(&sealed, true, again).is_ok() && again == plain
+        match with_buffer(&PLAIN, plain.len(), |reopened| {
+            self.unpack(&sealed, true, reopened).is_ok() && reopened == plain
         }) {
             true => Ok(sealed),
             false => Err(Error::integrity(
@@ -183,10 +184,10 @@ impl Seal {
         }
     }
 
-    pub fn close_object(&self, plain: &[u8]) -> Result<Vec<u8>> {
+    pub fn seal_object(&self, plain: &[u8]) -> Result<Vec<u8>> {
         let mut bytes = vec![2];
-        zstd::stream::copy_encode(plain, &mut bytes, LEVEL).map_err(Error::internal)?;
-        self.close(&bytes)
+        zstd::stream::copy_encode(plain, &mut bytes, ZSTD_LEVEL).map_err(Error::internal)?;
+        self.seal(&bytes)
     }
 
     /// A short name for a password that says nothing about it to anyone without the master key.
@@ -208,12 +209,12 @@ fn to_id(digest: &Digest) -> BlobId {
     id
 }
 
-pub fn name_of(bytes: &[u8]) -> Id {
+pub fn object_id(bytes: &[u8]) -> Id {
     Id::new(hash(bytes))
 }
 
 /// The 32 bytes behind an id.
-pub fn raw(id: &Id) -> BlobId {
+pub fn blob_id(id: &Id) -> BlobId {
     hex::FromHex::from_hex(&*id.to_hex()).unwrap_or_default()
 }
 
@@ -237,7 +238,7 @@ impl<T> HashingStream<T> {
         (self.stream, to_id(&self.context.finish()))
     }
 
-    fn note(&mut self, bytes: &[u8]) -> usize {
+    fn update(&mut self, bytes: &[u8]) -> usize {
         self.context.update(bytes);
         self.length += bytes.len() as u64;
         bytes.len()
@@ -246,13 +247,13 @@ impl<T> HashingStream<T> {
 
 impl<T: Read> Read for HashingStream<T> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.stream.read(buffer).map(|read| self.note(&buffer[..read]))
+        self.stream.read(buffer).map(|read| self.update(&buffer[..read]))
     }
 }
 
 impl<T: Write> Write for HashingStream<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.write(bytes).map(|written| self.note(&bytes[..written]))
+        self.stream.write(bytes).map(|written| self.update(&bytes[..written]))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -266,24 +267,24 @@ mod tests {
 
     #[test]
     fn what_was_sealed_opens_and_a_changed_byte_does_not() {
-        let seal = Seal::new(MasterKey::new());
+        let cipher = Cipher::new(MasterKey::new());
         let plain = vec![7; 100_000];
-        let mut sealed = seal.close_blob(&plain).unwrap();
+        let mut sealed = cipher.seal_blob(&plain).unwrap();
         let mut opened = vec![0; 100_000];
-        seal.open_blob(&sealed, true, &hash(&plain), &mut opened).unwrap();
+        cipher.open_blob(&sealed, true, &hash(&plain), &mut opened).unwrap();
         assert_eq!(opened, plain);
-        assert!(seal.open_blob(&sealed, true, &hash(b"other"), &mut opened).is_err());
-        seal.open_blob(&seal.close(&plain).unwrap(), false, &hash(&plain), &mut opened).unwrap();
-        assert_eq!(seal.open_object(&seal.close_object(b"{}").unwrap()).unwrap(), b"{}");
+        assert!(cipher.open_blob(&sealed, true, &hash(b"other"), &mut opened).is_err());
+        cipher.open_blob(&cipher.seal(&plain).unwrap(), false, &hash(&plain), &mut opened).unwrap();
+        assert_eq!(cipher.open_object(&cipher.seal_object(b"{}").unwrap()).unwrap(), b"{}");
         sealed[20] ^= 1;
-        assert!(seal.open(&sealed).is_err());
-        assert!(seal.open(&[0; 5]).is_err());
+        assert!(cipher.open(&sealed).is_err());
+        assert!(cipher.open(&[0; 5]).is_err());
     }
 
     #[test]
     fn a_fingerprint_depends_on_the_repository() {
-        let a = Seal::new(MasterKey::new());
-        let b = Seal::new(MasterKey::new());
+        let a = Cipher::new(MasterKey::new());
+        let b = Cipher::new(MasterKey::new());
         assert_eq!(a.fingerprint("x"), a.fingerprint("x"));
         assert_ne!(a.fingerprint("x"), a.fingerprint("y"));
         assert_ne!(a.fingerprint("x"), b.fingerprint("x"));

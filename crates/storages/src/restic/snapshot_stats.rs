@@ -1,7 +1,7 @@
 //! Checks a snapshot's structure as a reader sees it, from trees to chunks to packs, and counts its
 //! files, bytes and packs.
 
-use super::{blobs::Blobs, chunk_finder::ChunkFinder, seal::raw, trees::FileChunks};
+use super::{blobs::Blobs, chunk_finder::ChunkFinder, crypto::blob_id, trees::FileChunks};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, Result};
 use rustic_core::{
@@ -22,13 +22,13 @@ pub struct SnapshotStats {
 
 /// Walks the whole snapshot: every tree is read and hashed, the pieces of every file add up to its
 /// size, and every pack that has any of them is there and as long as the index says.
-pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<SnapshotStats> {
-    let mut survey = SnapshotStats::default();
-    survey.tree_bytes += survey.need_tree(blobs, root)?;
+pub fn collect(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<SnapshotStats> {
+    let mut stats = SnapshotStats::default();
+    stats.tree_bytes += stats.add_tree(blobs, root)?;
     blobs.walk(root, |path, node, content| {
         match node.node_type {
             NodeType::File => {
-                let size = survey.need_chunks(blobs, content)?;
+                let size = stats.add_chunks(blobs, content)?;
                 if size != node.meta.size {
                     let recorded = node.meta.size;
                     return Err(Error::integrity(format!(
@@ -36,37 +36,37 @@ pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<Snapsho
                         path.display()
                     )));
                 }
-                survey.files += 1;
-                survey.bytes += size;
+                stats.files += 1;
+                stats.bytes += size;
                 progress.add(size);
             }
             NodeType::Dir => {
                 if let Some(id) = &node.subtree {
-                    survey.tree_bytes += survey.need_tree(blobs, id)?;
+                    stats.tree_bytes += stats.add_tree(blobs, id)?;
                 }
             }
-            _ => survey.links += 1,
+            _ => stats.links += 1,
         }
         Ok(())
     })?;
-    Ok(survey)
+    Ok(stats)
 }
 
 impl SnapshotStats {
     /// Returns the tree's size.
-    fn need_tree(&mut self, blobs: &Blobs, id: &TreeId) -> Result<u64> {
-        let (pack, blob) = blobs.find(BlobType::Tree, &raw(id))?;
+    fn add_tree(&mut self, blobs: &Blobs, id: &TreeId) -> Result<u64> {
+        let (pack, blob) = blobs.find(BlobType::Tree, &blob_id(id))?;
         self.packs.insert(pack.id, pack.size);
         Ok(blob.size())
     }
 
     /// Returns the size of all chunks.
-    fn need_chunks(&mut self, blobs: &Blobs, content: FileChunks) -> Result<u64> {
-        let mut chunks = ChunkFinder::new(&blobs.index);
+    fn add_chunks(&mut self, blobs: &Blobs, content: FileChunks) -> Result<u64> {
+        let mut finder = ChunkFinder::new(&blobs.index);
         let mut last_pack = None;
         let mut size = 0;
         for id in content {
-            let (pack, blob) = blobs.find_next(&mut chunks, &id?)?;
+            let (pack, blob) = blobs.find_next(&mut finder, &id?)?;
             if last_pack.replace(pack.id) != Some(pack.id) {
                 self.packs.insert(pack.id, pack.size);
             }

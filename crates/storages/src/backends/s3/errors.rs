@@ -2,42 +2,43 @@
 
 use super::{
     client::Client,
-    request::{Reply, answer},
+    request::{Reply, describe_reply},
     xml,
 };
 use mainstay_model::{Error, ErrorCode, ErrorKind, error::sanitize};
 
 impl Client {
     /// What a refusal means and what to do about it.
-    pub fn refusal(&self, doing: &str, key: &str, reply: &Reply) -> Error {
+    pub fn response_error(&self, action: &str, key: &str, reply: &Reply) -> Error {
         let code = reply.code();
-        let bucket = &self.place.bucket;
+        let bucket = &self.location.bucket;
         let name = &self.name;
-        let what =
+        let subject =
             if key.is_empty() { format!("bucket {bucket}") } else { format!("{bucket}/{key}") };
-        let head = format!("{doing} {what} in storage {name}");
-        let answer = answer(reply);
-        let failed = |code, why: &str| Error::failed(code, format!("{head}: {why}"));
+        let context = format!("{action} {subject} in storage {name}");
+        let answer = describe_reply(reply);
+        let failed = |code, reason: &str| Error::failed(code, format!("{context}: {reason}"));
         match (reply.status, code.as_str()) {
             (300..=399, _)
             | (
                 _,
                 "PermanentRedirect" | "TemporaryRedirect" | "IllegalLocationConstraintException",
             ) => {
-                let there = elsewhere(reply)
+                let target = redirect_target(reply)
                     .map_or("elsewhere".into(), |endpoint| format!("at {}", sanitize(&endpoint)));
                 let advice = "add the storage with that endpoint, or with the region of the bucket";
                 failed(
                     ErrorCode::StorageElsewhere,
-                    &format!("the server says that the bucket is {there}; {advice}"),
+                    &format!("the server says that the bucket is {target}; {advice}"),
                 )
             }
             (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidSecurity")
             | (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired")
-            | (401, _) => {
-                Error::forbidden(format!("{head}: {}", self.logins.current().rejection(&code)))
-                    .with_code(ErrorCode::DestinationAuth)
-            }
+            | (401, _) => Error::forbidden(format!(
+                "{context}: {}",
+                self.logins.current().rejection_message(&code)
+            ))
+            .with_code(ErrorCode::DestinationAuth),
             (_, "RequestTimeTooSkewed") => failed(
                 ErrorCode::ClockSkew,
                 "the clocks of this host and the server differ too much; set both with NTP",
@@ -62,10 +63,10 @@ impl Client {
             ) => Error::new(
                 ErrorKind::NoSpace,
                 ErrorCode::NoSpace,
-                format!("{head}: no space left; free some space, or raise the quota"),
+                format!("{context}: no space left; free some space, or raise the quota"),
             ),
             (404 | 416, _) => Error::integrity(format!(
-                "{head}: the object is missing or was changed ({}); backups that need it are damaged",
+                "{context}: the object is missing or was changed ({}); backups that need it are damaged",
                 reply.status
             )),
             (403 | 407, "") if self.is_proxied => failed(
@@ -76,32 +77,32 @@ impl Client {
             ),
             // Backblaze B2 gives the same code when a spending cap is reached.
             (403, "" | "AccessDenied") => Error::forbidden(format!(
-                "{head}: access was denied ({answer}); check that the access key may list, read, write and delete there, and that \
+                "{context}: access was denied ({answer}); check that the access key may list, read, write and delete there, and that \
                  the account has not reached a spending limit"
             )),
             (403, _) => Error::forbidden(format!(
-                "{head}: the server answered {answer}; check the account and the bucket at the provider"
+                "{context}: the server answered {answer}; check the account and the bucket at the provider"
             )),
             _ => failed(ErrorCode::StorageRefused, &format!("the server answered {answer}")),
         }
     }
 
     /// Old versions need permissions of their own.
-    pub fn version_refusal(&self, doing: &str, key: &str, reply: &Reply) -> Error {
-        let mut refusal = self.refusal(doing, key, reply);
-        if refusal.code == ErrorCode::Forbidden {
-            refusal.message.push_str(
+    pub fn version_error(&self, action: &str, key: &str, reply: &Reply) -> Error {
+        let mut error = self.response_error(action, key, reply);
+        if error.code == ErrorCode::Forbidden {
+            error.message.push_str(
                 "; old versions need the permissions s3:ListBucketVersions and s3:GetObjectVersion",
             );
         }
-        refusal
+        error
     }
 }
 
 /// Where a server that sends us elsewhere says the bucket is.
-fn elsewhere(reply: &Reply) -> Option<String> {
-    let said = xml::parse(&reply.body, |root| xml::text(root, "Endpoint"))
+fn redirect_target(reply: &Reply) -> Option<String> {
+    let from_body = xml::parse(&reply.body, |root| xml::text(root, "Endpoint"))
         .ok()
         .filter(|endpoint| !endpoint.is_empty());
-    said.or_else(|| Some(reply.header("location")?.to_owned()))
+    from_body.or_else(|| Some(reply.header("location")?.to_owned()))
 }

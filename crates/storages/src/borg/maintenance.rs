@@ -4,7 +4,9 @@
 //! but its record and data stay, and can be recovered, until the repository is compacted on the
 //! server. The archive would be neither kept nor gone, so the deletion is refused.
 
-use super::{address::Address, archives::BorgArchive, child::QUICK, error_output, repo::Repo};
+use super::{
+    address::Address, archives::BorgArchive, error_output, process::SHORT_TIMEOUT, repo::Repo,
+};
 use crate::{
     backends::{LocalObjects, Objects},
     pool::PoolLane,
@@ -19,36 +21,36 @@ const STALE_MICROS: i64 = 24 * 3600 * 1_000_000;
 
 pub async fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let wanted: HashSet<&String> = ids.iter().collect();
-    let there: Vec<String> = repo
+    let existing: Vec<String> = repo
         .archives()
         .await?
         .into_iter()
-        .filter(|a| a.backup().is_some() && wanted.contains(&a.name))
-        .map(|a| a.name)
+        .filter(|archive| archive.backup().is_some() && wanted.contains(&archive.name))
+        .map(|archive| archive.name)
         .collect();
-    if there.is_empty() {
+    if existing.is_empty() {
         return Ok(());
     }
     if is_append_only(repo).await? {
-        return Err(append_only(repo, "backups cannot be deleted from this host"));
+        return Err(append_only_error(repo, "backups cannot be deleted from this host"));
     }
-    drop_archives(repo, &there).await
+    delete_archives(repo, &existing).await
 }
 
-pub async fn drop_archives(repo: &Repo, names: &[String]) -> Result<()> {
-    for some in names.chunks(50) {
-        let tail: Vec<String> =
-            std::iter::once(repo.url.clone()).chain(some.iter().cloned()).collect();
-        repo.make_room(&["delete"], &tail).await?;
+pub async fn delete_archives(repo: &Repo, names: &[String]) -> Result<()> {
+    for batch in names.chunks(50) {
+        let operands: Vec<String> =
+            std::iter::once(repo.url.clone()).chain(batch.iter().cloned()).collect();
+        repo.run_with_reserve(&["delete"], &operands).await?;
     }
     Ok(())
 }
 
-pub fn append_only(repo: &Repo, what: &str) -> Error {
+pub fn append_only_error(repo: &Repo, consequence: &str) -> Error {
     Error::conflict(
         ErrorCode::AppendOnly,
         format!(
-            "the Borg repository at {} is append-only, so {what}; delete old backups on the Borg server with borg delete and borg compact",
+            "the Borg repository at {} is append-only, so {consequence}; delete old backups on the Borg server with borg delete and borg compact",
             repo.url
         ),
     )
@@ -58,37 +60,37 @@ pub fn append_only(repo: &Repo, what: &str) -> Error {
 /// compact either.
 pub async fn is_append_only(repo: &Repo) -> Result<bool> {
     if let Address::Local(_) = *repo.address {
-        return Ok(is_append_only_here(repo));
+        return Ok(is_append_only_locally(repo));
     }
-    let found = repo
-        .site
+    let is_append_only = repo
+        .state
         .append_only
         .get_or_try_init(|| async { compact(repo).await.map(|freed| freed.is_none()) })
         .await?;
-    Ok(*found)
+    Ok(*is_append_only)
 }
 
-pub fn is_append_only_here(repo: &Repo) -> bool {
-    !repo.address.is_far() && says_append_only(Path::new(&repo.url))
+pub fn is_append_only_locally(repo: &Repo) -> bool {
+    !repo.address.is_remote() && config_is_append_only(Path::new(&repo.url))
 }
 
-fn says_append_only(path: &Path) -> bool {
+fn config_is_append_only(path: &Path) -> bool {
     let config = fs::read_to_string(path.join("config")).unwrap_or_default();
     let value = config
         .lines()
         .find_map(|line| line.strip_prefix("append_only")?.trim_start().strip_prefix('='));
-    value.is_some_and(|v| {
-        matches!(v.trim().to_ascii_lowercase().as_str(), "1" | "yes" | "true" | "on")
+    value.is_some_and(|value| {
+        matches!(value.trim().to_ascii_lowercase().as_str(), "1" | "yes" | "true" | "on")
     })
 }
 
 /// How often a server says nothing before that counts. Borg ends when it has the server's answer,
 /// and what the server said before that may still be on its way.
-const SILENT: u32 = 8;
+const COMPACT_ATTEMPTS: u32 = 8;
 
 /// Bytes given back; `None` where nothing was compacted because that is not allowed.
 async fn compact(repo: &Repo) -> Result<Option<u64>> {
-    for _ in 0..SILENT {
+    for _ in 0..COMPACT_ATTEMPTS {
         if let Some(bytes) = compact_once(repo).await? {
             return Ok(Some(bytes));
         }
@@ -97,12 +99,14 @@ async fn compact(repo: &Repo) -> Result<Option<u64>> {
 }
 
 pub async fn compact_once(repo: &Repo) -> Result<Option<u64>> {
-    Ok(freed(&repo.make_room(&["compact", "--info"], std::slice::from_ref(&repo.url)).await?))
+    Ok(freed_bytes(
+        &repo.run_with_reserve(&["compact", "--info"], std::slice::from_ref(&repo.url)).await?,
+    ))
 }
 
-fn freed(out: &ToolOutput) -> Option<u64> {
-    error_output::notes(out).iter().find_map(|note| {
-        let (_, rest) = note.split_once("compaction freed about ")?;
+fn freed_bytes(output: &ToolOutput) -> Option<u64> {
+    error_output::log_messages(output).iter().find_map(|message| {
+        let (_, rest) = message.split_once("compaction freed about ")?;
         let mut words = rest.split_whitespace();
         let number: f64 = words.next()?.parse().ok()?;
         let factor = match words.next()? {
@@ -120,22 +124,24 @@ fn freed(out: &ToolOutput) -> Option<u64> {
 /// Whole-repository upkeep: what failed backups left, then the space.
 pub async fn prune(repo: &Repo) -> Result<u64> {
     if is_append_only(repo).await? {
-        return Err(append_only(repo, "no space can be freed"));
+        return Err(append_only_error(repo, "no space can be freed"));
     }
     let now = Time::from(jiff::Timestamp::now());
-    let stale = |a: &BorgArchive| {
-        a.is_pending() && a.time().is_ok_and(|t| now.micros() - t.micros() > STALE_MICROS)
+    let is_stale = |archive: &BorgArchive| {
+        archive.is_pending()
+            && archive.time().is_ok_and(|time| now.micros() - time.micros() > STALE_MICROS)
     };
-    let left: Vec<String> =
-        repo.archives().await?.into_iter().filter(stale).map(|a| a.name).collect();
-    drop_archives(repo, &left).await?;
-    let freed = compact(repo).await?.ok_or_else(|| append_only(repo, "no space can be freed"))?;
-    repo.set_aside().await;
+    let names: Vec<String> =
+        repo.archives().await?.into_iter().filter(is_stale).map(|archive| archive.name).collect();
+    delete_archives(repo, &names).await?;
+    let freed =
+        compact(repo).await?.ok_or_else(|| append_only_error(repo, "no space can be freed"))?;
+    repo.create_reserve().await;
     Ok(freed)
 }
 
 #[derive(Deserialize)]
-struct Info {
+struct InfoOutput {
     cache: Cache,
 }
 
@@ -150,37 +156,39 @@ struct CacheStats {
 }
 
 pub async fn stored_bytes(repo: &Repo) -> Result<u64> {
-    let out = repo.run(&["info", "--json"], std::slice::from_ref(&repo.url), QUICK).await?;
-    let info: Info = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
+    let output =
+        repo.run(&["info", "--json"], std::slice::from_ref(&repo.url), SHORT_TIMEOUT).await?;
+    let info: InfoOutput = serde_json::from_slice(&output.stdout).map_err(Error::internal)?;
     Ok(info.cache.stats.unique_csize)
 }
 
 pub async fn usage(repo: &Repo) -> Result<StorageUsage> {
     let repository_bytes = stored_bytes(repo).await?;
-    let snapshots = repo.archives().await?.iter().filter(|a| a.backup().is_some()).count() as u64;
+    let snapshots =
+        repo.archives().await?.iter().filter(|archive| archive.backup().is_some()).count() as u64;
     Ok(StorageUsage { repository_bytes, snapshots })
 }
 
-pub async fn destroy_here(repo: &Repo) -> Result<()> {
-    if is_append_only_here(repo) {
-        return Err(append_only(repo, "it was not deleted"));
+pub async fn destroy_local(repo: &Repo) -> Result<()> {
+    if is_append_only_locally(repo) {
+        return Err(append_only_error(repo, "it was not deleted"));
     }
     let path = Path::new(&repo.url).to_owned();
-    repo.pool.run(PoolLane::Ask, move |_| remove_directories(&path)).await
+    repo.pool.run(PoolLane::Quick, move |_| remove_directories(&path)).await
 }
 
 fn remove_directories(path: &Path) -> Result<()> {
-    let named = |name: &OsStr| path.with_file_name(name);
-    let mark = format!("{}.key-", path.file_name().unwrap_or_default().to_string_lossy());
-    let beside = path
+    let sibling = |name: &OsStr| path.with_file_name(name);
+    let key_prefix = format!("{}.key-", path.file_name().unwrap_or_default().to_string_lossy());
+    let siblings = path
         .parent()
         .and_then(|dir| fs::read_dir(dir).ok())
         .into_iter()
         .flatten()
         .flatten()
         .map(|e| e.file_name());
-    for name in beside.filter(|name| name.to_string_lossy().starts_with(&mark)) {
-        LocalObjects::new(named(&name), Arc::default()).destroy()?;
+    for name in siblings.filter(|name| name.to_string_lossy().starts_with(&key_prefix)) {
+        LocalObjects::new(sibling(&name), Arc::default()).destroy()?;
     }
     LocalObjects::new(path.to_owned(), Arc::default()).destroy()
 }
@@ -191,10 +199,10 @@ mod tests {
 
     #[test]
     fn freed_space_is_read_from_what_borg_says() {
-        let out = |text: &str| ToolOutput { status: 0, stdout: vec![], stderr: text.into() };
+        let output = |text: &str| ToolOutput { status: 0, stdout: vec![], stderr: text.into() };
         let line =
             r#"{"message":"compaction freed about 12.50 MB repository space.","levelname":"INFO"}"#;
-        assert_eq!(freed(&out(line)), Some(12_500_000));
-        assert_eq!(freed(&out("")), None);
+        assert_eq!(freed_bytes(&output(line)), Some(12_500_000));
+        assert_eq!(freed_bytes(&output("")), None);
     }
 }

@@ -3,7 +3,7 @@
 use super::{
     address::Address,
     connections::{Connection, Connections, RunKind},
-    run_directory::{RunDirectory, private_dir, trouble as io_trouble},
+    run_directory::{RunDirectory, create_private_dir, run_dir_error},
     takeover::{GRACE, Takeovers},
 };
 use crate::{
@@ -22,21 +22,21 @@ use std::{
 };
 
 /// Includes waiting for another's lock.
-pub const QUICK: Duration = Duration::from_secs(30 * 60);
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Moving data ends by itself or is cancelled; this only keeps a forgotten run from lasting for
 /// ever.
-pub const LONG: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long Borg waits for a lock another process holds. It breaks a lock by itself only when its
 /// owner was on this very host and is gone; after that it sleeps a tenth of this before it goes on.
 const LOCK_WAIT: &str = "5";
 /// How long to retry while another process uses the repository.
 pub const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
 
-const PLACES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
+const PROGRAM_DIRS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
 /// Only the one key, only the one host, and nobody to ask. Borg takes them as one line of words,
 /// and runs below the room that holds both files.
-const SSH: [&str; 20] = [
+const SSH_OPTIONS: [&str; 20] = [
     "-F",
     "none",
     "-T",
@@ -59,15 +59,15 @@ const SSH: [&str; 20] = [
     "-oServerAliveCountMax=4",
 ];
 
-fn find(name: &str) -> Option<PathBuf> {
-    PLACES.iter().map(|dir| Path::new(dir).join(name)).find(|path| path.is_file())
+fn find_program(name: &str) -> Option<PathBuf> {
+    PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(name)).find_program(|path| path.is_file())
 }
 
 /// Verbs that only read, and can do without a lock.
-const READS: [&str; 4] = ["list", "info", "extract", "export-tar"];
+const READ_ONLY_VERBS: [&str; 4] = ["list", "info", "extract", "export-tar"];
 
-pub(super) fn reads(verb: &str) -> bool {
-    READS.contains(&verb)
+pub(super) fn is_read_only_verb(verb: &str) -> bool {
+    READ_ONLY_VERBS.contains(&verb)
 }
 
 /// How this process runs Borg.
@@ -78,10 +78,10 @@ pub struct Borg {
     host_id: Mutex<Option<String>>,
     host_keys: Mutex<HashMap<(String, u16, String), String>>,
     /// When the program that tested itself was installed.
-    tested: Mutex<Option<SystemTime>>,
+    self_tested: Mutex<Option<SystemTime>>,
     connections: Connections,
     pub(super) takeovers: Takeovers,
-    turns: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    repository_mutexes: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
     pub(super) is_read_only: bool,
 }
 
@@ -92,13 +92,13 @@ impl Borg {
         Borg {
             runtime,
             base,
-            program: find("borg"),
+            program: find_program("borg"),
             host_id: Mutex::default(),
             host_keys: Mutex::default(),
-            tested: Mutex::default(),
+            self_tested: Mutex::default(),
             connections: Connections::default(),
             takeovers: Takeovers::new(GRACE),
-            turns: Mutex::default(),
+            repository_mutexes: Mutex::default(),
             is_read_only: false,
         }
     }
@@ -118,8 +118,8 @@ impl Borg {
     }
 
     /// Whoever holds it may run Borg on the unencrypted repository at `url`.
-    pub(super) fn turn(&self, url: &str) -> Arc<tokio::sync::Mutex<()>> {
-        self.turns.lock().entry(url.to_owned()).or_default().clone()
+    pub(super) fn repository_mutex(&self, url: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.repository_mutexes.lock().entry(url.to_owned()).or_default().clone()
     }
 
     /// Whether reads of this repository neither take its lock nor wait for it.
@@ -127,51 +127,51 @@ impl Borg {
         self.is_read_only || self.takeovers.is_pending(address, url)
     }
 
-    pub fn is_here(&self) -> bool {
+    pub fn is_installed(&self) -> bool {
         self.program.is_some()
     }
 
     fn program(&self) -> Result<&Path> {
-        let say = "Borg is not installed on this host; run: apt-get install borgbackup (version 1.2 or a later 1.x), then restart the agent";
-        self.program.as_deref().ok_or_else(|| Error::unavailable(ErrorCode::BorgMissing, say))
+        let message = "Borg is not installed on this host; run: apt-get install borgbackup (version 1.2 or a later 1.x), then restart the agent";
+        self.program.as_deref().ok_or_else(|| Error::unavailable(ErrorCode::BorgMissing, message))
     }
 
     /// What Borg's locks know us by: never equal on two hosts, the same after a restart.
     fn host_id(&self) -> Result<String> {
-        let mut known = self.host_id.lock();
-        if let Some(id) = &*known {
+        let mut cached = self.host_id.lock();
+        if let Some(id) = &*cached {
             return Ok(id.clone());
         }
-        let runs = self.runs();
-        match fs::remove_dir_all(&runs) {
+        let runs_dir = self.runs_dir();
+        match fs::remove_dir_all(&runs_dir) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                return Err(io_trouble("removing", &runs, &e));
+                return Err(run_dir_error("removing", &runs_dir, &e));
             }
             _ => {}
         }
-        private_dir(&runs)?;
-        private_dir(&self.base.join("home"))?;
+        create_private_dir(&runs_dir)?;
+        create_private_dir(&self.base.join("home"))?;
         let path = self.base.join("host-id");
         let id = match fs::read_to_string(&path) {
             Ok(text) if !text.trim().is_empty() => text.trim().to_owned(),
             _ => {
                 let id = format!("mainstay-{:032x}", rand::random::<u128>());
-                fs::write(&path, &id).map_err(|e| io_trouble("writing", &path, &e))?;
+                fs::write(&path, &id).map_err(|e| run_dir_error("writing", &path, &e))?;
                 id
             }
         };
-        Ok(known.insert(id).clone())
+        Ok(cached.insert(id).clone())
     }
 
-    pub(super) fn labels(&self) -> PathBuf {
+    pub(super) fn labels_dir(&self) -> PathBuf {
         self.base.join("labels")
     }
 
-    fn runs(&self) -> PathBuf {
+    fn runs_dir(&self) -> PathBuf {
         self.base.join("runs")
     }
 
-    pub async fn room(
+    pub async fn new_run_directory(
         &self,
         pool: &Pool,
         address: &Arc<Address>,
@@ -179,50 +179,50 @@ impl Borg {
     ) -> Result<Arc<RunDirectory>> {
         self.program()?;
         self.host_id()?;
-        let (runs, address, host_key) =
-            (self.runs(), address.clone(), self.host_key(address).await?);
-        pool.run(PoolLane::Ask, move |_| {
-            Ok(Arc::new(RunDirectory::open(&runs, &address, &host_key, login.as_ref())?))
+        let (runs_dir, address, host_key) =
+            (self.runs_dir(), address.clone(), self.host_key(address).await?);
+        pool.run(PoolLane::Quick, move |_| {
+            Ok(Arc::new(RunDirectory::open(&runs_dir, &address, &host_key, login.as_ref())?))
         })
         .await
     }
 
     /// ssh wants the whole key; where only its fingerprint is known the host is asked for it, once.
     async fn host_key(&self, address: &Address) -> Result<String> {
-        let Some((host, port, pin)) = address.pin() else { return Ok(String::new()) };
+        let Some((host, port, pin)) = address.pinned_host() else { return Ok(String::new()) };
         if !sftp::is_fingerprint(pin) {
             return Ok(pin.to_owned());
         }
-        let of = (host.to_owned(), port, pin.to_owned());
-        if let Some(known) = self.host_keys.lock().get(&of) {
-            return Ok(known.clone());
+        let cache_key = (host.to_owned(), port, pin.to_owned());
+        if let Some(cached) = self.host_keys.lock().get(&cache_key) {
+            return Ok(cached.clone());
         }
         let key =
-            sftp::pinned(None, host, port, pin).await?.to_openssh().map_err(Error::internal)?;
-        self.host_keys.lock().insert(of, key.clone());
+            sftp::pinned_key(None, host, port, pin).await?.to_openssh().map_err(Error::internal)?;
+        self.host_keys.lock().insert(cache_key, key.clone());
         Ok(key)
     }
 
     /// The whole environment of the process: nothing is inherited, and Borg asks no questions.
-    fn env(&self, encrypted: bool) -> Result<BTreeMap<String, String>> {
-        let ssh = format!("ssh {}", SSH.join(" "));
+    fn env(&self, is_encrypted: bool) -> Result<BTreeMap<String, String>> {
+        let ssh = format!("ssh {}", SSH_OPTIONS.join(" "));
         let mut env: BTreeMap<String, String> = [
-            ("PATH", PLACES.join(":").as_str()),
+            ("PATH", PROGRAM_DIRS.join(":").as_str()),
             ("LC_ALL", "C.UTF-8"),
             ("TZ", "UTC"),
             ("BORG_BASE_DIR", &self.base.join("home").to_string_lossy()),
             ("BORG_HOST_ID", &self.host_id()?),
             ("BORG_RSH", &ssh),
             ("BORG_RELOCATED_REPO_ACCESS_IS_OK", "no"),
-            ("BORG_UNKNOWN_UNENCRYPTED_REPO_ACCESS_IS_OK", if encrypted { "no" } else { "yes" }),
+            ("BORG_UNKNOWN_UNENCRYPTED_REPO_ACCESS_IS_OK", if is_encrypted { "no" } else { "yes" }),
             ("BORG_DELETE_I_KNOW_WHAT_I_AM_DOING", "YES"),
         ]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into();
-        if encrypted {
+        if is_encrypted {
             env.insert("BORG_PASSPHRASE_FD".into(), "0".into());
         }
-        if self.installed().is_some_and(|at| *self.tested.lock() == Some(at)) {
+        if self.installed_at().is_some_and(|at| *self.self_tested.lock() == Some(at)) {
             env.insert("BORG_SELFTEST".into(), "disabled".into());
         }
         Ok(env)
@@ -230,81 +230,90 @@ impl Borg {
 
     /// When the program was installed. It tests itself at each start, which takes a third of a
     /// short run: once after that is enough, as its manual has it for those who run it often.
-    fn installed(&self) -> Option<SystemTime> {
+    fn installed_at(&self) -> Option<SystemTime> {
         self.program.as_deref()?.metadata().ok()?.modified().ok()
     }
 
-    pub async fn version(&self, room: Arc<RunDirectory>) -> Result<String> {
-        let out = self
-            .exec(Call {
-                room,
+    pub async fn version(&self, run_dir: Arc<RunDirectory>) -> Result<String> {
+        let output = self
+            .exec(Invocation {
+                run_dir,
                 args: vec!["--version".into()],
                 input: Input::Bytes(vec![]),
                 timeout: Duration::from_secs(60),
                 background: false,
             })
             .await?;
-        Ok(String::from_utf8_lossy(&out.stdout).trim().to_owned())
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
     /// Waits until the server has a place for another run.
-    pub(super) async fn connect(&self, room: &RunDirectory, kind: RunKind) -> Result<Connection> {
-        self.connections.open(room.login.as_deref(), kind).await
+    pub(super) async fn connect(
+        &self,
+        run_dir: &RunDirectory,
+        kind: RunKind,
+    ) -> Result<Connection> {
+        self.connections.open(run_dir.ssh_args.as_deref(), kind).await
     }
 
     /// For a short run.
-    pub async fn exec(&self, call: Call) -> Result<ToolOutput> {
-        let connection = self.connect(&call.room, RunKind::Short).await?;
-        self.exec_on(connection, call).await
+    pub async fn exec(&self, invocation: Invocation) -> Result<ToolOutput> {
+        let connection = self.connect(&invocation.run_dir, RunKind::Short).await?;
+        self.exec_on(connection, invocation).await
     }
 
-    pub(super) async fn exec_on(&self, _connection: Connection, call: Call) -> Result<ToolOutput> {
-        if self.is_read_only && !call.args.first().is_some_and(|verb| reads(verb)) {
-            return Err(crate::backends::read_only::refusal());
+    pub(super) async fn exec_on(
+        &self,
+        _connection: Connection,
+        invocation: Invocation,
+    ) -> Result<ToolOutput> {
+        if self.is_read_only && !invocation.args.first().is_some_and(|verb| is_read_only_verb(verb))
+        {
+            return Err(crate::backends::read_only::read_only_error());
         }
-        let installed = self.installed();
-        let is_verb = call.args.first().is_some_and(|arg| !arg.starts_with('-'));
+        let installed_at = self.installed_at();
+        let is_verb = invocation.args.first().is_some_and(|arg| !arg.starts_with('-'));
         let common = ["--log-json", "--lock-wait", LOCK_WAIT].map(String::from);
-        let exec = ToolCommand {
+        let command = ToolCommand {
             program: self.program()?.to_owned(),
-            args: common.into_iter().chain(call.args).collect(),
-            env: self.env(matches!(call.input, Input::Passphrase(_)))?,
-            working_dir: call.room.tree(),
+            args: common.into_iter().chain(invocation.args).collect(),
+            env: self.env(matches!(invocation.input, Input::Passphrase(_)))?,
+            working_dir: invocation.run_dir.tree(),
             user: None,
-            stdin: match call.input {
+            stdin: match invocation.input {
                 Input::Passphrase(secret) => secret.reveal().as_bytes().to_vec(),
                 Input::Bytes(bytes) => bytes,
             },
-            timeout: call.timeout,
-            background: call.background,
+            timeout: invocation.timeout,
+            background: invocation.background,
             sandbox: None,
             offline: false,
         };
-        let mut out = self.runtime.exec(exec).await?;
-        if out.status != 0 && out.stderr.contains("ConnectionClosed") {
-            out.stderr.push_str(&self.why_closed(&call.room).await?);
+        let mut output = self.runtime.exec(command).await?;
+        if output.status != 0 && output.stderr.contains("ConnectionClosed") {
+            output.stderr.push_str(&self.diagnose_ssh(&invocation.run_dir).await?);
         }
-        if out.status == 0 && is_verb {
-            *self.tested.lock() = installed;
+        if output.status == 0 && is_verb {
+            *self.self_tested.lock() = installed_at;
         }
-        Ok(out)
+        Ok(output)
     }
 
     /// Borg tells that a connection was closed, and only with luck why: ssh itself does.
-    async fn why_closed(&self, room: &RunDirectory) -> Result<String> {
-        let (Some(login), Some(program)) = (&room.login, find("ssh")) else {
+    async fn diagnose_ssh(&self, run_dir: &RunDirectory) -> Result<String> {
+        let (Some(ssh_args), Some(program)) = (&run_dir.ssh_args, find_program("ssh")) else {
             return Ok(String::new());
         };
-        let exec = ToolCommand {
+        let command = ToolCommand {
             program,
-            args: SSH
+            args: SSH_OPTIONS
                 .iter()
                 .map(|&word| word.to_owned())
-                .chain(login.iter().cloned())
+                .chain(ssh_args.iter().cloned())
                 .chain(["borg".into(), "--version".into()])
                 .collect(),
             env: self.env(true)?,
-            working_dir: room.tree(),
+            working_dir: run_dir.tree(),
             user: None,
             stdin: Vec::new(),
             timeout: Duration::from_secs(60),
@@ -312,13 +321,13 @@ impl Borg {
             sandbox: None,
             offline: false,
         };
-        let out = self.runtime.exec(exec).await?;
-        Ok(if out.status == 0 { String::new() } else { format!("\n{}", out.stderr) })
+        let output = self.runtime.exec(command).await?;
+        Ok(if output.status == 0 { String::new() } else { format!("\n{}", output.stderr) })
     }
 }
 
-pub struct Call {
-    pub room: Arc<RunDirectory>,
+pub struct Invocation {
+    pub run_dir: Arc<RunDirectory>,
     pub args: Vec<String>,
     pub input: Input,
     pub timeout: Duration,
@@ -334,6 +343,6 @@ pub enum Input {
     Bytes(Vec<u8>),
 }
 
-pub fn words(head: &[&str], tail: &[String]) -> Vec<String> {
-    head.iter().map(|&w| w.to_owned()).chain(tail.iter().cloned()).collect()
+pub fn join_args(options: &[&str], operands: &[String]) -> Vec<String> {
+    options.iter().map(|&w| w.to_owned()).chain(operands.iter().cloned()).collect()
 }

@@ -10,7 +10,7 @@ pub fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let ids: Vec<Id> = ids.iter().filter_map(|id| snapshots::parse_id(id).ok()).collect();
     repo.objects.remove_all(FileType::Snapshot, &ids)?;
     // The storage may have refused deletions until now.
-    repo.site.keeps_locks.fetch_and(ids.is_empty(), Ordering::Relaxed);
+    repo.state.cannot_remove_locks.fetch_and(ids.is_empty(), Ordering::Relaxed);
     Ok(())
 }
 
@@ -18,13 +18,13 @@ pub fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
 pub fn remove_unlocked(repo: &Repo, kind: FileType, ids: &[Id]) -> Result<Vec<Id>> {
     match repo.objects.remove_all(kind, ids) {
         Err(e) if e.code == ErrorCode::ObjectLocked => tracing::info!("{e}"),
-        done => return done.map(|()| vec![]),
+        result => return result.map(|()| vec![]),
     }
     let mut locked = Vec::new();
     for id in ids {
         match repo.objects.remove(kind, id) {
             Err(e) if e.code == ErrorCode::ObjectLocked => locked.push(*id),
-            done => done?,
+            result => result?,
         }
     }
     Ok(locked)
@@ -34,7 +34,7 @@ pub fn usage(repo: &Repo) -> Result<StorageUsage> {
     let mut usage = StorageUsage::default();
     for kind in ALL_FILE_TYPES.into_iter().chain([FileType::Config]) {
         let objects = repo.objects.list(kind)?;
-        usage.repository_bytes += objects.iter().map(|o| o.size).sum::<u64>();
+        usage.repository_bytes += objects.iter().map(|object| object.size).sum::<u64>();
         if kind == FileType::Snapshot {
             usage.snapshots = objects.len() as u64;
         }

@@ -12,7 +12,7 @@ use mainstay_logins::ssh::{self, Connection};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
 use parking_lot::Mutex;
 use russh::keys::{PrivateKey, PublicKey};
-use russh_sftp::client::{Config, RawSftpSession, error::Error as Fault};
+use russh_sftp::client::{Config, RawSftpSession, error::Error as SftpError};
 use std::{
     collections::HashMap,
     io,
@@ -28,25 +28,25 @@ use tokio::{
     time::Instant,
 };
 
-pub struct Link {
+pub struct SftpClient {
     pub name: String,
-    pub place: SftpLocation,
-    pub pace: Arc<RateLimiter>,
+    pub location: SftpLocation,
+    pub limiter: Arc<RateLimiter>,
     secret: Secret,
     /// The host's key, once it was found by its fingerprint.
-    known: OnceCell<PublicKey>,
+    host_key: OnceCell<PublicKey>,
     handle: Handle,
     timeout: Duration,
     session: tokio::sync::Mutex<Option<Arc<Session>>>,
-    given_up: Mutex<Option<Instant>>,
+    given_up_at: Mutex<Option<Instant>>,
 }
 
 /// An open connection.
 pub struct Session {
     pub sftp: RawSftpSession,
-    pub pace: Arc<RateLimiter>,
+    pub limiter: Arc<RateLimiter>,
     /// Whenever the server said anything.
-    pub heard: LastProgress,
+    pub last_received: LastProgress,
     extensions: HashMap<String, String>,
     /// Dropped, it closes the connection.
     _ssh: Connection,
@@ -55,51 +55,51 @@ pub struct Session {
 impl Session {
     /// `work`, unless the server says nothing at all for `quiet`. That one answer takes long says
     /// little: on a slow line many others come before it.
-    async fn answered<T>(
+    async fn unless_stalled<T>(
         &self,
         work: impl Future<Output = Outcome<T>>,
-        quiet: Duration,
+        timeout: Duration,
     ) -> Outcome<T> {
         tokio::select! {
             biased;
-            done = work => done,
-            () = self.heard.stalled(quiet) => Err(Fault::Timeout),
+            value = work => value,
+            () = self.last_received.stalled(timeout) => Err(SftpError::Timeout),
         }
     }
 
-    pub fn has(&self, extension: &str) -> bool {
+    pub fn has_extension(&self, extension: &str) -> bool {
         self.extensions.contains_key(extension)
     }
 }
 
 /// What became of one request.
-pub type Outcome<T> = std::result::Result<T, Fault>;
+pub type Outcome<T> = std::result::Result<T, SftpError>;
 
-impl Link {
+impl SftpClient {
     /// To be called on the runtime that will carry the requests.
     pub fn new(
         name: &str,
-        place: &SftpLocation,
+        location: &SftpLocation,
         secret: Option<&Secret>,
         timeout: Duration,
-        pace: Arc<RateLimiter>,
+        limiter: Arc<RateLimiter>,
     ) -> Result<Self> {
         let missing = || {
-            let why = format!(
+            let message = format!(
                 "storage {name} has no credentials; set an SSH key with `mainstay storage set {name} --ssh-key-file FILE`"
             );
-            Error::invalid("ssh_key", why)
+            Error::invalid("ssh_key", message)
         };
-        Ok(Link {
+        Ok(SftpClient {
             name: name.to_owned(),
-            place: place.clone(),
-            pace,
+            location: location.clone(),
+            limiter,
             secret: secret.cloned().ok_or_else(missing)?,
-            known: OnceCell::new(),
+            host_key: OnceCell::new(),
             handle: Handle::current(),
             timeout,
             session: tokio::sync::Mutex::default(),
-            given_up: Mutex::default(),
+            given_up_at: Mutex::default(),
         })
     }
 
@@ -114,114 +114,122 @@ impl Link {
 
     /// Does `work`, again on a new connection where the one it had broke. What the server itself
     /// says of the request is an answer, good or bad.
-    pub async fn with<T>(&self, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<Outcome<T>> {
+    pub async fn with_session<T>(
+        &self,
+        work: impl AsyncFn(&Session) -> Outcome<T>,
+    ) -> Result<Outcome<T>> {
         let timeout = self.current_timeout();
-        let mut failing = None;
+        let mut failing_since = None;
         let mut pause = self.timeout / 200;
         loop {
-            let begun = Instant::now();
-            let why = match self.session().await {
+            let start = Instant::now();
+            let reason = match self.session().await {
                 Err(e) if !e.is_transient() => return Err(e),
                 Err(e) => e.message,
-                Ok(session) => match session.answered(work(&session), self.timeout / 3).await {
-                    Ok(done) => {
-                        self.note(true);
-                        return Ok(Ok(done));
+                Ok(session) => match session.unless_stalled(work(&session), self.timeout / 3).await
+                {
+                    Ok(value) => {
+                        self.record_outcome(true);
+                        return Ok(Ok(value));
                     }
-                    Err(fault @ Fault::Status(_)) if !is_lost(&fault) => {
-                        self.note(true);
-                        return Ok(Err(fault));
+                    Err(error @ SftpError::Status(_)) if !is_connection_lost(&error) => {
+                        self.record_outcome(true);
+                        return Ok(Err(error));
                     }
-                    Err(fault) => {
+                    Err(error) => {
                         self.drop_session(&session).await;
-                        fault.to_string()
+                        error.to_string()
                     }
                 },
             };
             // A request is given up after a third of the timeout; before that it moved, however
             // long it took.
-            let quiet = *failing.get_or_insert_with(|| {
-                Instant::now().checked_sub(self.timeout / 3).map_or(begun, |t| t.max(begun))
+            let since = *failing_since.get_or_insert_with(|| {
+                Instant::now().checked_sub(self.timeout / 3).map_or(start, |t| t.max(start))
             });
-            if quiet.elapsed() + pause >= timeout {
-                self.note(false);
-                return Err(self.gone(quiet.elapsed(), &why));
+            if since.elapsed() + pause >= timeout {
+                self.record_outcome(false);
+                return Err(self.unreachable_error(since.elapsed(), &reason));
             }
             tokio::time::sleep(pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
             pause = (pause * 2).min(self.timeout / 10);
         }
     }
 
-    fn note(&self, good: bool) {
-        *self.given_up.lock() = if good { None } else { Some(Instant::now()) };
+    fn record_outcome(&self, succeeded: bool) {
+        *self.given_up_at.lock() = if succeeded { None } else { Some(Instant::now()) };
     }
 
     /// After it was given up, a storage is only tried briefly.
     fn current_timeout(&self) -> Duration {
-        let given_up = *self.given_up.lock();
-        match given_up {
+        let given_up_at = *self.given_up_at.lock();
+        match given_up_at {
             Some(at) if at.elapsed() < self.timeout => self.timeout / 20,
             _ => self.timeout,
         }
     }
 
-    fn gone(&self, quiet: Duration, why: &str) -> Error {
-        let SftpLocation { host, port, .. } = &self.place;
+    fn unreachable_error(&self, elapsed: Duration, reason: &str) -> Error {
+        let SftpLocation { host, port, .. } = &self.location;
         let message = format!(
-            "storage {} did not answer correctly for {} s ({host}:{port}: {why}); check that it is running and reachable from this host",
+            "storage {} did not answer correctly for {} s ({host}:{port}: {reason}); check that it is running and reachable from this host",
             self.name,
-            quiet.as_secs()
+            elapsed.as_secs()
         );
         Error::unavailable(ErrorCode::StorageUnreachable, message)
     }
 
     async fn session(&self) -> Result<Arc<Session>> {
-        let mut held = self.session.lock().await;
-        if let Some(session) = &*held {
+        let mut cached = self.session.lock().await;
+        if let Some(session) = &*cached {
             return Ok(session.clone());
         }
         let opened = tokio::time::timeout(self.timeout / 3, self.open()).await;
-        let slow = |_| Error::unavailable(ErrorCode::StorageUnreachable, "it does not answer");
-        let session = Arc::new(opened.map_err(slow)??);
-        Ok(held.insert(session).clone())
+        let timed_out = |_| Error::unavailable(ErrorCode::StorageUnreachable, "it does not answer");
+        let session = Arc::new(opened.map_err(timed_out)??);
+        Ok(cached.insert(session).clone())
     }
 
     async fn drop_session(&self, broken: &Arc<Session>) {
-        let mut held = self.session.lock().await;
-        if held.as_ref().is_some_and(|s| Arc::ptr_eq(s, broken)) {
-            *held = None;
+        let mut cached = self.session.lock().await;
+        if cached.as_ref().is_some_and(|session| Arc::ptr_eq(session, broken)) {
+            *cached = None;
         }
     }
 
     async fn open(&self) -> Result<Session> {
-        let SftpLocation { host, port, user, host_key, .. } = &self.place;
+        let SftpLocation { host, port, user, host_key, .. } = &self.location;
         let login = Login::read(&self.secret)?;
         let pinned = self
-            .known
-            .get_or_try_init(|| host::pinned(Some(&self.name), host, *port, host_key))
+            .host_key
+            .get_or_try_init(|| host::pinned_key(Some(&self.name), host, *port, host_key))
             .await?;
-        let to = outgoing::resolve(host, *port).await?;
-        let wanted = ssh::fingerprint(pinned);
-        let connected =
-            ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.timeout / 4))
-                .await;
+        let addresses = outgoing::resolve(host, *port).await?;
+        let fingerprint = ssh::fingerprint(pinned);
+        let connected = ssh::connect(
+            &addresses,
+            Some(&fingerprint),
+            Some(pinned.algorithm()),
+            Some(self.timeout / 4),
+        )
+        .await;
         let (mut ssh, _) =
-            connected.map_err(|e| host::not_connected(Some(&self.name), host, &wanted, e))?;
+            connected.map_err(|e| host::connect_error(Some(&self.name), host, &fingerprint, e))?;
         self.sign_in(&mut ssh, user, login).await?;
         let channel = ssh.channel_open_session().await.map_err(transient)?;
         channel.request_subsystem(true, "sftp").await.map_err(transient)?;
         // By age, from the moment a request is queued: what counts is whether the server is silent.
-        let config = Config { request_timeout_secs: NEVER.as_secs(), ..Config::default() };
-        let heard = LastProgress::new();
+        let config = Config { request_timeout_secs: NO_TIMEOUT.as_secs(), ..Config::default() };
+        let last_received = LastProgress::new();
         let sftp = RawSftpSession::new_with_config(
-            ActivityStream { inner: channel.into_stream(), heard: heard.clone() },
+            ActivityStream { inner: channel.into_stream(), last_received: last_received.clone() },
             config,
         );
         let version = sftp.init().await.map_err(transient)?;
         Ok(Session {
             sftp,
-            pace: self.pace.clone(),
-            heard,
+            limiter: self.limiter.clone(),
+            last_received,
             extensions: version.extensions,
             _ssh: ssh,
         })
@@ -238,7 +246,7 @@ impl Link {
             Login::Password(_) => {
                 return Err(Error::forbidden(format!(
                     "storage {}: {} rejected the password of {user}; enter the right one",
-                    self.name, self.place.host
+                    self.name, self.location.host
                 )));
             }
         };
@@ -246,7 +254,7 @@ impl Link {
             true => Ok(()),
             false => Err(Error::forbidden(format!(
                 "storage {}: {} rejected the SSH key of {user}; add its public key to the user's authorized_keys there",
-                self.name, self.place.host
+                self.name, self.location.host
             ))),
         }
     }
@@ -267,12 +275,12 @@ impl Login<'_> {
     }
 }
 
-const NEVER: Duration = Duration::from_secs(7 * 24 * 3600);
+const NO_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Notes whenever something comes.
 struct ActivityStream<S> {
     inner: S,
-    heard: LastProgress,
+    last_received: LastProgress,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ActivityStream<S> {
@@ -284,7 +292,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ActivityStream<S> {
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.heard.touch();
+            self.last_received.touch();
         }
         polled
     }
@@ -309,25 +317,25 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ActivityStream<S> {
 /// What a server says of a request it did not do, by the protocol's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SftpStatus {
-    End,
+    EndOfFile,
     NoSuchFile,
-    Denied,
+    PermissionDenied,
     NoConnection,
     Other,
 }
 
 /// `None` where it is no answer of the server's.
-pub fn said(fault: &Fault) -> Option<SftpStatus> {
-    let Fault::Status(status) = fault else { return None };
+pub fn status_of(error: &SftpError) -> Option<SftpStatus> {
+    let SftpError::Status(status) = error else { return None };
     Some(match status.status_code as u32 {
-        1 => SftpStatus::End,
+        1 => SftpStatus::EndOfFile,
         2 => SftpStatus::NoSuchFile,
-        3 => SftpStatus::Denied,
+        3 => SftpStatus::PermissionDenied,
         6 | 7 => SftpStatus::NoConnection,
         _ => SftpStatus::Other,
     })
 }
 
-fn is_lost(fault: &Fault) -> bool {
-    said(fault) == Some(SftpStatus::NoConnection)
+fn is_connection_lost(error: &SftpError) -> bool {
+    status_of(error) == Some(SftpStatus::NoConnection)
 }
