@@ -1,6 +1,6 @@
-//! The files in `mainstay-claims`, beside the projects' directories in a storage. Their names are
-//! all that counts, so one listing reads them all. They are never changed or deleted, which suits
-//! buckets with object lock and append-only servers.
+//! The claim files in `mainstay-claims`, next to the projects' directories in a storage. Only their
+//! names matter, so one listing reads all claims. The files are never changed or deleted, which
+//! suits buckets with object lock and append-only servers.
 
 use crate::{
     OpenStorages,
@@ -54,8 +54,8 @@ impl OpenStorages {
         }
     }
 
-    /// Borg's locks do not expire, so it must know if this Mainstay has replaced another one.
-    /// `is_written` if the storage has the claim.
+    /// Reports to Borg that this Mainstay has replaced another one, because Borg's locks do not
+    /// expire. `is_written` is whether the storage has the claim.
     pub(crate) fn record_own_claim(
         &self,
         spec: &StorageSpec,
@@ -110,8 +110,8 @@ fn list_directory(dir: &Path) -> Result<Vec<String>> {
     }
 }
 
-/// A missing `root` is not created, as it may be on a disk that is not mounted. It has no backups
-/// to protect.
+/// Writes a claim file in a local storage. A missing `root` is not created, as it may be on a disk
+/// that is not mounted. Such a storage has no backups to protect.
 fn add_to_directory(root: &Path, name: &str) -> Result<()> {
     if !root.is_dir() {
         return Ok(());

@@ -24,14 +24,15 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// A listing allows the use of its storage for so long. Any recovery takes longer.
+/// How long a listing of the claims allows the use of its storage. Any recovery takes longer.
 const VALID_FOR: Duration = Duration::from_secs(2);
-/// The pause after a listing in the background has failed, or the own claim could not be written.
+/// The pause after a background listing has failed, or this Mainstay's claim could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// A health check reports a storage that does not answer by itself, so it waits only briefly for
-/// the claims.
+/// How long a health check waits for the claims. The wait is short, because the check itself
+/// reports a storage that does not answer.
 const HEALTH_CHECK_WAIT: Duration = Duration::from_secs(3);
 
+/// Wraps the storages, and refuses to use them once a higher leadership claim was seen.
 pub struct ClaimGuard {
     inner: OpenStorages,
     own_claim: Mutex<Option<OwnClaim>>,
@@ -43,20 +44,23 @@ pub struct ClaimGuard {
 
 type ListingLock = tokio::sync::Mutex<Option<FailedListing>>;
 
-/// Those who waited for it get its error, or each would wait for a timeout of its own.
+/// The error of the last listing. Callers that waited for that listing share the error, so that
+/// they do not each wait for a timeout.
 struct FailedListing {
     spec: StorageSpec,
     ended_at: Instant,
     error: Error,
 }
 
+/// This Mainstay's claim, and the key that signs the claims of its installation.
 #[derive(Clone)]
 struct OwnClaim {
     claim: LeadershipClaim,
     key: [u8; 32],
 }
 
-/// The times are those of the wall clock, which also counts a suspension of the machine.
+/// When a storage's claims were last checked. These are wall-clock times, so they include a
+/// suspension of the machine.
 #[derive(Default, Clone, Copy)]
 struct CheckTimes {
     started_at: Option<SystemTime>,
@@ -70,8 +74,8 @@ fn is_within(time: Option<SystemTime>, limit: Duration) -> bool {
 }
 
 impl OwnClaim {
-    /// The signature keeps others who can write to the storage from stopping Mainstay, and tells
-    /// installations apart.
+    /// Returns the signed file name of `claim`. The signature keeps others who can write to the
+    /// storage from stopping Mainstay, and distinguishes installations.
     fn file_name(&self, claim: &LeadershipClaim) -> String {
         let text = claim.encode();
         let signature = Sha256::new().chain_update(self.key).chain_update(&text).finalize();
@@ -87,7 +91,7 @@ impl OwnClaim {
     }
 }
 
-/// The storage as it is now, also if it shows its bucket as of an earlier time.
+/// Returns the spec without its `as_of` time, so that it shows the bucket's current state.
 fn current_view(spec: &StorageSpec) -> Result<StorageSpec> {
     Ok(StorageSpec { place: spec.place.clone().with_as_of(None)?, ..spec.clone() })
 }
@@ -115,10 +119,11 @@ impl ClaimGuard {
         self.replaced.lock().as_ref().map_or(Ok(()), |replaced| Err(replaced.to_error()))
     }
 
-    /// An error if the storage has a higher claim, or if that is unknown.
+    /// Fails if the storage has a higher claim, or if its claims cannot be listed. A listing
+    /// younger than `max_age` is reused.
     async fn admit(&self, spec: &StorageSpec, max_age: Duration) -> Result<()> {
         self.refuse_if_replaced()?;
-        // Nothing can be written to a bucket as of an earlier time.
+        // A view of a bucket at an earlier time is read-only.
         if spec.place.as_of().is_some() || is_within(self.check_times(spec).passed_at, max_age) {
             return Ok(());
         }
@@ -126,7 +131,8 @@ impl ClaimGuard {
         let listing_lock = self.listings.lock().entry(spec.id.clone()).or_default().clone();
         let mut failed = listing_lock.lock().await;
         self.refuse_if_replaced()?;
-        // The age of a listing counts as of the arrival, or a slow one would serve nobody else.
+        // A listing's age is measured at this caller's arrival, or a slow listing could never be
+        // shared.
         if is_within(self.check_times(spec).passed_at, max_age.saturating_add(arrived_at.elapsed()))
         {
             return Ok(());
@@ -146,7 +152,7 @@ impl ClaimGuard {
         outcome
     }
 
-    /// Lists the storage's claims, and adds the own one if it is the highest.
+    /// Lists the storage's claims, and adds this Mainstay's claim if it is the highest.
     async fn compare_claims(&self, spec: &StorageSpec) -> Result<()> {
         let Some(own_claim) = self.own_claim.lock().clone() else { return Ok(()) };
         let started_at = Some(SystemTime::now());
@@ -167,7 +173,8 @@ impl ClaimGuard {
         Ok(())
     }
 
-    /// A failure stops nothing, as a restore must work with a read-only key.
+    /// Writes this Mainstay's claim. A failure is only logged, as a restore must work with a
+    /// read-only key.
     async fn publish(&self, spec: &StorageSpec, own_claim: &OwnClaim) {
         let failed_at = self.check_times(spec).write_failed_at;
         if is_within(failed_at, RETRY_AFTER) {
@@ -227,7 +234,7 @@ impl Storages for ClaimGuard {
         self.inner.kinds()
     }
 
-    /// A storage that is only being added or tried is not asked for claims.
+    /// Lists the claims only of a storage that is in use, not of one that is being added or tested.
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         if self.check_times(spec).started_at.is_some() {
             let _ = tokio::time::timeout(HEALTH_CHECK_WAIT, self.admit(spec, VALID_FOR)).await;

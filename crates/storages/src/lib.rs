@@ -57,10 +57,10 @@ use std::{
     time::Duration,
 };
 
-/// THE LIST.
+/// The kinds of storage that every agent supports. `borg` is added if Borg is installed.
 pub const KINDS: &[&str] = &["local", "s3", "sftp", "snapshot"];
 
-/// Of a kind that a newer Mainstay wrote down.
+/// Returns the error for a kind of storage that this agent does not support.
 fn unknown_kind(location: &StorageLocation) -> Error {
     Error::invalid(
         "kind",
@@ -68,27 +68,27 @@ fn unknown_kind(location: &StorageLocation) -> Error {
     )
 }
 
-/// How long what nothing refers to stays before a prune removes it: longer than any backup takes
-/// that may have begun to build on it.
+/// How long an unreferenced pack stays before a prune deletes it. This is longer than any backup
+/// that may have started to reuse the pack.
 const KEEP_DELETE: Duration = Duration::from_secs(23 * 3600);
 
-/// Opens storages and keeps what it opened: deriving a repository's key from a password takes half
-/// a second, by design.
+/// Opens storages, and caches the opened repositories, because deriving a repository's key from a
+/// password takes half a second by design.
 pub struct OpenStorages {
     pool: Pool,
     keep_delete: Duration,
     limits: Limits,
     repositories: Mutex<HashMap<String, Arc<SharedRepository>>>,
-    /// One for each storage as it is configured: what bounds its requests must see all of them.
+    /// One S3 client for each storage, so that its request limits cover all repositories.
     s3_clients: Mutex<HashMap<StorageId, (StorageSpec, Arc<s3::Client>)>>,
-    /// The same for connections to SFTP servers.
+    /// One SFTP client for each storage, for the same reason.
     sftp_clients: Mutex<HashMap<StorageId, (StorageSpec, Arc<sftp::SftpClient>)>>,
     limiters: RateLimiters,
     multipart_journals: Option<s3::MultipartJournals>,
-    /// Whose locks in repositories are ours.
+    /// Identifies this process in restic's lock files.
     owner: Owner,
     borg: Option<borg::Repositories>,
-    /// Where the databases' files lie, which snapshots share blocks with.
+    /// The directory of the databases' files, with which reflink snapshots share blocks.
     nodes_dir: Option<PathBuf>,
     scratch: Option<PathBuf>,
     state_dir: Option<PathBuf>,
@@ -98,11 +98,12 @@ pub struct OpenStorages {
     read_only: Option<ReadOnly>,
 }
 
-/// All of this process's users of one repository, and its open handles by the hash of the key.
+/// The state that this process's users of one restic repository share, and its open handles by
+/// [`handle_key`].
 #[derive(Default)]
 struct SharedRepository {
     state: Arc<RepoState>,
-    /// The storages through which it was opened, with its cluster.
+    /// The storages through which the repository was opened, each with its cluster.
     clusters: Mutex<BTreeSet<(StorageId, ClusterId)>>,
     handles: tokio::sync::Mutex<HashMap<[u8; 32], Arc<Restic>>>,
 }
@@ -118,9 +119,8 @@ impl OpenStorages {
         Self::default()
     }
 
-    /// With another time than 23 hours between a pack's falling out of use and its removal. Less
-    /// than the longest backup takes is safe only while no other process writes to the
-    /// repositories.
+    /// Sets how long an unused pack is kept, instead of 23 hours. A time shorter than the longest
+    /// backup is safe only while no other process writes to the repositories.
     pub fn with_keep_delete(keep_delete: Duration) -> Self {
         let limits = Limits::default();
         let (repositories, s3_clients, sftp_clients, limiters) = Default::default();
@@ -144,19 +144,19 @@ impl OpenStorages {
         }
     }
 
-    /// With another time than a minute that a far storage may be without a good answer.
+    /// Sets how long a remote storage may fail to answer correctly. The default is one minute.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         OpenStorages { limits: Limits { timeout, busy: timeout * 4, ..self.limits }, ..self }
     }
 
-    /// With another size than 32 MiB beyond which an object goes up in parts of that size.
+    /// Sets the part size of multipart uploads, which larger objects use. The default is 32 MiB.
     pub fn with_parts(self, part: usize) -> Self {
         OpenStorages { limits: Limits { part, ..self.limits }, ..self }
     }
 
-    /// Notes large uploads in this directory, which no other process uses, so that what a killed
-    /// process was in the middle of is found and taken back. By the directory the locks it left are
-    /// known too.
+    /// Sets the directory for the journal of multipart uploads, so that the uploads of a killed
+    /// process are found and aborted. The directory also has the ID by which that process's locks
+    /// are recognised. No other process may use it.
     pub fn with_uploads(self, dir: PathBuf) -> Self {
         OpenStorages {
             owner: Owner::load(&dir),
@@ -166,26 +166,26 @@ impl OpenStorages {
         }
     }
 
-    /// With another clock for the age of unused packs and of verifications. Locks always go by the
-    /// real one.
+    /// Sets the clock for the age of unused packs and of verifications. Locks always use the real
+    /// time.
     pub fn with_clock(self, clock: Clock) -> Self {
         OpenStorages { clock, ..self }
     }
 
-    /// Keeps the index of a large repository in nameless files in this directory while it is in
-    /// use. Without it, all is in memory.
+    /// Sets the directory for the unnamed temporary files that hold the index of a large
+    /// repository. Without one, the index stays in memory.
     pub fn with_scratch(self, dir: PathBuf) -> Self {
         OpenStorages { scratch: Some(dir), ..self }
     }
 
-    /// And Borg repositories, if `borg` is on this host.
+    /// Adds support for Borg repositories, if `borg` is installed on this host.
     pub fn with_borg(self, borg: Borg) -> Self {
         let borg = borg.read_only(self.read_only.is_some());
         OpenStorages { borg: Some(borg::Repositories::new(borg, self.pool.clone())), ..self }
     }
 
-    /// Says where the databases' files lie, so that a look at a snapshot storage tries what it is
-    /// for.
+    /// Sets the directory of the databases' files, so that the health check of a reflink storage
+    /// tests cloning from there.
     pub fn with_nodes(self, nodes: PathBuf) -> Self {
         OpenStorages { nodes_dir: Some(nodes), ..self }
     }
@@ -202,6 +202,7 @@ impl OpenStorages {
         OpenStorages { read_only, ..self }
     }
 
+    /// Fails if the storage is a directory on another host.
     fn ensure_on_this_host(&self, spec: &StorageSpec) -> Result<()> {
         let elsewhere = self
             .other_host_dir
@@ -214,12 +215,12 @@ impl OpenStorages {
         })
     }
 
-    /// What is known to hold backups and has no repository at all is not there, whatever is in its
-    /// place: a disk that is not mounted, most of the time. Nothing new may begin there, and
-    /// nothing old is lost.
+    /// Fails if the storage is known to hold backups but has no repository, usually because its
+    /// disk is not mounted. Nothing may be written there, and its backups do not count as lost.
     async fn ensure_not_empty(&self, spec: &StorageSpec) -> Result<()> {
         let directory = spec.place.directory();
-        // Behind ssh Borg lists repositories only if it was allowed to keep a list of them.
+        // Over SSH, Borg repositories can be listed only if the server allowed a list of them to be
+        // stored.
         let is_unlistable = directory.is_none() && matches!(spec.place, StorageLocation::Borg(_));
         if !spec.holds_backups
             || is_unlistable
@@ -314,11 +315,12 @@ impl OpenStorages {
             .await
     }
 
+    /// Returns the Borg repositories, or an error if this agent has no support for Borg.
     fn borg(&self, location: &StorageLocation) -> Result<&borg::Repositories> {
         self.borg.as_ref().ok_or_else(|| unknown_kind(location))
     }
 
-    /// The repository's objects in its place.
+    /// Returns the backend that stores the objects of a restic repository.
     fn objects(&self, repository: &RepositoryRef) -> Result<Arc<dyn Objects>> {
         let storage = &repository.storage;
         let objects: Arc<dyn Objects> = match &storage.place {
@@ -338,6 +340,7 @@ impl OpenStorages {
         Ok(self.read_only.as_ref().map_or(objects.clone(), |read_only| read_only.wrap(objects)))
     }
 
+    /// Returns the storage's cached client, or a new one if its settings have changed.
     fn s3_client(&self, spec: &StorageSpec, location: &S3Location) -> Result<Arc<s3::Client>> {
         let mut clients = self.s3_clients.lock();
         let limiter = self.limiters.for_storage(spec);
@@ -356,6 +359,7 @@ impl OpenStorages {
         Ok(client)
     }
 
+    /// Returns the storage's cached client, or a new one if its settings have changed.
     fn sftp_client(
         &self,
         spec: &StorageSpec,

@@ -31,18 +31,18 @@ use std::{
     sync::Arc,
 };
 
-/// Nothing is cut here; what builds on it may think so.
+/// The chunk size that is reported for a base, although this storage does not split files.
 const CHUNK_BYTES: u64 = 64 << 10;
 
 type RepositoryAddress = (StorageId, ProjectId, ClusterId, u32);
 
-/// See the module.
+/// Storages that keep their repositories in memory.
 #[derive(Default)]
 pub struct MemoryStorages {
     repositories: Mutex<HashMap<RepositoryAddress, Arc<MemoryRepository>>>,
 }
 
-/// One repository.
+/// One repository in memory.
 #[derive(Default)]
 pub struct MemoryRepository {
     state: Mutex<State>,
@@ -58,6 +58,7 @@ struct State {
 struct MemorySnapshot {
     record: Record,
     stored: StoredSnapshot,
+    /// Each entry with its content and the SHA-256 of that content.
     entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
 }
 
@@ -142,7 +143,7 @@ impl MemoryRepository {
     }
 }
 
-/// Reads the source, one file after the other.
+/// Reads the whole source into a snapshot, one file after the other.
 fn read_source(
     label: &SnapshotLabel,
     mut source: Box<dyn SnapshotSource>,
@@ -201,7 +202,7 @@ fn read_source(
     Ok(new_snapshot(label, facts, &tally, entries))
 }
 
-/// What is kept, from the base, with what is new between.
+/// Returns the base's content of the file, with the changed ranges replaced by `new_bytes`.
 fn merge_with_base(
     base: Option<&MemorySnapshot>,
     path: &Path,
@@ -221,7 +222,7 @@ fn merge_with_base(
     let mut content = base_bytes.to_vec();
     let mut new_bytes = new_bytes;
     let changed = if let BaseReuse::Except(changed) = reuse { &changed[..] } else { &[] };
-    // Beyond the old end all is new.
+    // If the file has grown, all bytes beyond its old end must be new.
     let has_grown = changed
         .last()
         .is_some_and(|range| range.start <= base_bytes.len() as u64 && range.end == size);

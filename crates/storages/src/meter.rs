@@ -4,7 +4,9 @@ use mainstay_drivers::traffic::{MeterReading, TrafficCounters};
 use mainstay_model::StorageId;
 use parking_lot::Mutex;
 
+/// The traffic counters of one storage.
 pub struct Meter {
+    /// Random, so that a reader notices when the counters have restarted.
     id: u64,
     total: Mutex<TrafficCounters>,
 }

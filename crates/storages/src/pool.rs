@@ -13,34 +13,37 @@ use tokio::{
     task::{JoinError, spawn_blocking},
 };
 
+/// Limits how many blocking reads run at once.
 #[derive(Clone)]
 pub struct Pool {
     reads: Arc<Semaphore>,
     wal_reads: Arc<Semaphore>,
 }
 
+/// The kind of work, which decides what it queues behind and on which thread it runs.
 #[derive(Debug, Clone, Copy)]
 pub enum PoolLane {
-    /// Backups. How many run at once is for who starts them to say: the copies of one backup read
-    /// the same source together, and one that waited here would hold up those that do not.
+    /// Backups, which are never queued here; the caller limits their number. The copies of one
+    /// backup read the same source together, so a queued copy would block the others.
     Write,
-    /// Restores: a person waits.
+    /// Restores, for which a user is waiting.
     Read,
-    /// The parts of a WAL archive that restores fetch beside their backups, with small buffers.
+    /// The parts of a WAL archive that restores fetch along with their backups. They need only
+    /// small buffers.
     Wal,
     /// Work in the background: verifications, restore tests, copies.
     Background,
-    /// Small questions, never queued.
+    /// Short requests, which are never queued.
     Quick,
 }
 
 impl PoolLane {
-    /// The lane for reading: it depends on whether a user is waiting.
+    /// Returns the lane for a read, which depends on whether a user is waiting.
     pub fn for_reading(progress: &Progress) -> PoolLane {
         if progress.is_background() { PoolLane::Background } else { PoolLane::Read }
     }
 
-    /// What it runs is background work.
+    /// Whether the lane's threads leave one CPU to the databases.
     pub fn is_background(self) -> bool {
         matches!(self, PoolLane::Write | PoolLane::Background)
     }
@@ -48,8 +51,8 @@ impl PoolLane {
 
 impl Default for Pool {
     fn default() -> Self {
-        // Made here, and not by the first backup: the library's threads would leave a processor in
-        // restores too.
+        // Create rayon's threads now. If the first backup created them, they would inherit its CPU
+        // affinity and leave a CPU unused in restores too.
         let _ = rayon::ThreadPoolBuilder::new().build_global();
         Pool { reads: Arc::new(Semaphore::new(2)), wal_reads: Arc::new(Semaphore::new(4)) }
     }
@@ -59,12 +62,13 @@ thread_local! {
     static IS_IN_QUICK_LANE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// Whether this thread works in [`PoolLane::Ask`], whose callers do not wait for long.
+/// Whether this thread works in [`PoolLane::Quick`], whose callers do not wait for long.
 pub fn is_in_quick_lane() -> bool {
     IS_IN_QUICK_LANE.get()
 }
 
-/// Tells the blocking thread that the caller is gone.
+/// Sets its flag when it is dropped, which tells the blocking thread that the caller has stopped
+/// waiting.
 struct AbandonOnDrop(Arc<AtomicBool>);
 
 impl Drop for AbandonOnDrop {
@@ -74,7 +78,8 @@ impl Drop for AbandonOnDrop {
 }
 
 impl Pool {
-    /// Runs `work`; the flag it gets turns true when the caller goes away before the end.
+    /// Runs `work` on a blocking thread. The flag passed to `work` is set if this future is dropped
+    /// early.
     pub async fn run<T, F>(&self, lane: PoolLane, work: F) -> Result<T>
     where
         T: Send + 'static,
@@ -113,9 +118,8 @@ impl Pool {
     }
 }
 
-/// On a thread of its own that leaves a processor free, with all threads it starts: reading,
-/// compressing, encrypting. The runtime's threads are used again for other work, and could not come
-/// back from there.
+/// Runs `work` on a new thread that leaves one CPU free, as do all threads that it starts. The
+/// runtime's blocking threads cannot be used: they are reused, and would keep that restriction.
 async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -124,7 +128,7 @@ async fn run_in_background<T: Send + 'static>(
     std::thread::Builder::new().name("backup".into()).spawn(move || {
         let _runtime_guard = runtime.enter();
         exclude_one_cpu();
-        // Fails if the caller is gone.
+        // Sending fails only if the caller has stopped waiting.
         let _ = sender.send(work());
     })?;
     receiver.await.map_err(|_| Error::internal("a storage thread ended early"))?

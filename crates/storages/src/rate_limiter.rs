@@ -20,11 +20,11 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// What is let through at once.
+/// The most bytes that one reservation should cover.
 pub const PIECE_BYTES: usize = 64 << 10;
-/// How much time nothing used may be used later.
+/// The most idle time that can be used later for a burst.
 const BURST: Duration = Duration::from_millis(100);
-/// Who waits looks so often whether the rate is another one by now.
+/// How often a waiting transfer checks whether the rate has changed.
 const RATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -34,6 +34,7 @@ pub struct RateLimiter {
     pub meter: Meter,
 }
 
+/// Whether a transfer waits in the queue (`Bulk`), or is small and may skip it (`Express`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum TrafficClass {
     Bulk,
@@ -42,17 +43,18 @@ pub enum TrafficClass {
 
 #[derive(Default, Clone, Copy)]
 struct LimiterState {
+    /// Bytes per second; `None` if there is no limit.
     rate: Option<u64>,
-    /// When all that was booked will be through.
+    /// When all reserved time slots end.
     next_free: Option<Instant>,
-    /// When the next piece may overtake.
+    /// When the next express piece may skip the queue.
     next_express: Option<Instant>,
-    /// Counts the rates there were: what was booked at another one is booked anew.
+    /// Increases at each change of the rate, which invalidates earlier reservations.
     generation: u64,
 }
 
 impl LimiterState {
-    /// Books `bytes` at `now`; when they may go.
+    /// Reserves the next free slot for `bytes`, and returns when they may be transferred.
     fn reserve(&mut self, bytes: u64, now: Instant) -> Instant {
         let Some(rate) = self.rate else { return now };
         let start = self.next_free.unwrap_or(now).max(now.checked_sub(BURST).unwrap_or(now));
@@ -60,7 +62,8 @@ impl LimiterState {
         start.max(now)
     }
 
-    /// What overtakes is booked too, so that those who come later wait for it.
+    /// Like `reserve`, but an express piece may start earlier. It still takes a slot, so that later
+    /// pieces wait for it.
     fn reserve_as(&mut self, class: TrafficClass, bytes: u64, now: Instant) -> Instant {
         let queued_at = self.reserve(bytes, now);
         let express_at = self.next_express.unwrap_or(now).max(now);
@@ -76,7 +79,7 @@ impl LimiterState {
 }
 
 impl RateLimiter {
-    /// Bytes a second from now on.
+    /// Sets the limit in bytes per second. It also applies to transfers that are waiting.
     pub fn set_rate(&self, rate: Option<u64>) {
         let mut state = self.state.lock();
         if state.rate != rate {
@@ -93,12 +96,13 @@ impl RateLimiter {
         self.state.lock().rate
     }
 
-    /// Bytes that were let through so far.
+    /// The number of bytes transferred so far.
     pub fn transferred_bytes(&self) -> u64 {
         self.transferred_bytes.load(Ordering::Relaxed)
     }
 
-    /// How long is still to be waited; `booked` remembers what was booked, and at which rate.
+    /// Returns how long to sleep before asking again; zero if the bytes may be transferred now.
+    /// `reservation` keeps the slot and its generation between calls.
     fn remaining_delay(
         &self,
         class: TrafficClass,
@@ -120,7 +124,7 @@ impl RateLimiter {
         self.transferred_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Lets a piece through when its time has come; `alive` is called while it waits.
+    /// Waits until a piece of `bytes` may be transferred, and calls `keep_alive` meanwhile.
     pub async fn acquire(&self, bytes: usize, keep_alive: impl Fn()) {
         self.acquire_as(TrafficClass::Bulk, bytes, keep_alive).await;
     }
@@ -137,7 +141,8 @@ impl RateLimiter {
         }
     }
 
-    /// The same on a thread that may block, for any number of bytes.
+    /// Blocks until `bytes` may be transferred. They are split into pieces, so any number is
+    /// allowed.
     pub fn acquire_blocking(&self, bytes: usize) {
         let mut remaining = bytes;
         while remaining > 0 {
@@ -156,12 +161,12 @@ impl RateLimiter {
     }
 }
 
-/// One for each storage: all that goes there must be seen together.
+/// One limiter for each storage, shared by all of its repositories.
 #[derive(Default)]
 pub struct RateLimiters(Mutex<HashMap<StorageId, Arc<RateLimiter>>>);
 
 impl RateLimiters {
-    /// The storage's, at the rate that `spec` says.
+    /// Returns the storage's limiter, after setting it to the rate in `spec`.
     pub fn for_storage(&self, spec: &StorageSpec) -> Arc<RateLimiter> {
         let limiter = self.0.lock().entry(spec.id.clone()).or_default().clone();
         limiter.set_rate(spec.limits.bandwidth);
@@ -177,8 +182,8 @@ impl RateLimiters {
 mod tests {
     use super::*;
 
-    /// When each of the pieces of senders that send one after the other went, in seconds of a clock
-    /// of its own.
+    /// Simulates senders, each given as its number of pieces and their size. Returns when each
+    /// piece was sent, in seconds after `start`.
     fn simulate_senders(
         state: &mut LimiterState,
         start: Instant,
@@ -206,7 +211,7 @@ mod tests {
             simulate_senders(&mut state_with_rate(1_000_000), Instant::now(), &[(25, 50_000); 8]);
         let last = send_times.iter().flatten().copied().fold(0.0, f64::max);
         assert!((9.8..=10.0).contains(&last), "ten megabytes in {last} s");
-        // And none of them got ahead of the others.
+        // No sender got ahead of the others.
         let ends = send_times.iter().map(|w| w[24]);
         assert!(
             ends.clone().fold(f64::MAX, f64::min) > last - 1.0,

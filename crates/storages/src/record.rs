@@ -1,5 +1,5 @@
-//! `mainstay.json`, the last file of every snapshot: what a catalogue needs to know about a backup,
-//! readable by anyone who restored it with another tool.
+//! `mainstay.json`, the last file of every snapshot. It has what the catalogue needs to know about
+//! the backup, and is readable after a restore with any other tool.
 
 use mainstay_drivers::storage::{SnapshotEntry, SnapshotLabel};
 use mainstay_model::{
@@ -8,20 +8,22 @@ use mainstay_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Its name at the top of the snapshot. No source may use it.
+/// The record's file name at the root of the snapshot. No source may use this name.
 pub const NAME: &str = "mainstay.json";
-/// Beside it where the format of the repository cannot hold all that a source says of its files.
+/// The name of the list of files, which is stored next to the record if the repository's format
+/// cannot hold all metadata of the files.
 pub const FILE_LIST: &str = "mainstay.files";
 
+/// The content of `mainstay.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     pub version: u32,
     pub label: SnapshotLabel,
     pub facts: BackupMetadata,
-    /// Bytes and files of the source, without this file.
+    /// The bytes and files of the source, without the record itself.
     pub data_bytes: u64,
     pub files: u64,
-    /// What was checked before this file was written; the read-back comes after it.
+    /// The checks made before the record was written. The read-back comes later.
     pub checks: Vec<Check>,
 }
 
@@ -41,7 +43,7 @@ impl Record {
 pub struct ListedFile {
     #[serde(flatten)]
     pub entry: SnapshotEntry,
-    /// Of a file's content.
+    /// The SHA-256 of a file's content, in hex; `None` for other entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! How a repository of any format is named, found and opened.
+//! Identifies and locates repositories of any format.
 
 use crate::backends::{Objects, local};
 use mainstay_drivers::storage::{RepositoryRef, StorageLocation, StorageSpec, directory_name};
@@ -12,19 +12,22 @@ use std::{
 /// How a repository is opened.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OpenMode {
+    /// Opens an existing repository, and adds no keys to it.
     Existing,
-    /// With all its keys.
+    /// Opens an existing repository, and adds its missing keys.
     ForWriting,
-    /// The same, and made where it is missing.
+    /// Like `ForWriting`, and creates the repository if it is missing.
     CreateIfMissing,
 }
 
-/// The storage as far as it is the same one at another pace, and with other repositories in it.
+/// Returns the spec without the fields that may change while a client stays in use: the limits, and
+/// which repositories the storage holds.
 pub(crate) fn storage_identity(spec: &StorageSpec) -> StorageSpec {
     StorageSpec { limits: Default::default(), edition: 1, holds_backups: false, ..spec.clone() }
 }
 
-/// Identifies an open repository. With another key or other credentials, it is opened again.
+/// Returns the cache key of an open repository. With another key or other credentials, the
+/// repository is opened again.
 pub(crate) fn handle_key(repository: &RepositoryRef) -> Result<[u8; 32]> {
     let storage =
         serde_json::to_vec(&storage_identity(&repository.storage)).map_err(Error::internal)?;
@@ -32,8 +35,8 @@ pub(crate) fn handle_key(repository: &RepositoryRef) -> Result<[u8; 32]> {
     Ok(Sha256::new().chain_update(key_hash).chain_update(storage).finalize().into())
 }
 
-/// `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can create
-/// one could redirect a deletion.
+/// Returns `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can
+/// create one could redirect a deletion.
 pub(crate) fn repository_directory(root: &Path, repository: &RepositoryRef) -> Result<PathBuf> {
     let project = root.join(repository.project.as_str());
     let cluster = project.join(directory_name(&repository.cluster, repository.storage.edition));
@@ -54,7 +57,8 @@ pub(crate) fn repository_directory(root: &Path, repository: &RepositoryRef) -> R
     Ok(cluster)
 }
 
-/// What is known about a repository as it was must not be mixed with what is known about it now.
+/// Returns the key of a repository's shared state. A view at an earlier time has its own key, so
+/// that its state is not mixed with the current one.
 pub(crate) fn state_key(objects: &dyn Objects, location: &StorageLocation) -> String {
     location
         .as_of()

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-/// Everything the reading of one source amounts to, shared by all who read it.
+/// The counters, the first error and the cancellation of one job, shared by all its threads.
 pub struct Tally {
     progress: Progress,
     abandoned: Arc<AtomicBool>,
@@ -34,7 +34,7 @@ pub struct Tally {
     file_done: Condvar,
 }
 
-/// How a cancelled piece of work ends.
+/// Returns the error with which cancelled work ends.
 pub fn cancelled() -> Error {
     Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")
 }
@@ -56,14 +56,14 @@ impl Tally {
         })
     }
 
-    /// Keeps the first error; the later ones are mostly its echo.
+    /// Stops the job. Only the first error is kept, as later ones are mostly caused by it.
     pub fn fail(&self, error: Error) {
         self.first_error.lock().get_or_insert(error);
         self.has_failed.store(true, Ordering::Release);
         self.file_done.notify_all();
     }
 
-    /// Whether to go no further: an error, a cancellation, or a caller that is gone.
+    /// Whether the job has failed, was cancelled, or was abandoned by its caller.
     pub fn is_stopped(&self) -> bool {
         if !self.has_failed.load(Ordering::Acquire)
             && (self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire))
@@ -73,6 +73,7 @@ impl Tally {
         self.has_failed.load(Ordering::Acquire)
     }
 
+    /// Returns the job's first error if it has stopped.
     pub fn ensure_running(&self) -> Result<()> {
         match self.is_stopped() {
             false => Ok(()),
@@ -89,7 +90,7 @@ impl Tally {
     pub fn links(&self) -> u64 {
         self.links.load(Ordering::Acquire)
     }
-    /// Bytes of files so far that were not read.
+    /// The bytes so far that were reused from the base instead of being read.
     pub fn reused_bytes(&self) -> u64 {
         self.reused_bytes.load(Ordering::Acquire)
     }
@@ -97,7 +98,7 @@ impl Tally {
         self.links.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// What can be said about the source once it was read.
+    /// Returns the check that reports how much of the source was read.
     pub fn checks(&self) -> Vec<Check> {
         let mut detail = format!(
             "{}, {} bytes, all read completely",
@@ -122,8 +123,8 @@ impl Tally {
         vec![Check::new("source_read", true, detail)]
     }
 
-    /// Waits until every file that was handed out is read and dropped; `false` when that will not
-    /// happen any more.
+    /// Waits until every file with a ticket was read and dropped. Returns `false` if the job has
+    /// stopped.
     pub fn wait_until_read(&self) -> bool {
         let mut unread = self.unread_files.lock();
         while *unread > 0 {
@@ -137,7 +138,7 @@ impl Tally {
     }
 }
 
-/// Held by a file from the moment it is handed out until its reader is gone.
+/// Counts a file as unread, from when the source yields it until its reader is dropped.
 pub struct FileTicket(Arc<Tally>);
 
 impl FileTicket {
@@ -159,13 +160,13 @@ pub struct UnopenedFile {
     pub path: PathBuf,
     pub may_vanish: bool,
     pub open: mainstay_drivers::storage::FileOpener,
-    /// Bytes of it that the storage takes from the base instead.
+    /// The bytes of the file that the storage takes from the base instead of reading them.
     pub reused_bytes: u64,
     pub ticket: FileTicket,
 }
 
 impl UnopenedFile {
-    /// `None` for a file that was allowed to vanish and did.
+    /// Opens the file. Returns `None` if it has vanished and was allowed to.
     pub fn open(self) -> io::Result<Option<CountingReader>> {
         let tally = self.ticket.0.clone();
         if tally.is_stopped() {
@@ -200,8 +201,8 @@ fn unreadable(action: &str, path: &Path, e: &io::Error) -> Error {
     .with_internal_detail(format!("{e:?}"))
 }
 
-/// A reader that counts. The field order matters: the reader is gone before its ticket is given
-/// back, because a source may wait for exactly that.
+/// Counts the bytes of a file as they are read. The field order matters: `inner` must be dropped
+/// before `ticket`, because a source may wait for the ticket to know that the file is closed.
 pub struct CountingReader {
     inner: Box<dyn Read + Send>,
     path: PathBuf,
@@ -212,8 +213,8 @@ pub struct CountingReader {
 }
 
 impl CountingReader {
-    /// Reads the next head of a file that comes as chunks. Content that is left out counts as read,
-    /// since its source has read it.
+    /// Reads the next chunk header of a file that its source has chunked. Omitted content counts as
+    /// read, since the source has read it.
     pub fn next_chunk(&mut self) -> io::Result<Option<ChunkHeader>> {
         let header = self.read_checked(ChunkHeader::read)?;
         match header {
@@ -224,6 +225,7 @@ impl CountingReader {
         Ok(header)
     }
 
+    /// Calls `read` unless the job has stopped, and records its error as the job's.
     fn read_checked<T>(
         &mut self,
         read: impl FnOnce(&mut Box<dyn Read + Send>) -> io::Result<T>,
@@ -277,7 +279,7 @@ impl Drop for CountingReader {
     }
 }
 
-/// Whether it is a path a source may offer, or why not.
+/// Checks that a source may use this path. The error is the reason why it may not.
 pub fn validate_path(path: &Path) -> std::result::Result<(), &'static str> {
     let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
     let clean: PathBuf = path.components().collect();
@@ -290,12 +292,12 @@ pub fn validate_path(path: &Path) -> std::result::Result<(), &'static str> {
     }
 }
 
-/// Refuses paths that are not relative and plain, and entries out of order: a tree that is
-/// assembled from such would hold a directory twice.
+/// Rejects paths that are not relative and plain, and entries that are out of order. A tree built
+/// from such entries would contain a directory twice.
 #[derive(Default)]
 pub struct PathOrderCheck {
     last: Option<PathBuf>,
-    /// Whether files may be taken over from an earlier snapshot.
+    /// Whether files may be reused from a base snapshot.
     has_base: bool,
 }
 
@@ -333,7 +335,7 @@ impl PathOrderCheck {
     }
 }
 
-/// What a label must look like to be stored as tags.
+/// Checks that the label can be stored as tags.
 pub fn validate_label(label: &SnapshotLabel) -> Result<()> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     match !label.kind.is_empty() && label.kind.chars().all(is_allowed) {

@@ -18,7 +18,8 @@ use mainstay_model::{Error, Result, Time};
 use std::sync::Arc;
 
 impl OpenStorages {
-    /// For the bucket as it is now, whichever time the storage shows. `None` for other kinds.
+    /// Returns a client for the bucket's current state, ignoring the storage's `as_of` time.
+    /// Returns `None` if the storage is not a bucket.
     fn current_s3_client(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {
         let StorageLocation::S3(location) = &spec.place else { return Ok(None) };
         let location = S3Location { as_of: None, ..location.clone() };
@@ -39,7 +40,7 @@ impl ObjectVersions for OpenStorages {
         spec: &StorageSpec,
         expected: Option<Vec<ExpectedRepository>>,
     ) -> Result<Option<Vec<ForeignDeletion>>> {
-        // A user is waiting.
+        // A user is waiting, so the timeout is shorter.
         let Some(client) = self
             .current_s3_client(spec, Limits { timeout: self.limits.timeout / 4, ..self.limits })?
         else {

@@ -1,5 +1,5 @@
-//! Threads that do the same work on many inputs. Results come in the order of the inputs, and only
-//! a few are under way at a time.
+//! Threads that apply one function to many inputs. Results come in the order of the inputs, and
+//! only a few inputs are in progress at a time.
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use mainstay_drivers::background::SpareCpu;
@@ -17,12 +17,13 @@ use std::{
 const MAX_PROCESSORS: usize = 8;
 /// A result from the spare processor that is this late is computed again.
 const SPARE_TIMEOUT: Duration = Duration::from_millis(50);
-/// After a job that took this long, that processor is busy. A thread that is held up there may have
-/// a lock of the allocator, which all threads need, so it stays away for a while.
+/// If a job on the spare processor takes this long, that processor is busy. A thread that is
+/// stalled there may hold a lock of the allocator, which all threads need, so it then pauses for
+/// [`SPARE_PAUSE`].
 const SPARE_BUSY: Duration = Duration::from_millis(200);
 const SPARE_PAUSE: Duration = Duration::from_secs(20);
 
-/// How many threads are useful for computing.
+/// Returns the number of threads to use for CPU-bound work.
 pub fn processors() -> usize {
     thread::available_parallelism().map_or(1, |count| count.get().min(MAX_PROCESSORS))
 }
@@ -31,7 +32,7 @@ type Channel<T> = (Sender<T>, Receiver<T>);
 type Work<I, O> = Arc<dyn Fn(&I) -> Result<O> + Send + Sync>;
 
 struct Job<I, O> {
-    /// Gone if the result is no longer wanted.
+    /// The input, which is dropped if the result is no longer wanted.
     input: Weak<I>,
     reply: Sender<Result<O>>,
     is_on_spare: Arc<AtomicBool>,
@@ -52,7 +53,7 @@ pub struct Workers<I, O> {
 }
 
 impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
-    /// At most `window` inputs are under way.
+    /// Starts the threads. At most `window` inputs are in progress at a time.
     pub fn new(
         threads: usize,
         window: usize,
@@ -73,13 +74,13 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         Ok(workers)
     }
 
-    /// Adds a thread for the time in which the processor that was left to the databases is idle.
-    /// The work must have no effects, as it may be done twice.
+    /// Adds a thread that runs while the processor left to the databases is idle. The work must
+    /// have no side effects, as it may be done twice.
     pub fn with_spare_processor(self) -> Result<Self> {
         if let Some(spare) = SpareCpu::find() {
             let jobs = self.queue.1.clone();
             let work = self.work.clone();
-            // Never joined: it may stand still for long.
+            // The thread is never joined, because it may be stalled for a long time.
             thread::Builder::new()
                 .name("backup spare".into())
                 .spawn(move || spare.use_while_idle().then(|| serve(&jobs, &work, true)))?;
@@ -87,7 +88,8 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         Ok(self)
     }
 
-    /// If the window is full, waits for the oldest input and returns it with its result.
+    /// Queues an input. If the window is full, it first waits for the oldest input, and returns
+    /// that with its result.
     pub fn push(&mut self, input: I) -> Result<Option<(Arc<I>, O)>> {
         let oldest = if self.pending.len() >= self.window { self.pop()? } else { None };
         let input = Arc::new(input);
@@ -100,7 +102,8 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         Ok(oldest)
     }
 
-    /// The oldest input with its result; `None` if nothing is under way.
+    /// Waits for the oldest input, and returns it with its result. Returns `None` if no input is in
+    /// progress.
     pub fn pop(&mut self) -> Result<Option<(Arc<I>, O)>> {
         let Some(PendingJob { input, reply, is_on_spare }) = self.pending.pop_front() else {
             return Ok(None);
@@ -119,7 +122,7 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         Ok(Some((input, result?)))
     }
 
-    /// Passes the result of each input to `take`, up to the first error.
+    /// Passes the result of each input to `consume`, and stops at the first error.
     pub fn for_each(
         mut self,
         inputs: impl IntoIterator<Item = I>,
@@ -135,6 +138,7 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     }
 }
 
+/// Runs jobs until the queue is closed.
 fn serve<I, O>(jobs: &Receiver<Job<I, O>>, work: &Work<I, O>, is_spare: bool) {
     for job in jobs {
         job.is_on_spare.store(is_spare, Ordering::Relaxed);
@@ -153,7 +157,7 @@ fn ended_early() -> Error {
 }
 
 impl<I, O> Drop for Workers<I, O> {
-    /// Waits for the work that has begun, and drops the rest.
+    /// Waits for the jobs that have started, and discards the others.
     fn drop(&mut self) {
         self.pending.clear();
         self.queue = unbounded();

@@ -11,7 +11,7 @@ use std::{
     path::{Component, Path},
 };
 
-/// Below this a place is called full.
+/// With less free space than this, the check fails.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
 pub fn check(path: &Path) -> StorageReport {
@@ -46,8 +46,8 @@ fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     }
 }
 
-/// That a disk is full is one fault, of the row `space`: what lies there can be read and deleted
-/// all the same.
+/// Returns the row for a test write. On a full disk it is skipped and only the row `space` fails,
+/// because backups can still be read and deleted.
 pub fn write_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     match is_full(&outcome) {
         true => Check::skipped(name, "unknown: there is no space for a test file"),
@@ -55,9 +55,9 @@ pub fn write_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check
     }
 }
 
-/// A failed row that is named like a setting says that this setting caused the failure before it.
-/// It has the advice for a storage that exists, which the error itself cannot give: a storage is
-/// also checked before it is added.
+/// Returns a failed row named after the setting that caused the previous row's failure, with the
+/// command that changes it. The error itself cannot give that advice, because a storage is also
+/// checked before it is added.
 pub fn wrong_setting_row(setting: &str, storage: &str, options: &str) -> Check {
     Check::new(
         setting,
@@ -86,8 +86,8 @@ fn check_path(path: &Path) -> Check {
     )
 }
 
-/// A node's directory is replaced by a restore and removed with its node; the backups would go with
-/// it.
+/// Checks that the path is outside every node's data directory. A restore or the node's removal
+/// deletes that directory, and would delete the backups with it.
 fn check_placement(path: &Path) -> Check {
     let marker_files = ["identity.json", "PG_VERSION"];
     let data_dir =
@@ -132,8 +132,8 @@ fn check_permissions(path: &Path) -> Check {
     outcome_row("permissions", outcome, "only its owner can access it")
 }
 
-/// What to do about it. Others may need what else lies there: only a folder of backups is closed to
-/// them.
+/// Returns the advice for a directory that other users can read. It suggests `chmod` only if the
+/// directory holds nothing but backups, as others may need its other files.
 fn permissions_advice(path: &Path) -> String {
     let is_mainstay_entry = |name: &str| {
         name.starts_with('.') || name == "lost+found" || ProjectId::parse(name).is_some()
@@ -185,12 +185,14 @@ fn write_and_compare(dir: &Path, staged: &Path, renamed: &Path) -> Result<()> {
     }
 }
 
-/// What is set aside for root is neither free nor used, as `df` and `mainstay disk list` count.
+/// Returns the capacity without the blocks reserved for root, as `df` and `mainstay disk list`
+/// count it.
 pub fn usable_blocks(blocks: u64, free: u64, available: u64) -> u64 {
     blocks.saturating_sub(free).saturating_add(available)
 }
 
-/// A quota may be used up on a disk that has room.
+/// Returns the row `space`. `is_disk_full` can be true although there is free space, if a quota is
+/// used up.
 fn space_row(path: &Path, free: u64, is_disk_full: bool) -> Check {
     let mib = free >> 20;
     match free >= MIN_FREE_BYTES && !is_disk_full {

@@ -21,7 +21,7 @@ impl LastProgress {
         *self.0.lock()
     }
 
-    /// Ends when nothing has moved for `quiet`, counted from now at the earliest.
+    /// Returns once there was no progress for `timeout`, counted from this call at the earliest.
     pub async fn stalled(&self, timeout: Duration) {
         let start = Instant::now();
         loop {

@@ -1,7 +1,7 @@
 //! A directory on this host, laid out as restic lays out a local repository.
 //!
-//! Every object is written to `tmp/`, synced, linked under its name without replacing, and its
-//! directory synced: after a power cut a name either does not exist or holds the whole object.
+//! Every object is written to `tmp/`, synced, and renamed without replacing an existing file. Then
+//! its directory is synced. After a power cut, an object is therefore either complete or absent.
 
 use super::{
     LOCKS, MIN_FREE_FOR_RESERVE, Object, Objects, RESERVE_NAME, SideFiles, reserve_content,
@@ -21,6 +21,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+/// The objects of one repository in a local directory.
 pub struct LocalObjects {
     root: PathBuf,
     limiter: Arc<RateLimiter>,
@@ -42,6 +43,7 @@ impl LocalObjects {
         }
     }
 
+    /// Appends the files in `dir` whose names are IDs to `objects`.
     fn list_objects_in(dir: &Path, objects: &mut Vec<Object>) -> Result<()> {
         for entry in fs::read_dir(dir).map_err(|e| io_error("listing", dir, e))? {
             let entry = entry.map_err(|e| io_error("listing", dir, e))?;
@@ -62,6 +64,7 @@ impl LocalObjects {
         Ok(())
     }
 
+    /// Writes and syncs `content` under a temporary name, and returns that path.
     fn stage(&self, content: &[Bytes]) -> Result<PathBuf> {
         let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
         let write = || -> io::Result<()> {
@@ -81,6 +84,8 @@ impl LocalObjects {
         Ok(path)
     }
 
+    /// Renames a staged file to `path`, and syncs the directory. An existing file must have the
+    /// same content.
     fn publish(&self, staged: &Path, path: &Path, content: &[Bytes]) -> Result<()> {
         let parent = path.parent().unwrap_or(&self.root);
         match rename_no_replace(staged, path) {
@@ -112,6 +117,7 @@ impl LocalObjects {
     }
 }
 
+/// Deletes a file durably. Returns whether it existed.
 fn remove_file(path: &Path) -> Result<bool> {
     match fs::remove_file(path) {
         Ok(()) => path.parent().map_or(Ok(()), sync_dir).map(|()| true),
@@ -264,7 +270,8 @@ impl Objects for LocalObjects {
         Ok(())
     }
 
-    /// Renamed first: a removal that is interrupted never looks like a repository.
+    /// Renames the directory first, so that an interrupted deletion leaves nothing that looks like
+    /// a repository.
     fn destroy(&self) -> Result<()> {
         let (Some(project), Some(name)) = (self.root.parent(), self.root.file_name()) else {
             return Ok(());
@@ -286,14 +293,14 @@ impl Objects for LocalObjects {
             fs::remove_dir_all(renamed.path())
                 .map_err(|e| io_error("removing", &renamed.path(), e))?;
         }
-        // The project's directory goes with its last repository.
+        // This succeeds only if the project has no other repository.
         let _ = fs::remove_dir(project);
         Ok(())
     }
 }
 
-/// The repositories below `root`, sorted by path. Directories whose names are not IDs do not belong
-/// to Mainstay.
+/// Lists the repositories below `root`, sorted by path. Directories whose names are not IDs do not
+/// belong to Mainstay.
 pub fn repositories(root: &Path) -> Result<Vec<RepositoryId>> {
     let mut repositories = Vec::new();
     for project in subdirectory_names(root)?.iter().filter_map(|name| ProjectId::parse(name)) {
@@ -309,7 +316,7 @@ pub fn repositories(root: &Path) -> Result<Vec<RepositoryId>> {
     Ok(repositories)
 }
 
-/// Of the directories in `dir`; links are not followed.
+/// Lists the names of the directories in `dir`, without following links.
 fn subdirectory_names(dir: &Path) -> Result<Vec<String>> {
     let entries = fs::read_dir(dir).map_err(|e| io_error("listing", dir, e))?;
     let directory_name = |entry: fs::DirEntry| {
@@ -322,15 +329,15 @@ fn subdirectory_names(dir: &Path) -> Result<Vec<String>> {
     Ok(entries.flatten().filter_map(directory_name).collect())
 }
 
-/// The free space in the file system of `path` for users other than root.
+/// Returns the space that users other than root can still use on the file system of `path`.
 pub fn free_bytes(path: &Path) -> Result<u64> {
     let space = rustix::fs::statvfs(path)
         .map_err(|e| io_error("reading the free space of", path, e.into()))?;
     Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }
 
-/// Gives `from` the name `to` unless that is taken. Where the file system has no such rename, a
-/// hard link does the same.
+/// Renames `from` to `to`, and fails if `to` exists. Uses a hard link if the file system has no
+/// such rename.
 fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     use rustix::io::Errno;
     match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
@@ -353,7 +360,7 @@ fn ensure_same_content(path: &Path, content: &[Bytes]) -> Result<()> {
     )))
 }
 
-/// A directory only its owner can enter, with its missing parents.
+/// Creates a directory and its missing parents, with mode 0700.
 pub fn make_dir(path: &Path) -> Result<()> {
     DirBuilder::new()
         .recursive(true)
@@ -366,7 +373,7 @@ pub fn sync_dir(path: &Path) -> Result<()> {
     File::open(path).and_then(|d| d.sync_all()).map_err(|e| io_error("syncing", path, e))
 }
 
-/// What went wrong with `path` and what to do about it.
+/// Converts an I/O error on `path` into an error with advice. `action` is a word such as "reading".
 pub fn io_error(action: &str, path: &Path, e: io::Error) -> Error {
     let path = path.display();
     match e.kind() {

@@ -24,7 +24,7 @@ pub use local::LocalObjects;
 pub use s3::S3;
 pub use sftp::Sftp;
 
-/// One stored object as a listing shows it.
+/// One stored object, as a listing shows it.
 #[derive(Debug, Clone, Copy)]
 pub struct Object {
     pub id: Id,
@@ -32,64 +32,68 @@ pub struct Object {
     pub modified: SystemTime,
 }
 
-/// The files by which restic and Mainstay tell each other who is at work on a repository.
+/// The directory of restic's lock files.
 pub const LOCKS: &str = "locks";
-/// A file for each pack that was found damaged, under the pack's name. restic ignores them.
+/// The directory with one marker file for each damaged pack, named after the pack. restic ignores
+/// it.
 pub const DAMAGED: &str = "damaged";
 
-/// Small files in [`LOCKS`] and [`DAMAGED`], for which the library has no [`FileType`].
+/// Access to the small files in [`LOCKS`] and [`DAMAGED`], for which `rustic_core` has no
+/// [`FileType`].
 pub trait SideFiles: Send + Sync + 'static {
     fn list_in(&self, dir: &str) -> Result<Vec<Object>>;
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes>;
     fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()>;
-    /// Absent is done.
+    /// Deletes the file, if it exists.
     fn remove_in(&self, dir: &str, id: &Id) -> Result<()>;
 }
 
-/// What a repository sets aside on a disk, so that a full one still takes a key, a lock or a
+/// The size of the reserve file. Deleting it makes room on a full disk for a key, a lock or a
 /// smaller index.
 const RESERVE_BYTES: usize = 256 << 10;
 const RESERVE_NAME: &str = "reserve";
-/// With less room than this nothing is set aside.
+/// With less free space than this, no reserve file is written.
 const MIN_FREE_FOR_RESERVE: u64 = 64 << 20;
 
-/// Bytes that no file system makes smaller.
+/// Returns random bytes, which no file system can compress.
 fn reserve_content() -> Bytes {
     let mut content = vec![0; RESERVE_BYTES];
     rand::rng().fill_bytes(&mut content);
     content.into()
 }
 
+/// The objects of one restic repository in a backend. All methods block.
 pub trait Objects: SideFiles {
-    /// The place as `restic -r` takes it.
+    /// The repository's location, as `restic -r` takes it.
     fn location(&self) -> String;
-    /// A single object as a person finds it.
+    /// The path or URL of one object, for messages.
     fn name(&self, kind: FileType, id: &Id) -> String;
-    /// Makes the empty layout. Done already is done.
+    /// Creates the empty layout, unless it exists.
     fn create(&self) -> Result<()>;
     fn list(&self, kind: FileType) -> Result<Vec<Object>>;
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes>;
-    /// Exactly `length` bytes from `offset`; fewer are an integrity error.
+    /// Reads exactly `length` bytes from `offset`. A shorter object is an integrity error.
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes>;
-    /// At most `length` bytes from `offset`: fewer where the object ends.
+    /// Reads at most `length` bytes from `offset`, or fewer if the object ends earlier.
     fn read_up_to(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {
         self.read_at(kind, id, offset, length)
     }
-    /// Returns when the object is durable under its name. An object that is there already must be
-    /// the same one. On an error nothing of it is left.
+    /// Writes the object durably. An existing object must have the same content. After an error,
+    /// nothing of the new object is left.
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()>;
-    /// Absent is done.
+    /// Deletes the object, if it exists.
     fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
-    /// Removes them in any order, with few requests where the place can. After an error some may be
-    /// gone.
+    /// Deletes the objects in any order, in batches if the backend has them. After an error, some
+    /// of them may be deleted.
     fn remove_all(&self, kind: FileType, ids: &[Id]) -> Result<()> {
         ids.iter().try_for_each(|id| self.remove(kind, id))
     }
-    /// Removes what interrupted writes left behind and is older than `age`.
+    /// Deletes the remains of interrupted writes that are older than `age`.
     fn sweep(&self, age: Duration) -> Result<()>;
-    /// Removes everything. What is interrupted never looks like a repository. Absent is done.
+    /// Deletes the whole repository, if it exists. An interrupted deletion leaves nothing that
+    /// looks like a repository.
     fn destroy(&self) -> Result<()>;
-    /// What time it is there, where objects can be locked for a while; `None` where they cannot.
+    /// Returns the server's time if it supports object lock, and otherwise `None`.
     fn object_lock_time(&self) -> Result<Option<Timestamp>> {
         Ok(None)
     }
@@ -98,62 +102,63 @@ pub trait Objects: SideFiles {
         let _ = (kind, id, until);
         Ok(())
     }
-    /// Bytes that may still be written there; `None` where the place does not say.
+    /// Returns the free space; `None` if the backend does not report it.
     fn free_bytes(&self) -> Result<Option<u64>> {
         Ok(None)
     }
-    /// Sets a little room aside where the place is a disk with room enough. Done already is done.
+    /// Writes the reserve file if it is missing and the backend is a disk with enough free space.
     fn create_reserve(&self) -> Result<()> {
         Ok(())
     }
-    /// Gives that room back; `false` where there was none.
+    /// Deletes the reserve file. Returns `false` if there was none.
     fn release_reserve(&self) -> Result<bool> {
         Ok(false)
     }
-    /// Makes the next read of the object come from the disk, and not from this host's memory.
+    /// Drops the object from this host's page cache, so that the next read comes from the disk.
     fn drop_cached(&self, kind: FileType, id: &Id) {
         let _ = (kind, id);
     }
-    /// Bytes that went to and from the storage so far.
+    /// The number of bytes transferred to and from the storage so far.
     fn transferred_bytes(&self) -> u64 {
         0
     }
-    /// Whether each request takes a while to come and go, so that few large ones are better than
+    /// Whether each request costs a network round trip, so that few large requests are better than
     /// many small ones.
     fn is_remote(&self) -> bool {
         false
     }
-    /// Whether a deleted object may leave a marker, which slows listings down.
+    /// Whether a deletion may leave a delete marker, which slows listings down.
     fn may_keep_versions(&self) -> bool {
         false
     }
-    /// Whether it shows the objects of an earlier time.
+    /// Whether the backend shows the objects as of an earlier time.
     fn is_past_view(&self) -> bool {
         false
     }
-    /// What a person needs to get in with restic.
+    /// Returns what a person needs to open the repository with restic.
     fn manual_access(&self) -> ManualAccess {
         ManualAccess::default()
     }
 }
 
-/// For a person at a shell, before `restic` and behind it. Never a secret.
+/// The shell commands and options that restic needs for a backend. They never contain a secret.
 #[derive(Debug, Default)]
 pub struct ManualAccess {
+    /// The commands to run before `restic`.
     pub before: Vec<String>,
-    /// Begins with a space where it is not empty.
+    /// The options for `restic`, with a leading space unless there are none.
     pub options: String,
 }
 
-/// What became of a write.
+/// The result of a write that never overwrites.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PutOutcome {
     Written,
-    /// Something has that name already.
+    /// An object with this name exists. Its content was not compared.
     AlreadyExists,
 }
 
-/// Where restic keeps an object, below the repository.
+/// Returns an object's path relative to the repository, in restic's layout.
 fn object_path(kind: FileType, id: &Id) -> String {
     let hex = id.to_hex();
     match kind {
@@ -163,7 +168,7 @@ fn object_path(kind: FileType, id: &Id) -> String {
     }
 }
 
-/// A word as a person can paste it into a shell.
+/// Quotes a word for a shell, if it needs quoting.
 pub fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {

@@ -17,7 +17,7 @@ pub fn ensure_allowed(address: IpAddr) -> Result<()> {
     })
 }
 
-/// The system's resolver, with the forbidden addresses left out.
+/// The system's resolver, without the forbidden addresses.
 pub struct GuardedResolver;
 
 impl Resolve for GuardedResolver {
@@ -29,7 +29,7 @@ impl Resolve for GuardedResolver {
     }
 }
 
-/// What `host` is, as far as it may be connected to.
+/// Resolves `host` to the addresses that may be connected to.
 pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
     let unresolved = |e: std::io::Error| {
         Error::unavailable(
@@ -42,7 +42,7 @@ pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
     allowed_addresses(host, &addresses)
 }
 
-/// Those of a host's addresses that may be connected to.
+/// Returns the allowed ones of a host's addresses, or an error if there are none.
 fn allowed_addresses(host: &str, addresses: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
     let allowed: Vec<SocketAddr> =
         addresses.iter().copied().filter(|address| ensure_allowed(address.ip()).is_ok()).collect();

@@ -1,8 +1,8 @@
-//! Repositories that are only read, while another Mainstay goes on writing to them.
+//! Read-only access to repositories to which another Mainstay is still writing.
 //!
-//! That one replaces the newest part of a WAL archive every few seconds. So the snapshots of a
-//! repository are kept in memory as they were when they were first listed. Their data outlives them
-//! by at least 23 hours.
+//! The other Mainstay replaces the newest part of a WAL archive every few seconds. So a
+//! repository's snapshot files are cached in memory when they are first listed. Their data stays
+//! for at least 23 hours after they are deleted.
 
 use super::{ManualAccess, Object, Objects, SideFiles};
 use bytes::Bytes;
@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use rustic_core::{FileType, Id};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-/// How often the snapshots are listed again, if one of them is deleted before it was read.
+/// The most times that the snapshots are listed, if one of them is deleted before it was read.
 const MAX_LISTINGS: usize = 10;
 
 type Snapshots = HashMap<Id, (Object, Bytes)>;
 
-/// Its clones see the same snapshots.
+/// The cached snapshot files, by the repository's location. Clones share the cache.
 #[derive(Debug, Clone, Default)]
 pub struct ReadOnly(Arc<Mutex<HashMap<String, Arc<Snapshots>>>>);
 
@@ -36,6 +36,7 @@ pub(crate) fn read_only_error() -> Error {
 }
 
 impl ReadOnlyObjects {
+    /// Returns the snapshot files as they were at the first call.
     fn snapshots(&self) -> Result<Arc<Snapshots>> {
         let location = self.inner.location();
         if let Some(cached) = self.frozen.0.lock().get(&location) {

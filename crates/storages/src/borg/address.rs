@@ -61,7 +61,7 @@ impl Address {
         })
     }
 
-    /// A repository below it, as Borg is told.
+    /// Returns the URL of a repository in this storage, as Borg takes it.
     pub fn url(&self, relative_path: &str) -> String {
         match self {
             Address::Local(path) => path.join(relative_path).to_string_lossy().into_owned(),
@@ -69,13 +69,14 @@ impl Address {
         }
     }
 
-    /// Host, port, and the key or the fingerprint that it has to show.
+    /// Returns the host, the port, and the pinned host key or fingerprint. `None` for a local
+    /// directory.
     pub fn pinned_host(&self) -> Option<(&str, u16, &str)> {
         let Address::Ssh { host, port, host_key, .. } = self else { return None };
         Some((host, *port, host_key))
     }
 
-    /// What `known_hosts` has to say of the host with this key; any other is refused.
+    /// Returns the line for `known_hosts` that allows only this key. `None` for a local directory.
     pub fn known_hosts_line(&self, host_key: &str) -> Option<String> {
         let Address::Ssh { host, port, .. } = self else { return None };
         match port {
@@ -84,7 +85,7 @@ impl Address {
         }
     }
 
-    /// The arguments by which ssh gets there.
+    /// Returns the arguments with which ssh logs in. `None` for a local directory.
     pub fn ssh_args(&self) -> Option<Vec<String>> {
         let Address::Ssh { user, host, port, .. } = self else { return None };
         Some(vec!["-p".into(), port.to_string(), "-l".into(), user.clone(), host.clone()])
@@ -94,7 +95,7 @@ impl Address {
         matches!(self, Address::Ssh { .. })
     }
 
-    /// `false` where a look without Borg is enough to know that nothing is there.
+    /// Returns `false` if a local directory has no repository at `url`. This saves a run of Borg.
     pub fn may_exist(&self, url: &str) -> bool {
         match self {
             Address::Local(_) => Path::new(url).join("config").exists(),
@@ -103,8 +104,8 @@ impl Address {
     }
 }
 
-/// `text` follows the slash after the host. Borg takes `/./path` as relative to the login
-/// directory.
+/// Parses the path that follows the slash after the host. Borg takes `/./path` as relative to the
+/// login directory.
 fn parse_remote_path(text: &str) -> Result<String> {
     if text == "." {
         return Ok("/.".into());

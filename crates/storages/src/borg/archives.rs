@@ -22,11 +22,12 @@ struct Archives {
     archives: Vec<BorgArchive>,
 }
 
+/// The prefix of an archive's name until it was read back.
 pub const PENDING_PREFIX: &str = "pending-";
-/// How the name of an archive begins in the repository of the WAL archive.
+/// The prefix of the archives' names in the repository of the WAL archive.
 pub const WAL_PREFIX: &str = "log-";
 
-/// `None` for an archive that is neither a backup nor a part of the WAL archive.
+/// Returns `None` for an archive that is neither a backup nor a part of the WAL archive.
 pub fn parse_backup_id(name: &str) -> Option<BackupId> {
     BackupId::parse(name.strip_prefix(WAL_PREFIX).unwrap_or(name))
 }
@@ -36,7 +37,7 @@ pub fn is_wal_part(snapshot: &str) -> bool {
     snapshot.starts_with(WAL_PREFIX) && parse_backup_id(snapshot).is_some()
 }
 
-/// The name an archive has until it was read back.
+/// Returns the name that an archive has until it was read back.
 pub fn pending_name(backup: &BackupId) -> String {
     format!("{PENDING_PREFIX}{backup}")
 }
@@ -50,7 +51,7 @@ impl BorgArchive {
         self.name.starts_with(PENDING_PREFIX)
     }
 
-    /// `None` for an archive that is not a backup.
+    /// Returns `None` for an archive that is not a backup.
     pub fn backup(&self) -> Option<BackupId> {
         parse_backup_id(&self.name)
     }
@@ -61,22 +62,22 @@ impl BorgArchive {
     }
 }
 
-/// Borg tells local times, and for our runs UTC is local.
+/// Parses a time from Borg's output. Borg prints local times, and Mainstay runs it in UTC.
 pub fn parse_time(text: &str) -> Result<Time> {
     let civil: jiff::civil::DateTime = text.parse().map_err(Error::internal)?;
     let zoned = civil.to_zoned(jiff::tz::TimeZone::UTC).map_err(Error::internal)?;
     Ok(zoned.timestamp().into())
 }
 
-/// The comment an archive is made with. Borg fills in what stands in braces there, unless they are
-/// doubled.
+/// Returns the label as an archive's comment. Braces are doubled, as Borg would expand them as
+/// placeholders.
 pub fn label_comment(label: &SnapshotLabel) -> Result<String> {
     let json = serde_json::to_string(label).map_err(Error::internal)?;
     Ok(json.replace('{', "{{").replace('}', "}}"))
 }
 
-/// Oldest first. An archive with a backup's name and no label fails the whole list: one that leaves
-/// it out would look complete.
+/// Returns the published snapshots, oldest first. Fails if an archive has a backup's name but no
+/// valid label, because a list without it would look complete.
 pub fn published(archives: &[BorgArchive]) -> Result<Vec<Snapshot>> {
     let mut snapshots = Vec::new();
     for archive in archives {
@@ -99,7 +100,7 @@ pub fn oldest_first(mut snapshots: Vec<Snapshot>) -> Vec<Snapshot> {
     snapshots
 }
 
-/// How Borg is asked which archives there are.
+/// The arguments that list a repository's archives with their comments.
 pub const LIST_ARGS: [&str; 4] = ["list", "--json", "--format", "{comment}{end}"];
 
 pub fn parse_archives(output: &ToolOutput) -> Result<Vec<BorgArchive>> {
@@ -112,7 +113,7 @@ impl Repo {
         parse_archives(&self.run(&LIST_ARGS, std::slice::from_ref(&self.url), SHORT_TIMEOUT).await?)
     }
 
-    /// The name of a published archive, which is the id of its snapshot.
+    /// Returns the name of a backup's published archive, which is also the ID of its snapshot.
     pub fn archive_name(&self, backup: &BackupId) -> String {
         if self.is_wal { format!("{WAL_PREFIX}{backup}") } else { backup.to_string() }
     }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 const PROBE_NAME: &str = "mainstay-probe";
 
+/// The test repository.
 struct Probe(UnencryptedRepo);
 
 pub async fn check(
@@ -60,7 +61,8 @@ pub async fn check(
 }
 
 impl Probe {
-    /// Ends with the first that is not good.
+    /// Runs the steps of the check. It stops early if Borg is unusable or the repository cannot be
+    /// created.
     async fn rows(&self, storage: &str) -> Vec<Check> {
         let mut rows = Vec::new();
         match self.check_version().await {

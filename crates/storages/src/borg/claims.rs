@@ -47,7 +47,8 @@ impl Repositories {
     ) -> Result<()> {
         let claims = self.claims_repo(spec, location)?;
         claims.create().await?;
-        // Restores wait for this, so a lock is not waited for. The caller tries again later.
+        // Restores wait for this call, so it does not wait for a lock. The caller tries again
+        // later.
         claims
             .run_once(
                 &["create", "--files-cache=disabled"],

@@ -1,8 +1,8 @@
 //! Limits the runs of Borg on each server. Every run is an SSH connection. A Hetzner Storage Box
 //! allows ten for each account, and sshd refuses some logins when ten are under way.
 //!
-//! A run holds its place only while its process lives. But runs can depend on each other, as the
-//! two ends of a copy do. So if no run could start for a long time, one starts beyond the limit.
+//! A run holds its slot only while its process lives. But runs can depend on each other, as the two
+//! ends of a copy do. So if no run could start for a long time, one starts beyond the limit.
 
 use mainstay_model::{Error, Result};
 use parking_lot::Mutex;
@@ -14,17 +14,17 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const MAX_RUNS: usize = 8;
-/// Further long runs do not count, so that WAL and claims always have places left. The write queue
-/// limits how many backups there are.
+/// Further long runs take no slot, so that slots are always left for WAL and claims. The write
+/// queue limits the number of backups.
 const MAX_COUNTED_LONG_RUNS: usize = 6;
-/// The pool reads no more backups at once, so further ones would wait with an open connection.
+/// The pool reads no more backups at once, so further runs would wait with an open connection.
 const MAX_LONG_READS: usize = 2;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RunKind {
     Short,
-    /// It writes a backup, or reads it back.
+    /// A run that writes a backup, or reads it back.
     LongWrite,
     LongRead,
 }
@@ -33,7 +33,7 @@ pub enum RunKind {
 #[derive(Default)]
 pub struct Connections(Mutex<HashMap<Vec<String>, Arc<Server>>>);
 
-/// The right to run Borg, until it is dropped.
+/// A permit to run Borg. Dropping it frees the slot.
 pub struct Connection {
     _permits: Vec<OwnedSemaphorePermit>,
 }
@@ -47,7 +47,7 @@ struct Server {
 }
 
 impl Connections {
-    /// Waits for a place. A repository on this host has no `login`, and no limit.
+    /// Waits for a slot. A repository on this host has no `ssh_args`, and no limit.
     pub async fn open(&self, ssh_args: Option<&[String]>, kind: RunKind) -> Result<Connection> {
         let Some(ssh_args) = ssh_args else { return Ok(Connection { _permits: vec![] }) };
         let new_server = || Arc::new(Server::new(STALL_TIMEOUT));
@@ -82,7 +82,7 @@ impl Server {
         Ok(Connection { _permits: permits })
     }
 
-    /// `None` for a run beyond the limit.
+    /// Returns `None` if the run starts beyond the limit.
     async fn wait_for_slot(&self) -> Result<Option<OwnedSemaphorePermit>> {
         let mut acquire = std::pin::pin!(self.runs.clone().acquire_owned());
         loop {
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
     use futures::FutureExt;
 
-    /// Those of `count` runs that start without waiting.
+    /// Tries `count` runs, and returns those that start without waiting.
     fn start(server: &Server, kind: RunKind, count: usize) -> Vec<Connection> {
         (0..count).filter_map(|_| server.open(kind).now_or_never()?.ok()).collect()
     }

@@ -22,7 +22,8 @@ struct BorgLogLine {
     msgid: String,
 }
 
-/// The other side of a pipe went away: an echo of its own trouble.
+/// Converts an error on a pipe. A broken pipe only shows that Borg has ended, and its output has
+/// the cause.
 pub fn pipe_error(e: io::Error) -> Error {
     match e.kind() {
         io::ErrorKind::BrokenPipe => {
@@ -32,7 +33,7 @@ pub fn pipe_error(e: io::Error) -> Error {
     }
 }
 
-/// What Borg says when a whole repository is to be removed that may not be.
+/// Whether Borg refused to delete a whole repository because it is append-only.
 pub fn is_append_only(e: &Error) -> bool {
     e.internal_detail.as_deref().is_some_and(|text| text.contains("append-only"))
 }
@@ -45,7 +46,7 @@ pub fn is_broken_pipe(e: &Error) -> bool {
     e.code == BROKEN_PIPE
 }
 
-/// Messages of a level, or lines that are none of Borg's.
+/// Parses Borg's log. Lines that are not its JSON, such as those of ssh, get the level `OTHER`.
 fn parse_log(stderr: &str) -> Vec<BorgLogLine> {
     stderr
         .lines()
@@ -60,11 +61,12 @@ fn parse_log(stderr: &str) -> Vec<BorgLogLine> {
         .collect()
 }
 
-/// Notes that Borg logs for the administrator, by its name for them.
+/// Returns the text of all messages in Borg's log.
 pub fn log_messages(output: &ToolOutput) -> Vec<String> {
     parse_log(&output.stderr).into_iter().map(|line| line.message).collect()
 }
 
+/// Returns an error that explains Borg's output, unless it exited with 0.
 pub fn check_exit(verb: &str, url: &str, output: &ToolOutput) -> Result<()> {
     if output.status == 0 {
         return Ok(());

@@ -20,7 +20,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// For one small segment, the largest object there can be, and the index.
+/// Enough for one small segment, the largest possible object, and the index.
 const RESERVE_BYTES: usize = 32 << 20;
 const MIN_FREE_FOR_RESERVE: u64 = 1 << 30;
 const RESERVE_NAME: &str = "mainstay.reserve";
@@ -32,7 +32,8 @@ impl Repo {
         matches!(*self.address, Address::Local(_)).then(|| PathBuf::from(&self.url))
     }
 
-    /// Runs what gives space back, on a full disk too.
+    /// Runs a command that frees space. If the disk is full, it retries without the reserve file
+    /// and with small segments.
     pub async fn run_with_reserve(
         &self,
         options: &[&str],
@@ -50,13 +51,14 @@ impl Repo {
         }
         let previous_size = set_segment_size(&dir, SMALL_SEGMENT_SIZE)?;
         let result = self.run(options, operands, LONG_TIMEOUT).await;
-        // Also where it failed: what was written meanwhile is in small segments, and good.
+        // Restore the size after a failure too. The small segments that were written meanwhile stay
+        // valid.
         let restored = set_segment_size(&dir, &previous_size);
         let result = result?;
         restored.map(|_| result)
     }
 
-    /// For the day the disk is full. Done already is done.
+    /// Writes the reserve file, if it is missing and the disk has enough free space.
     pub async fn create_reserve(&self) {
         let Some(dir) = self.local_path() else { return };
         let write = move |_| {
@@ -76,7 +78,7 @@ impl Repo {
     }
 }
 
-/// Sets how large new segments are, and tells how large they were.
+/// Sets `max_segment_size` in the repository's config, and returns its previous value.
 fn set_segment_size(repository: &Path, size: &str) -> Result<String> {
     let path = repository.join("config");
     let staged = repository.join("config.new");

@@ -1,9 +1,9 @@
 //! Additional keys of a repository. Borg allows one passphrase per repository, so each additional
-//! key gets a small repository next to it, `<repository>.key-<mark>`, which opens with that key and
-//! holds the passphrase. A recovery key and stock Borg are enough to restore.
+//! key gets a small key repository next to it, `<repository>.key-<hash>`, which opens with that key
+//! and holds the passphrase. A recovery key and stock Borg are enough to restore.
 //!
 //! `borg serve` cannot list repositories, so the main repository records each key as an archive
-//! named `key-<mark>`. Removing a key deletes that archive and the small repository. Anyone who has
+//! named `key-<hash>`. Removing a key deletes that archive and the key repository. Anyone who has
 //! read the passphrase still knows it, as with the master key of any repository.
 
 use super::{
@@ -23,14 +23,13 @@ use sha2::{Digest, Sha256};
 use std::io::Write;
 
 const KEY_PREFIX: &str = "key-";
-/// The one archive beside a key, and the one file in it.
+/// The only archive in a key repository, and the only file in that archive.
 const PASSPHRASE_ARCHIVE: &str = "key";
 pub const PASSPHRASE_FILE: &str = "passphrase";
 const EXPORT_FILE: &str = "key-export";
 
 impl Repo {
-    /// Tells keys apart without telling anything about them: they are random, and as long as
-    /// hashes.
+    /// Returns `key-<hash>`. The hash reveals nothing, because keys are long and random.
     fn key_name(&self, key: &Secret) -> String {
         let hash = Sha256::new()
             .chain_update("borg key\0")
@@ -40,7 +39,7 @@ impl Repo {
         format!("{KEY_PREFIX}{}", hex::encode(&hash[..10]))
     }
 
-    /// The small repository that `key` opens.
+    /// Returns the key repository that `key` opens.
     fn key_repo(&self, key: &Secret) -> Repo {
         Repo {
             url: format!("{}.{}", self.url, self.key_name(key)),
@@ -49,12 +48,13 @@ impl Repo {
         }
     }
 
-    /// `<repository>::<archive>` of the passphrase for a person with `key`.
+    /// Returns the `<repository>::<archive>` from which the owner of `key` can extract the
+    /// passphrase.
     pub fn passphrase_archive(&self, key: &Secret) -> String {
         self.key_repo(key).archive(PASSPHRASE_ARCHIVE)
     }
 
-    /// `NotFound` where the key opens nothing.
+    /// Reads the passphrase from the key repository. Returns `NotFound` if the key has none.
     async fn read_passphrase(&self, key: &Secret) -> Result<Secret> {
         let key_repo = self.key_repo(key);
         let output = key_repo
@@ -69,7 +69,7 @@ impl Repo {
         Ok(Secret::new(text.trim_end_matches('\n')))
     }
 
-    /// The same repository, opened by a further key.
+    /// Returns this repository with the passphrase that an additional key leads to.
     pub async fn open_with_key(&self, key: &Secret) -> Result<Repo> {
         let wrong_key = || {
             Error::forbidden(format!(
@@ -85,8 +85,8 @@ impl Repo {
         Ok(Repo { passphrase, ..self.clone() })
     }
 
-    /// As Borg writes it down for people: sealed with the passphrase, and all there is to do
-    /// without the repository's own copy.
+    /// Returns the output of `borg key export`. It is encrypted with the passphrase, and replaces
+    /// the repository's own copy of the key if that is lost.
     pub async fn export_key(&self) -> Result<Secret> {
         let run_dir = self.new_run_directory().await?;
         let args = ["key", "export"]
@@ -99,7 +99,8 @@ impl Repo {
         run_dir.read(EXPORT_FILE).map(Secret::new)
     }
 
-    /// Makes these keys open it too, the passphrase itself aside.
+    /// Adds the keys that `archives` does not record yet. The passphrase itself needs no key
+    /// repository.
     pub async fn add_keys(&self, keys: &RepositoryKeys, archives: &[BorgArchive]) -> Result<()> {
         for key in all_keys(keys).filter(|key| **key != self.passphrase) {
             let key_name = self.key_name(key);
@@ -107,7 +108,7 @@ impl Repo {
                 continue;
             }
             self.key_repo(key).store_passphrase(&self.passphrase).await?;
-            // Of the empty directory it runs in: only the name matters.
+            // Archive the empty working directory, as only the archive's name matters.
             self.run(
                 &["create", "--files-cache=disabled"],
                 &[self.archive(&key_name), ".".into()],
@@ -118,7 +119,7 @@ impl Repo {
         Ok(())
     }
 
-    /// Takes every other key away.
+    /// Adds these keys, and removes all others.
     pub async fn ensure_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let archives = self.archives().await?;
         self.add_keys(keys, &archives).await?;
@@ -134,7 +135,7 @@ impl Repo {
         maintenance::delete_archives(self, &unwanted).await
     }
 
-    /// Before the repository itself is removed.
+    /// Deletes all key repositories. Call it before deleting the repository, which records them.
     pub async fn delete_key_repos(&self) -> Result<()> {
         let archives = match self.archives().await {
             Err(e) if e.kind == ErrorKind::NotFound => return Ok(()),
@@ -157,12 +158,11 @@ impl Repo {
         }
     }
 
-    /// Writes the passphrase into a small repository and reads it again: a recovery key that was
-    /// never tried is none.
+    /// Stores the passphrase in this key repository, and reads it back to prove that the key works.
     async fn store_passphrase(&self, passphrase: &Secret) -> Result<()> {
         match self.archives().await {
             Err(e) if e.kind == ErrorKind::NotFound => self.create().await?,
-            // Left by an attempt that was interrupted.
+            // An interrupted attempt has left the repository behind.
             found => {
                 let names: Vec<String> = found?.into_iter().map(|archive| archive.name).collect();
                 maintenance::delete_archives(self, &names).await?;

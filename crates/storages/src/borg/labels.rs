@@ -1,5 +1,5 @@
 //! A cache of the labels of a repository's archives, one file for each. Borg needs a round trip for
-//! each label, during which no WAL can be stored. Whatever is missing here is read from the
+//! each label, during which no WAL can be stored. A label that is missing here is read from the
 //! repository again, so errors only cost time.
 
 use super::run_directory::create_private_dir;

@@ -16,9 +16,10 @@ use mainstay_model::{Error, ErrorCode, Result, Time};
 use serde::Deserialize;
 use std::{collections::HashSet, ffi::OsStr, fs, path::Path, sync::Arc};
 
-/// An unfinished archive that is older than this was given up.
+/// A pending archive that is older than this counts as abandoned.
 const STALE_MICROS: i64 = 24 * 3600 * 1_000_000;
 
+/// Deletes the backups with these IDs, unless the repository is append-only.
 pub async fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let wanted: HashSet<&String> = ids.iter().collect();
     let existing: Vec<String> = repo
@@ -56,8 +57,8 @@ pub fn append_only_error(repo: &Repo, consequence: &str) -> Error {
     )
 }
 
-/// A local repository says so in its configuration. A server does not say it, but it does not
-/// compact either.
+/// Whether the repository is append-only. A local repository says so in its config. A server does
+/// not report it, but it also skips compactions.
 pub async fn is_append_only(repo: &Repo) -> Result<bool> {
     if let Address::Local(_) = *repo.address {
         return Ok(is_append_only_locally(repo));
@@ -84,11 +85,11 @@ fn config_is_append_only(path: &Path) -> bool {
     })
 }
 
-/// How often a server says nothing before that counts. Borg ends when it has the server's answer,
-/// and what the server said before that may still be on its way.
+/// How many compactions must report nothing before the server counts as append-only. Borg exits
+/// once it has the server's reply, and can miss log messages that are still on their way.
 const COMPACT_ATTEMPTS: u32 = 8;
 
-/// Bytes given back; `None` where nothing was compacted because that is not allowed.
+/// Returns the bytes freed, or `None` if the repository does not allow compaction.
 async fn compact(repo: &Repo) -> Result<Option<u64>> {
     for _ in 0..COMPACT_ATTEMPTS {
         if let Some(bytes) = compact_once(repo).await? {
@@ -121,7 +122,8 @@ fn freed_bytes(output: &ToolOutput) -> Option<u64> {
     })
 }
 
-/// Whole-repository upkeep: what failed backups left, then the space.
+/// Deletes the stale archives of failed backups, and compacts the repository. Returns the bytes
+/// freed.
 pub async fn prune(repo: &Repo) -> Result<u64> {
     if is_append_only(repo).await? {
         return Err(append_only_error(repo, "no space can be freed"));

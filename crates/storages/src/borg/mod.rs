@@ -12,7 +12,7 @@
 //! the same file contents.
 //!
 //! A repository has one passphrase: Mainstay's own key for it. See [`keys`] for how a recovery key
-//! opens it too. The WAL archive has a repository of its own: see [`log`].
+//! opens it too. The WAL archive has a repository of its own: see [`wal_archive`].
 
 mod address;
 mod archives;
@@ -170,8 +170,9 @@ impl Repositories {
         Ok(Arc::new(BorgStorage::new(repo, keys)))
     }
 
-    /// A backup that is missing in the index still works, but is harder to find after a disaster.
-    /// The next opening tries again, and `storage check` reports it.
+    /// Adds the repository to the server's list. A failure is only logged: backups still work, but
+    /// are harder to find after a disaster. The next opening tries again, and `storage check`
+    /// reports it.
     async fn add_to_list(&self, repo: &Repo, repository: &RepositoryRef) {
         let Some(list) = RepositoryList::for_storage(&repo.without_passphrase()) else { return };
         if let Err(e) = list.add(&repository_id(repository)).await {
@@ -194,7 +195,7 @@ impl Repositories {
         repo.state.passphrases.lock().clear();
         let list = RepositoryList::for_storage(&repo.without_passphrase());
         destroy(repo, &repository.keys).await?;
-        // A name without a repository does no harm.
+        // An entry without a repository does no harm.
         if let Some(list) = list
             && let Err(e) = list.remove(&repository_id(repository)).await
         {
@@ -218,7 +219,8 @@ impl Repo {
         }
     }
 
-    /// Whatever is found missing makes the next opening look afresh.
+    /// Drops the cached passphrases if the repository turned out to be missing, so that the next
+    /// opening checks again.
     fn uncache_if_missing<T>(&self, outcome: Result<T>) -> Result<T> {
         if outcome
             .as_ref()
@@ -229,7 +231,8 @@ impl Repo {
         outcome
     }
 
-    /// Opened with its passphrase or with a key that leads there, or made.
+    /// Opens the repository with its passphrase or an additional key, or creates it if `mode`
+    /// allows.
     async fn open(self, keys: &RepositoryKeys, mode: OpenMode) -> Result<Repo> {
         let (repo, archives) = match self.archives().await {
             Err(e) if e.kind == ErrorKind::NotFound && mode == OpenMode::CreateIfMissing => {
@@ -257,7 +260,8 @@ impl Repo {
         Ok(repo)
     }
 
-    /// A recovery key where its own was never let in: nothing can be written there.
+    /// Tries Mainstay's own key and then the recovery keys. Its own key may never have been added,
+    /// if the storage is read-only.
     async fn open_with_any_key(&self, keys: &RepositoryKeys) -> Result<Repo> {
         let mut opened = self.open_with_key(&keys.own).await;
         for key in &keys.recovery {
@@ -272,7 +276,7 @@ impl Repo {
 struct BorgStorage {
     repo: Repo,
     wal: WalArchive,
-    /// As it was opened with.
+    /// The keys with which the repository was opened.
     keys: RepositoryKeys,
 }
 
@@ -285,7 +289,7 @@ impl BorgStorage {
         if archives::is_wal_part(snapshot) { &self.wal.repo } else { &self.repo }
     }
 
-    /// Runs `work` when the snapshot's repository can be read.
+    /// Runs `work` while it holds the lock for reading the snapshot's repository.
     async fn with_read_lock<T>(
         &self,
         snapshot: &str,
@@ -405,7 +409,7 @@ impl Storage for BorgStorage {
         })
     }
 
-    /// Of a repository on another host nothing is known: Borg has no word for it.
+    /// Returns `None` for a remote repository, as Borg cannot report free space.
     async fn free_bytes(&self) -> Result<Option<u64>> {
         match *self.repo.address {
             Address::Local(_) => {
@@ -424,7 +428,7 @@ impl Storage for BorgStorage {
         self.repo.limiter.transferred_bytes()
     }
 
-    /// Of several recovery keys, for the first.
+    /// If there are several recovery keys, the commands are for the first.
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let repo = &self.repo;
         let target = shell_quote(target);
@@ -435,7 +439,7 @@ impl Storage for BorgStorage {
             )
         };
         let mut lines = match repo.address.ssh_args() {
-            // The key file is the user's own.
+            // The user supplies the SSH key file.
             Some(_) => vec!["export BORG_RSH='ssh -i SSH_KEY_FILE'".to_owned()],
             None => vec![],
         };
@@ -502,8 +506,8 @@ impl KeyManager for BorgStorage {
     }
 }
 
-/// Removes the whole repository, its WAL archive and its further keys first. On this host that
-/// needs no key, and each is renamed before it is removed.
+/// Deletes the repository, after its WAL archive and its key repositories. A local repository needs
+/// no key for that, and each directory is renamed before it is deleted.
 async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
     if let Address::Local(_) = *repo.address {
         if !maintenance::is_append_only_locally(&repo) {

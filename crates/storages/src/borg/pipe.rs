@@ -18,9 +18,10 @@ use std::{
     time::Duration,
 };
 
+/// Returns whether the caller has cancelled the run.
 pub type CancelCheck = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// The state of a conversation with one run of a program.
+/// The state that the pipes to one run of a program share.
 #[derive(Clone)]
 pub struct PipeSession {
     has_ended: Arc<AtomicBool>,
@@ -32,18 +33,19 @@ impl PipeSession {
     pub fn new(cancel_check: CancelCheck) -> Self {
         PipeSession { has_ended: Arc::default(), cancel_check, open_pipes: Arc::default() }
     }
-    /// The program is gone.
+    /// Records that the program has ended.
     pub fn end(&self) {
         self.has_ended.store(true, Ordering::Release);
     }
     fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
-    /// The caller no longer needs the result.
+    /// Whether the caller no longer needs the result.
     pub fn is_cancelled(&self) -> bool {
         (self.cancel_check)()
     }
-    /// Leaves a pipe open until the program has been ended: its end would look like a good one.
+    /// Keeps a pipe open until the program was killed. Closing it would look like the regular end
+    /// of its data.
     pub fn keep_open(&self, pipe: Writer) {
         self.open_pipes.lock().push(pipe.file);
     }
@@ -55,6 +57,7 @@ impl PipeSession {
     }
 }
 
+/// Creates a named pipe.
 pub fn create(path: &Path, mode: u32) -> io::Result<()> {
     mknodat(CWD, path, FileType::Fifo, Mode::from_bits_truncate(mode), 0)?;
     Ok(())
@@ -78,7 +81,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Opens it once the program reads from it.
+    /// Waits until the program has opened the pipe for reading, and opens it.
     pub fn open(path: &Path, session: &PipeSession) -> io::Result<Self> {
         let mut pause = Duration::from_micros(50);
         loop {
@@ -123,8 +126,8 @@ impl Reader {
 }
 
 impl Read for Reader {
-    /// The end is the program's closing of its side, or its own end: before it opened the pipe, a
-    /// plain read would take its absence for the end.
+    /// Returns 0 only when the program has closed the pipe or has ended. A plain read would also
+    /// return 0 before the program has opened the pipe.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
             if self.session.is_cancelled() {

@@ -21,21 +21,22 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// Includes waiting for another's lock.
+/// The timeout of a run that transfers little data. It includes waiting for another process's lock.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Moving data ends by itself or is cancelled; this only keeps a forgotten run from lasting for
-/// ever.
+/// The timeout of a run that transfers a backup. Such a run ends by itself or is cancelled, so this
+/// only keeps a forgotten run from lasting forever.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How long Borg waits for a lock another process holds. It breaks a lock by itself only when its
-/// owner was on this very host and is gone; after that it sleeps a tenth of this before it goes on.
+/// How many seconds Borg waits for another process's lock. Borg breaks a lock by itself only if its
+/// owner ran on this host and is gone; it then sleeps a tenth of this time.
 const LOCK_WAIT: &str = "5";
 /// How long to retry while another process uses the repository.
 pub const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
 
 const PROGRAM_DIRS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
-/// Only the one key, only the one host, and nobody to ask. Borg takes them as one line of words,
-/// and runs below the room that holds both files.
+/// Makes ssh use only the given key, accept only the pinned host key, and never prompt. Borg takes
+/// the options as one line of words, so the paths are relative: both files are in the parent of
+/// Borg's working directory.
 const SSH_OPTIONS: [&str; 20] = [
     "-F",
     "none",
@@ -63,21 +64,21 @@ fn find_program(name: &str) -> Option<PathBuf> {
     PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(name)).find_program(|path| path.is_file())
 }
 
-/// Verbs that only read, and can do without a lock.
+/// Borg's commands that only read, and can run without a lock.
 const READ_ONLY_VERBS: [&str; 4] = ["list", "info", "extract", "export-tar"];
 
 pub(super) fn is_read_only_verb(verb: &str) -> bool {
     READ_ONLY_VERBS.contains(&verb)
 }
 
-/// How this process runs Borg.
+/// Runs the `borg` program for this process.
 pub struct Borg {
     runtime: Arc<dyn Runtime>,
     base: PathBuf,
     program: Option<PathBuf>,
     host_id: Mutex<Option<String>>,
     host_keys: Mutex<HashMap<(String, u16, String), String>>,
-    /// When the program that tested itself was installed.
+    /// The installation time of the program that last passed its self-test.
     self_tested: Mutex<Option<SystemTime>>,
     connections: Connections,
     pub(super) takeovers: Takeovers,
@@ -86,7 +87,7 @@ pub struct Borg {
 }
 
 impl Borg {
-    /// `base` is a directory of its own for Borg's caches and for pipes; one process at a time uses
+    /// `base` is a directory for Borg's caches and for pipes. Only one process at a time may use
     /// it.
     pub fn new(runtime: Arc<dyn Runtime>, base: PathBuf) -> Self {
         Borg {
@@ -107,17 +108,18 @@ impl Borg {
         Borg { is_read_only, ..self }
     }
 
-    /// With another program than the host's, or none.
+    /// Sets the path of `borg` instead of searching for it. `None` means that it is not installed.
     pub fn with_program(self, program: Option<PathBuf>) -> Self {
         Borg { program, ..self }
     }
 
-    /// With another time than three minutes before the lock of a replaced Mainstay is broken.
+    /// Sets how long a replaced Mainstay's lock stays before it is broken. The default is three
+    /// minutes.
     pub fn with_lock_grace(self, grace: Duration) -> Self {
         Borg { takeovers: Takeovers::new(grace), ..self }
     }
 
-    /// Whoever holds it may run Borg on the unencrypted repository at `url`.
+    /// Returns the mutex that must be held to run Borg on the unencrypted repository at `url`.
     pub(super) fn repository_mutex(&self, url: &str) -> Arc<tokio::sync::Mutex<()>> {
         self.repository_mutexes.lock().entry(url.to_owned()).or_default().clone()
     }
@@ -136,7 +138,8 @@ impl Borg {
         self.program.as_deref().ok_or_else(|| Error::unavailable(ErrorCode::BorgMissing, message))
     }
 
-    /// What Borg's locks know us by: never equal on two hosts, the same after a restart.
+    /// Returns `BORG_HOST_ID`, which identifies this host in Borg's locks and survives restarts.
+    /// The first call also deletes the run directories of earlier processes.
     fn host_id(&self) -> Result<String> {
         let mut cached = self.host_id.lock();
         if let Some(id) = &*cached {
@@ -187,7 +190,8 @@ impl Borg {
         .await
     }
 
-    /// ssh wants the whole key; where only its fingerprint is known the host is asked for it, once.
+    /// Returns the whole host key, which ssh needs. If only its fingerprint is pinned, the key is
+    /// fetched from the host once.
     async fn host_key(&self, address: &Address) -> Result<String> {
         let Some((host, port, pin)) = address.pinned_host() else { return Ok(String::new()) };
         if !sftp::is_fingerprint(pin) {
@@ -203,7 +207,7 @@ impl Borg {
         Ok(key)
     }
 
-    /// The whole environment of the process: nothing is inherited, and Borg asks no questions.
+    /// Returns Borg's whole environment. Nothing is inherited, and Borg never prompts.
     fn env(&self, is_encrypted: bool) -> Result<BTreeMap<String, String>> {
         let ssh = format!("ssh {}", SSH_OPTIONS.join(" "));
         let mut env: BTreeMap<String, String> = [
@@ -228,8 +232,8 @@ impl Borg {
         Ok(env)
     }
 
-    /// When the program was installed. It tests itself at each start, which takes a third of a
-    /// short run: once after that is enough, as its manual has it for those who run it often.
+    /// Returns when the program was installed. Borg tests itself at each start, which takes a third
+    /// of a short run. Its manual allows testing only once after each installation.
     fn installed_at(&self) -> Option<SystemTime> {
         self.program.as_deref()?.metadata().ok()?.modified().ok()
     }
@@ -247,7 +251,7 @@ impl Borg {
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Waits until the server has a place for another run.
+    /// Waits until the server has a free slot for another run.
     pub(super) async fn connect(
         &self,
         run_dir: &RunDirectory,
@@ -256,7 +260,7 @@ impl Borg {
         self.connections.open(run_dir.ssh_args.as_deref(), kind).await
     }
 
-    /// For a short run.
+    /// Waits for a slot for a short run, and runs Borg.
     pub async fn exec(&self, invocation: Invocation) -> Result<ToolOutput> {
         let connection = self.connect(&invocation.run_dir, RunKind::Short).await?;
         self.exec_on(connection, invocation).await
@@ -299,7 +303,8 @@ impl Borg {
         Ok(output)
     }
 
-    /// Borg tells that a connection was closed, and only with luck why: ssh itself does.
+    /// Runs ssh directly and returns its error output. Borg reports that a connection was closed,
+    /// but rarely why.
     async fn diagnose_ssh(&self, run_dir: &RunDirectory) -> Result<String> {
         let (Some(ssh_args), Some(program)) = (&run_dir.ssh_args, find_program("ssh")) else {
             return Ok(String::new());
@@ -326,20 +331,21 @@ impl Borg {
     }
 }
 
+/// The arguments and input of one run of Borg.
 pub struct Invocation {
     pub run_dir: Arc<RunDirectory>,
     pub args: Vec<String>,
     pub input: Input,
     pub timeout: Duration,
-    /// For a backup: it is background work.
+    /// Whether the run is background work, as a backup is.
     pub background: bool,
 }
 
-/// What it reads from its standard input.
+/// The standard input of a run.
 pub enum Input {
-    /// What opens the repository.
+    /// The passphrase of an encrypted repository.
     Passphrase(Secret),
-    /// For a repository without encryption.
+    /// Any data, for a repository without encryption.
     Bytes(Vec<u8>),
 }
 

@@ -50,7 +50,8 @@ use std::{
     },
 };
 
-/// Turns true when the caller of a `put` is gone.
+/// Sets its flag when it is dropped, which tells the feeding thread that the caller has stopped
+/// waiting.
 struct AbandonOnDrop(Arc<AtomicBool>);
 
 impl Drop for AbandonOnDrop {
@@ -95,7 +96,7 @@ pub async fn write(
         .await
         .map_err(|e| with_remedy(repo, e));
     if let Err(e) = checked.as_ref().map_err(Clone::clone).and(tally.ensure_running()) {
-        // It counts for nothing as it is; taking it away is only tidy.
+        // A pending archive is no backup, so deleting it only frees space.
         if let Err(cleanup_error) = maintenance::delete_archives(repo, &[pending]).await {
             tracing::warn!("data of a failed backup stays until the next prune: {cleanup_error}");
         }
@@ -118,8 +119,8 @@ pub async fn write(
     Ok((stored, created.stats.compressed_size))
 }
 
-/// Borg does not store a chunk again that it believes it has, so another attempt would fail in the
-/// same way.
+/// Adds the repair command to an integrity error. Borg does not store a chunk again that it
+/// believes it has, so another attempt would fail in the same way.
 fn with_remedy(repo: &Repo, mut e: Error) -> Error {
     if e.kind == ErrorKind::Integrity && !repo.is_wal {
         let remedy = format!(
@@ -131,7 +132,7 @@ fn with_remedy(repo: &Repo, mut e: Error) -> Error {
     e
 }
 
-/// The same backup, when an earlier call published it and its reply was lost.
+/// Returns the snapshot that an earlier call has published, when that call's reply was lost.
 pub async fn existing_snapshot(repo: &Repo, label: &SnapshotLabel) -> Result<StoredSnapshot> {
     let name = repo.archive_name(&label.backup);
     let contents = read::contents(repo, &name).await?;
@@ -169,7 +170,7 @@ struct ArchiveStats {
     deduplicated_size: u64,
 }
 
-/// What `borg create --json` says.
+/// The output of `borg create --json`.
 #[derive(Deserialize)]
 struct CreateOutput {
     archive: ArchiveInfo,
@@ -192,9 +193,10 @@ fn stored_snapshot(
     }
 }
 
-/// What was fed, in order, our own files last.
+/// An archive that was written but not yet verified.
 pub struct CreatedArchive {
     record: Record,
+    /// The entries in the order in which Borg got them, with Mainstay's metadata files last.
     files: Vec<ListedFile>,
     stats: ArchiveStats,
 }
@@ -242,7 +244,8 @@ async fn create_archive(
 }
 
 impl Repo {
-    /// Borg holds its limit on connections only; into a directory what is fed is held to it.
+    /// Counts bytes that are fed to Borg, and applies the rate limit if the repository is local.
+    /// Borg's own limit works only over SSH.
     fn throttle(&self, bytes: usize) {
         self.limiter.meter.count_sent(bytes);
         match self.address.is_remote() {
@@ -252,7 +255,8 @@ impl Repo {
     }
 }
 
-/// Borg's own limit is one for a run and in KiB a second: each run has its share.
+/// Returns Borg's option for the rate limit over SSH. It is in KiB per second and for one run, so
+/// the parallel runs divide the rate.
 fn rate_limit_option(repo: &Repo) -> Option<String> {
     let rate = repo.limiter.rate().filter(|_| repo.address.is_remote())?;
     Some(format!(
@@ -266,8 +270,8 @@ fn cancel_check(tally: &Arc<Tally>) -> CancelCheck {
     Arc::new(move || tally.is_stopped())
 }
 
-/// Borg's chunker for pieces of one size cannot read pipes. The one that looks at content, told
-/// that size for its middle, finds unchanged pages as well.
+/// Returns `--chunker-params`. Borg's fixed-size chunker cannot read pipes. Its content-defined
+/// chunker, with that size as the average, finds unchanged pages as well.
 fn chunker_params(chunking: Chunking) -> String {
     match chunking {
         Chunking::Fixed(bytes) => {
@@ -278,6 +282,7 @@ fn chunker_params(chunking: Chunking) -> String {
     }
 }
 
+/// Feeds a source to `borg create`: the paths through one pipe, and each file through its own.
 struct BorgFeeder<'a> {
     repo: &'a Repo,
     tree: PathBuf,
@@ -288,7 +293,7 @@ struct BorgFeeder<'a> {
     links: Vec<(PathBuf, PathBuf)>,
 }
 
-/// As many characters as Borg asks for at once, the delimiter among them.
+/// The number of characters that Borg reads at once, including the delimiter.
 const BLOCK_CHARS: usize = 4096;
 const MAX_PATH_BYTES: usize = 3500;
 const METADATA_FILE_MODE: u32 = 0o600;
@@ -400,7 +405,7 @@ impl<'a> BorgFeeder<'a> {
         Ok(())
     }
 
-    /// We and Borg must get into it; the true mode is in our list.
+    /// Creates a directory that its owner can always enter. The true mode is in the list of files.
     fn make_dir(&self, path: &Path, mode: Option<u32>) -> Result<()> {
         let full_path = self.tree.join(path);
         create_private_dir(&full_path)?;
@@ -410,7 +415,7 @@ impl<'a> BorgFeeder<'a> {
         mode.map_or(Ok(()), set_mode).map_err(|e| run_dir_error("making", &full_path, &e))
     }
 
-    /// Its size and hash. The pipe is gone afterwards.
+    /// Streams a file to Borg through a temporary pipe. Returns its size and SHA-256.
     fn feed_file(
         &mut self,
         path: &Path,
@@ -469,7 +474,8 @@ impl<'a> BorgFeeder<'a> {
     }
 }
 
-/// Borg is told paths as text, and turns carriage returns into something else.
+/// Returns the path as text, if Borg can take it unchanged. Borg translates carriage returns, for
+/// example.
 fn path_text(path: &Path) -> Result<&str> {
     let text =
         path.to_str().filter(|t| !t.chars().any(char::is_control) && t.len() <= MAX_PATH_BYTES);
@@ -489,7 +495,7 @@ fn pad_path(path: &str) -> String {
     format!("{}{slash}{path}\0", "./".repeat(padding / 2))
 }
 
-/// Reads the whole archive out of the repository again and holds every file against what was fed.
+/// Reads the whole archive back, and compares every file with what was fed.
 async fn read_back(
     repo: &Repo,
     archive: &str,

@@ -32,22 +32,23 @@ use std::{
     vec,
 };
 
-/// What a snapshot says of itself.
+/// The metadata of an archive, read from Mainstay's two files in it.
 pub struct ArchiveContents {
     pub record: Record,
-    /// In path order, without our own files.
+    /// The source's entries, in path order.
     pub files: Vec<ListedFile>,
+    /// The record and the list of files themselves.
     metadata_files: Vec<ListedFile>,
 }
 
-/// A conversation nobody stops before its end, other than by going away.
+/// Returns a check that reports cancellation only once the guard is dropped.
 pub fn cancel_on_drop() -> (CancelCheck, CancelGuard) {
     let dropped = Arc::new(AtomicBool::new(false));
     let flag = dropped.clone();
     (Arc::new(move || flag.load(Ordering::Acquire)), CancelGuard(dropped))
 }
 
-/// Says so when it is dropped.
+/// Cancels its run when it is dropped.
 pub struct CancelGuard(Arc<AtomicBool>);
 
 impl Drop for CancelGuard {
@@ -56,14 +57,15 @@ impl Drop for CancelGuard {
     }
 }
 
+/// Like [`cancel_on_drop`], and also cancels when `progress` is cancelled.
 fn cancel_with_progress(progress: &Progress) -> (CancelCheck, CancelGuard) {
     let (is_dropped, guard) = cancel_on_drop();
     let progress = progress.clone();
     (Arc::new(move || progress.is_cancelled() || is_dropped()), guard)
 }
 
-/// Gives every file of the archive (or those that Borg's arguments `names` select) to `each`, in
-/// the archive's order.
+/// Streams the archive from `borg export-tar`, and calls `visit` for each regular file, in the
+/// archive's order. `names` are further arguments for Borg that select files.
 async fn for_each_file<T: Send + 'static>(
     repo: &Repo,
     archive: &str,
@@ -72,7 +74,7 @@ async fn for_each_file<T: Send + 'static>(
     mut state: T,
     visit: impl Fn(&mut T, &Path, &mut dyn Read) -> Result<()> + Send + 'static,
 ) -> Result<T> {
-    // Uploads wait for this run, so it must not queue behind the reading of backups.
+    // WAL uploads wait for this run, so it must not queue behind the reading of backups.
     let lane = if repo.is_wal && matches!(lane, PoolLane::Read | PoolLane::Background) {
         PoolLane::Quick
     } else {
@@ -95,14 +97,14 @@ async fn for_each_file<T: Send + 'static>(
             let remaining = file.size();
             visit(&mut state, &path, &mut TarEntryReader { inner: &mut file, remaining })?;
         }
-        // What fills up the last block: Borg must be able to write it.
+        // Read the padding after the last file, or Borg could not finish writing it.
         io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(|e| stream_error(e, session))?;
         Ok(state)
     };
     repo.run_with_pipes(&run_dir, args, (lane, is_cancelled), work).await.map(|(state, _)| state)
 }
 
-/// Borg knows no limit for what it reads from a repository; what comes out of it is held to ours.
+/// Applies the rate limit to Borg's output, as Borg has no limit for downloads.
 struct RateLimitedReader {
     inner: Reader,
     limiter: Arc<RateLimiter>,
@@ -118,8 +120,8 @@ impl Read for RateLimitedReader {
     }
 }
 
-/// A file of the stream. One that ends before its size is a stream that was cut off, which the
-/// archive reader calls an end.
+/// Reads one file of the tar stream, and fails if it ends before its size. The `tar` crate would
+/// report a truncated stream as the end of the file.
 struct TarEntryReader<'a> {
     inner: &'a mut dyn Read,
     remaining: u64,
@@ -136,7 +138,8 @@ impl Read for TarEntryReader<'_> {
     }
 }
 
-/// A stream that ends early is the echo of what Borg has to say, or of our own going away.
+/// Returns the error for a stream that ended early: a cancellation, or a broken pipe whose cause is
+/// in Borg's output.
 fn stream_error(e: io::Error, session: &PipeSession) -> Error {
     match session.is_cancelled() {
         true => cancelled(),
@@ -148,9 +151,10 @@ fn read_error(e: io::Error) -> Error {
     pipe_error(io::Error::new(io::ErrorKind::BrokenPipe, e))
 }
 
+/// Reads the record and the list of files of an archive.
 pub async fn contents(repo: &Repo, snapshot: &str) -> Result<ArchiveContents> {
-    // Each run of Borg costs a login and two starts of Python: that there is such an archive is not
-    // asked before.
+    // There is no separate check that the archive exists, as each run of Borg costs a login and two
+    // starts of Python.
     let not_found = || Error::not_found("snapshot", snapshot);
     let backup = parse_backup_id(snapshot).ok_or_else(not_found)?;
     let names = [record::FILE_LIST, record::NAME];
@@ -200,7 +204,7 @@ fn metadata_file(path: &Path, bytes: &[u8], record: &Record) -> ListedFile {
     ListedFile { entry, sha256: Some(hex::encode(Sha256::digest(bytes))) }
 }
 
-/// Reads a file to its end, into `to`; its size and hash.
+/// Reads a file to its end, and passes each block to `consume`. Returns the size and the SHA-256.
 fn read_and_hash(
     file: &mut dyn Read,
     mut consume: impl FnMut(&[u8]) -> Result<()>,
@@ -242,7 +246,8 @@ fn ensure_matches(archive: &str, listed: &ListedFile, (size, sha256): (u64, Stri
     }
 }
 
-/// Reads the whole archive and holds every file against `files`: how many, and how many bytes.
+/// Reads the whole archive, and compares every file with `files`. Returns the number of files and
+/// of bytes.
 pub async fn compare_files(
     repo: &Repo,
     archive: &str,
@@ -280,7 +285,7 @@ pub async fn compare_files(
     }
 }
 
-/// Whether the archive could be restored.
+/// Checks that the archive could be restored, and returns the number of bytes read.
 pub async fn verify(
     repo: &Repo,
     snapshot: &str,
@@ -290,8 +295,8 @@ pub async fn verify(
     progress.start_phase("checking the structure");
     let contents = contents(repo, snapshot).await?;
     let glob = format!("--glob-archives={snapshot}");
-    // It needs room to write; there all data is read instead. It goes through the whole index, for
-    // which uploads of WAL cannot wait.
+    // `borg check` needs free space to write, so a full repository is checked only by reading. It
+    // also goes through the whole index, for which WAL uploads cannot wait.
     if !repo.is_full() && !repo.is_wal {
         repo.run(
             &["check", "--archives-only", &glob],
@@ -311,7 +316,7 @@ pub async fn verify(
         .map(|(_, bytes)| bytes)
 }
 
-/// Hands entries to the sink in path order, though links lie at the archive's end.
+/// Passes entries to the sink in path order, although symlinks are at the end of the archive.
 struct SinkWriter {
     archive: String,
     entries: vec::IntoIter<ListedFile>,
@@ -320,7 +325,7 @@ struct SinkWriter {
 }
 
 impl SinkWriter {
-    /// Everything up to the next file.
+    /// Restores the directories and symlinks up to the next file, and returns that file.
     fn next_file(&mut self) -> Result<Option<ListedFile>> {
         for listed in self.entries.by_ref() {
             let entry = &listed.entry;
@@ -363,10 +368,10 @@ fn write_error(path: &Path, e: io::Error) -> Error {
     Error::from(e).context(format!("restoring {}", path.display()))
 }
 
-/// Takes the largest files that the sink does not want off the list, and returns the arguments that
-/// keep Borg from reading them.
+/// Removes the largest files that the sink does not want from `files`, and returns the arguments
+/// that keep Borg from reading them.
 fn exclude_unwanted(files: &mut Vec<ListedFile>, sink: &dyn SnapshotSink) -> Vec<String> {
-    // These many arguments of this length fit into a command line.
+    // This many arguments of this length fit into a command line.
     const MAX_EXCLUDES: usize = 5000;
     const MAX_PATH_BYTES: usize = 100;
     let is_plain = |path: &Path| {
@@ -387,6 +392,7 @@ fn exclude_unwanted(files: &mut Vec<ListedFile>, sink: &dyn SnapshotSink) -> Vec
     excluded.iter().map(|path| format!("--exclude=pf:{}", path.display())).collect()
 }
 
+/// Restores the entries that `sink` wants, and verifies each file.
 pub async fn get(
     repo: &Repo,
     snapshot: &str,

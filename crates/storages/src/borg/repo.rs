@@ -1,4 +1,4 @@
-//! One Borg repository, what its users share, and how Borg is run on it.
+//! Runs Borg on one encrypted repository, and holds the state that the repository's users share.
 
 use super::{
     address::Address,
@@ -32,17 +32,19 @@ use tokio::sync::{OnceCell, RwLock};
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What all users of one repository in this process share. Borg's own lock keeps other processes
-/// away; this one keeps our own from waiting on it.
+/// The state that all users of one repository in this process share.
 #[derive(Default)]
 pub struct BorgRepoState {
+    /// Keeps this process's runs from waiting for each other on Borg's own lock, which is for other
+    /// processes.
     pub run_lock: Arc<RwLock<()>>,
-    /// Ways in that were found to open it.
+    /// The passphrases that have opened the repository, by the key of each handle.
     pub passphrases: Mutex<HashMap<[u8; 32], CachedPassphrase>>,
     pub append_only: OnceCell<bool>,
-    /// There was no room when something was last written.
+    /// Whether the disk was found full since the last successful write.
     pub is_full: AtomicBool,
-    /// The site of the repository with the WAL archive, which uses `parts` in place of `gate`.
+    /// The state of the repository with the WAL archive, which uses `wal_state` in place of
+    /// `run_lock`.
     pub wal: OnceLock<Arc<BorgRepoState>>,
     pub wal_state: Arc<tokio::sync::Mutex<WalState>>,
     /// Parts of the WAL archive that earlier versions stored beside the backups.
@@ -56,8 +58,8 @@ pub struct CachedPassphrase {
 }
 
 impl BorgRepoState {
-    /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL
-    /// archive would wait for that.
+    /// Returns the cached passphrase. With other credentials a repository is opened again, but not
+    /// while a backup uses it, as the WAL archive would wait for that.
     pub fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
         let cached = self.passphrases.lock();
         let by_key = || {
@@ -67,17 +69,21 @@ impl BorgRepoState {
     }
 }
 
-/// Whoever holds it may run Borg on the repository with the WAL archive.
+/// The state of the WAL archive's repository. Its mutex must be held to run Borg there.
 #[derive(Default)]
 pub struct WalState {
-    /// The names of all archives, oldest first. Unknown after a change that did not succeed.
+    /// The names of all archives, oldest first. `None` if they are unknown, as after a failed
+    /// change.
     pub names: Option<Vec<String>>,
+    /// The number of archives deleted since the last compaction.
     pub deletions: usize,
+    /// Whether the alternative chunk size is in use, to avoid a damaged chunk.
     pub has_other_chunks: bool,
+    /// Whether it was logged that the server does not allow this repository.
     pub is_refused: bool,
 }
 
-/// One repository.
+/// One encrypted Borg repository.
 #[derive(Clone)]
 pub struct Repo {
     pub borg: Arc<Borg>,
@@ -85,13 +91,13 @@ pub struct Repo {
     pub state: Arc<BorgRepoState>,
     pub address: Arc<Address>,
     pub cluster: ClusterId,
-    /// As Borg is told it.
+    /// The repository's URL or path, as Borg takes it.
     pub url: String,
     pub passphrase: Secret,
     pub login: Option<Secret>,
     pub chunking: Chunking,
     pub limiter: Arc<RateLimiter>,
-    /// How many runs at once have the bandwidth together.
+    /// How many runs share the bandwidth.
     pub parallel_runs: u32,
     pub is_wal: bool,
 }
@@ -139,7 +145,8 @@ impl Repo {
         }
     }
 
-    /// Runs Borg to a good end.
+    /// Runs Borg, and fails unless it succeeds. Retries while another process has the lock, and
+    /// retries a read without a lock if the disk is full.
     pub async fn run(
         &self,
         options: &[&str],
@@ -175,13 +182,13 @@ impl Repo {
             .exec(self.invocation(&run_dir, join_args(options, operands), timeout))
             .await?;
         let outcome = error_output::check_exit(options[0], &self.url, &output);
-        // Writers hold the gate, so no other run of this process has the lock.
+        // Writers hold `BorgRepoState::run_lock`, so no other run of this process has Borg's lock.
         self.without_passphrase().clear_old_lock(options[0], &outcome).await?;
         outcome.map(|()| output)
     }
 
-    /// Runs Borg while `work`, on a thread, talks with it through pipes of `room`; both must come
-    /// to a good end. When either fails the other is ended.
+    /// Runs Borg while `work` exchanges data with it on another thread, through pipes in `run_dir`.
+    /// Both must succeed. If either fails, the other is stopped.
     pub async fn run_with_pipes<T: Send + 'static>(
         &self,
         run_dir: &Arc<RunDirectory>,
@@ -190,7 +197,7 @@ impl Repo {
         work: impl FnOnce(&PipeSession) -> Result<T> + Send + 'static,
     ) -> Result<(T, ToolOutput)> {
         let verb = args[0].clone();
-        // A source can be read only once, so a run that can be repeated meets the lock first.
+        // A source can be read only once, so a repeatable run deals with an old lock first.
         if !is_read_only_verb(&verb) && self.borg.takeovers.is_pending(&self.address, &self.url) {
             self.run(&["with-lock"], &[self.url.clone(), "true".into()], SHORT_TIMEOUT).await?;
         }
@@ -205,7 +212,8 @@ impl Repo {
                 tokio::time::sleep(CANCEL_CHECK_INTERVAL).await;
             }
         };
-        // Before the worker takes its place in the pool, which a run with a connection may need.
+        // Connect before the worker takes its slot in the pool, which a run with a connection may
+        // need.
         let connection = tokio::select! {
             biased;
             connection = self.borg.connect(run_dir, kind) => connection?,
@@ -247,14 +255,16 @@ impl Repo {
         }
         session.end();
         if worker_result.is_none() {
-            // It hears of the end by its pipes. A source that hangs is left behind.
+            // The worker notices the end through its pipes. A worker whose source hangs is
+            // abandoned.
             worker_result = tokio::time::timeout(WORKER_EXIT_TIMEOUT, &mut worker).await.ok();
         }
         combine_results(&verb, &self.url, worker_result, borg_result)
     }
 }
 
-/// The first cause: our side's own error, then what Borg says, then that the two lost each other.
+/// Returns the root cause of a failure: first the worker's own error, then Borg's, and last a
+/// broken pipe.
 fn combine_results<T>(
     verb: &str,
     url: &str,

@@ -16,7 +16,7 @@ const OLD_ADDRESS_HINT: &str =
 pub struct RepositoryList(UnencryptedRepo);
 
 impl RepositoryList {
-    /// `None` where the place itself can be listed.
+    /// Returns `None` for a local directory, which can be listed directly.
     pub fn for_storage(repo: &UnencryptedRepo) -> Option<RepositoryList> {
         match *repo.address {
             Address::Local(_) => None,
@@ -27,8 +27,8 @@ impl RepositoryList {
         }
     }
 
-    /// A place without one holds no repositories of ours, or only such that were not written to
-    /// since there are indexes.
+    /// Lists the repositories. A storage without the list has no repositories, or only ones that an
+    /// old version of Mainstay wrote last.
     pub async fn list(&self) -> Result<Vec<RepositoryId>> {
         match self.0.archives().await {
             Ok(archives) => Ok(archives
@@ -48,7 +48,7 @@ impl RepositoryList {
         }
     }
 
-    /// Written down once; what is there already is done.
+    /// Adds a repository to the list, unless it is there.
     pub async fn add(&self, repository: &RepositoryId) -> Result<()> {
         match self.0.archives().await {
             Ok(archives)
@@ -61,7 +61,7 @@ impl RepositoryList {
             Err(e) if e.kind == ErrorKind::NotFound => self.0.create().await?,
             found => drop(found?),
         }
-        // Of the empty directory it runs in: only the name matters.
+        // Archive the empty working directory, as only the archive's name matters.
         self.0
             .run(
                 &["create", "--files-cache=disabled"],

@@ -1,6 +1,6 @@
 //! A private directory for one run of Borg: its pipes, its SSH key, and the empty tree that a
-//! backup is fed through. It is deleted after the run; what a crash left is deleted at the next
-//! start.
+//! backup is fed through. It is deleted after the run; the leftovers of a crash are deleted at the
+//! next start.
 
 use super::{address::Address, pipe};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
@@ -13,7 +13,7 @@ use std::{
 
 pub struct RunDirectory {
     path: PathBuf,
-    /// How ssh gets to the repository, where it is needed.
+    /// The arguments with which ssh logs in; `None` for a local repository.
     pub ssh_args: Option<Vec<String>>,
 }
 
@@ -30,7 +30,8 @@ pub fn run_dir_error(action: &str, path: &Path, e: &io::Error) -> Error {
 }
 
 impl RunDirectory {
-    /// In `runs`, with what is needed to log in there.
+    /// Creates a directory in `runs_dir`, with the SSH key and `known_hosts` if the repository is
+    /// remote.
     pub fn open(
         runs_dir: &Path,
         address: &Address,
@@ -50,7 +51,7 @@ impl RunDirectory {
                 )
             })?;
             run_dir.write("known_hosts", known_hosts.as_bytes())?;
-            // ssh refuses a key file whose last line is not ended.
+            // ssh refuses a key file that does not end with a newline.
             run_dir.write("key", format!("{}\n", key.reveal().trim()).as_bytes())?;
         }
         Ok(run_dir)
@@ -64,17 +65,18 @@ impl RunDirectory {
             .map_err(|e| run_dir_error("writing", &path, &e))
     }
 
-    /// Where Borg runs, and its pipes are one level above: `../paths`.
+    /// Returns Borg's working directory. The pipes are in its parent, such as `../paths`.
     pub fn tree(&self) -> PathBuf {
         self.path.join("tree")
     }
 
-    /// What Borg left under a name, `../name` to it.
+    /// Reads a file that Borg has written as `../<name>`.
     pub fn read(&self, name: &str) -> Result<String> {
         let path = self.path.join(name);
         fs::read_to_string(&path).map_err(|e| run_dir_error("reading", &path, &e))
     }
 
+    /// Creates a named pipe, which Borg can open as `../<name>`.
     pub fn pipe(&self, name: &str) -> Result<PathBuf> {
         let path = self.path.join(name);
         pipe::create(&path, 0o600).map_err(|e| run_dir_error("making", &path, &e))?;

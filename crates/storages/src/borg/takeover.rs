@@ -1,6 +1,6 @@
-//! Gets past the locks of a Mainstay that this one has replaced. If a machine is lost during a run,
-//! `borg serve` holds its lock until sshd notices, which can take hours. In a directory, the lock of
-//! another host stays for ever.
+//! Bypasses or breaks the locks of a Mainstay that this one has replaced. If a machine is lost
+//! during a run, `borg serve` holds its lock until sshd notices, which can take hours. In a
+//! directory, the lock of another host stays for ever.
 //!
 //! Borg does not say whose lock it is, and breaking that of a running writer damages the
 //! repository. So reads only bypass a lock, and a write breaks it only if all this holds:
@@ -17,25 +17,25 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A busy Mainstay looks for claims every 75 seconds at most, and its ssh gives up on a silent
-/// server after a minute.
+/// How long a lock must stay before it is broken. A busy Mainstay checks for claims at least every
+/// 75 seconds, and its ssh gives up on a silent server after a minute.
 pub const GRACE: Duration = Duration::from_secs(3 * 60);
-/// A lock that is met again after a longer time may be another one.
+/// A lock that is seen again after a longer time than this may be a different one.
 const MAX_GAP: Duration = Duration::from_secs(15 * 60);
 const WINDOW_SECONDS: f64 = 24.0 * 3600.0;
 
 pub struct Takeovers {
     grace: Duration,
-    /// By the address of the storage.
+    /// The takeovers, by the URL of the storage.
     storages: Mutex<HashMap<String, Takeover>>,
 }
 
 struct Takeover {
     at: Time,
-    /// The address of the repository with the claims.
+    /// The URL of the repository with the claims.
     claims_url: String,
     is_claimed: bool,
-    /// By the address of the repository.
+    /// The locks, by the URL of the repository.
     locks: HashMap<String, LockState>,
 }
 
@@ -45,7 +45,7 @@ enum LockState {
         first: Instant,
         last: Instant,
     },
-    /// Any lock from now on belongs to a process that runs.
+    /// The old lock is gone, so any further lock belongs to a running process.
     Cleared,
 }
 
@@ -61,7 +61,8 @@ impl Takeovers {
         Takeovers { grace, storages: Mutex::default() }
     }
 
-    /// This Mainstay took over `at` that time. `is_claimed` if the storage has its claim.
+    /// Records that this Mainstay took over at the time `at`. `is_claimed` is whether the storage
+    /// has its claim.
     pub fn record(&self, address: &Address, claims_url: &str, at: Time, is_claimed: bool) {
         let new_takeover = || Takeover {
             at,
@@ -88,11 +89,12 @@ impl Takeovers {
         }
     }
 
-    /// Notes that a write has met a lock, and returns whether to break it.
+    /// Records that a write has found a lock, and returns whether to break it.
     pub fn record_locked(&self, address: &Address, url: &str, now: Instant) -> bool {
         let mut storages = self.storages.lock();
         let Some(takeover) = storages.get_mut(&address.url("")) else { return false };
-        // The lock of the claims keeps the claim itself out. A run there takes only seconds.
+        // A lock on the claims' repository keeps the claim from being written, so it is broken
+        // without one. A run there takes only seconds.
         let has_claims = url == takeover.claims_url;
         let is_fenced = takeover.is_claimed || has_claims;
         if !is_fenced || !takeover.is_pending(url) {
@@ -125,7 +127,7 @@ mod tests {
         takeovers
     }
 
-    /// Whether a lock is broken when it is met again `after` that time.
+    /// Whether a lock is broken when it is seen again `after` this time.
     fn is_broken_after(takeovers: &Takeovers, url: &str, after: Duration) -> bool {
         let start = Instant::now();
         assert!(!takeovers.record_locked(&address(), url, start));

@@ -18,7 +18,7 @@ pub struct UnencryptedRepo {
     pub pool: Pool,
     pub address: Arc<Address>,
     pub login: Option<Secret>,
-    /// As Borg is told it.
+    /// The repository's URL or path, as Borg takes it.
     pub url: String,
 }
 
@@ -43,8 +43,8 @@ impl UnencryptedRepo {
         }
     }
 
-    /// A read does not wait long for a lock: a recovery begins with these repositories, and the
-    /// lost machine may have locked them.
+    /// Runs the command once. A read bypasses a lock that it finds, because a recovery begins with
+    /// these repositories, and the lost machine may have locked them.
     pub async fn run_once(
         &self,
         options: &[&str],
@@ -67,8 +67,9 @@ impl UnencryptedRepo {
         error_output::check_exit(verb, &self.url, &output).map(|()| output)
     }
 
-    /// After a run with this outcome, breaks the lock of a replaced Mainstay if that is due. It
-    /// needs no passphrase, so it serves any repository. No run of this process may have the lock.
+    /// Breaks the lock of a replaced Mainstay if that is due, after a run with this outcome. It
+    /// needs no passphrase, so it works on any repository. No run of this process may hold the
+    /// lock.
     pub async fn clear_old_lock(&self, verb: &str, outcome: &Result<()>) -> Result<()> {
         if is_read_only_verb(verb) {
             return Ok(());
@@ -98,7 +99,7 @@ impl UnencryptedRepo {
         self.borg.exec(invocation).await
     }
 
-    /// One that is there is done.
+    /// Creates the repository, unless it exists.
     pub async fn create(&self) -> Result<()> {
         let created = self
             .run(

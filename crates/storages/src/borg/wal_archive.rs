@@ -25,9 +25,10 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 pub const SUFFIX: &str = ".log";
-/// Each upload stores the last chunk again, and each chunk is an entry in the index.
+/// Each upload stores the last chunk again, which favours small chunks. But each chunk is an entry
+/// in the index.
 const CHUNKING: Chunking = Chunking::Fixed(256 << 10);
-/// The largest of these chunks is as large as the smallest of the usual ones.
+/// Used after damage. The largest of these chunks is as large as the smallest of the usual ones.
 const ALTERNATIVE_CHUNKING: Chunking = Chunking::Fixed(32 << 10);
 /// Each change adds two files to the repository, and only a compaction removes them.
 const DELETIONS_PER_COMPACTION: usize = 30;
@@ -36,13 +37,14 @@ const DELETION_BATCH: usize = 50;
 /// bytes are never sent.
 const MAX_UNTHROTTLED_BYTES: u64 = 128 << 20;
 
+/// The Borg repository of one cluster's WAL archive.
 pub struct WalArchive {
     pub repo: Repo,
     state: Arc<Mutex<WalState>>,
     labels: Labels,
 }
 
-/// A server may allow its key only for the repositories that an earlier version used.
+/// A server may restrict its key to the repositories that an earlier version of Mainstay used.
 fn is_forbidden(e: &Error) -> bool {
     e.code == ErrorCode::Forbidden
 }
@@ -67,7 +69,8 @@ impl WalArchive {
         std::slice::from_ref(&self.repo.url)
     }
 
-    /// Reads only the manifest, whereas a list with comments reads every archive.
+    /// Lists the archives' names. This reads only the manifest, whereas a list with comments reads
+    /// every archive.
     async fn read_names(&self) -> Result<Vec<String>> {
         if !self.repo.address.may_exist(&self.repo.url) {
             return Err(error_output::no_repository_error(&self.repo.url));
@@ -76,7 +79,8 @@ impl WalArchive {
         Ok(String::from_utf8_lossy(&output.stdout).lines().map(String::from).collect())
     }
 
-    /// The caller puts them back when its change has succeeded.
+    /// Takes the cached names, or reads them. The caller puts them back when its change has
+    /// succeeded.
     async fn take_names(&self, state: &mut WalState) -> Result<Vec<String>> {
         match state.names.take() {
             Some(names) => Ok(names),
@@ -84,7 +88,7 @@ impl WalArchive {
         }
     }
 
-    /// Makes the repository if it is missing. `false` if the server does not allow it.
+    /// Creates the repository if it is missing. Returns `false` if the server does not allow it.
     pub async fn prepare(&self, backups: &Repo) -> Result<bool> {
         let mut state = self.state.lock().await;
         match self.take_names(&mut state).await {
@@ -135,8 +139,8 @@ impl WalArchive {
             ..repo
         };
         let written = put::write(&repo, label, source, progress).await;
-        // Borg would refer to a damaged chunk again at every attempt, and the archive would never
-        // go on.
+        // Borg would reuse a damaged chunk at every attempt, and WAL archiving would stall. So
+        // switch to the other chunk size.
         state.has_other_chunks ^= written.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity);
         let (stored, compressed_bytes) = written?;
         self.labels.write(&Snapshot {
@@ -148,7 +152,7 @@ impl WalArchive {
         state.names = Some(names);
         drop(state);
         if !is_throttled {
-            // On this host, what earlier uploads wrote is not counted again.
+            // In a local repository, reading back what earlier uploads wrote is not counted.
             let read_back =
                 if self.repo.address.is_remote() { compressed_bytes } else { stored.added_bytes };
             self.wait_for_bandwidth(stored.added_bytes + read_back, progress).await;
@@ -171,12 +175,14 @@ impl WalArchive {
         }
     }
 
+    /// Runs `work` while no other run uses the repository.
     pub async fn exclusively<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let _guard = self.state.lock().await;
         work.await
     }
 
-    /// It waits for bandwidth when uploads can go on again.
+    /// Verifies a part at full speed, and waits for the bandwidth afterwards, so that uploads are
+    /// not blocked for long.
     pub async fn verify(
         &self,
         snapshot: &str,
@@ -214,9 +220,9 @@ impl WalArchive {
         Ok(snapshots.into_values().collect())
     }
 
-    /// Also in an append-only repository, where the data stays until somebody compacts it on the
-    /// server. Otherwise every upload would stay in the manifest, which Borg writes anew at each
-    /// change.
+    /// Deletes parts, even in an append-only repository, where their data stays until somebody
+    /// compacts it on the server. Otherwise every upload would stay in the manifest, which Borg
+    /// rewrites at each change.
     pub async fn delete(&self, snapshots: &[String]) -> Result<()> {
         for batch in snapshots.chunks(DELETION_BATCH) {
             let mut state = self.state.lock().await;
@@ -269,7 +275,8 @@ impl WalArchive {
         self.if_present(self.repo.export_key()).await
     }
 
-    /// `None` if the cluster never had a WAL archive here.
+    /// Runs `work` exclusively. Returns `None` if the cluster never had a WAL archive in this
+    /// storage.
     async fn if_present<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
         if !self.repo.address.may_exist(&self.repo.url) {
             return Ok(None);

@@ -18,7 +18,8 @@ use std::{
 const SUPPORTED_FILE_SYSTEMS: &str =
     "Btrfs supports this, and XFS with reflink (the default since 2019)";
 
-/// `nodes` is where the databases' files lie, where that is known.
+/// Checks the storage at `path`. `nodes_dir` is the directory of the databases' files, if it is
+/// known.
 pub fn check(path: &Path, nodes_dir: Option<&Path>) -> StorageReport {
     let mut report = check::check(path);
     if report.rows.iter().any(Check::failed) {
@@ -49,7 +50,7 @@ pub fn check(path: &Path, nodes_dir: Option<&Path>) -> StorageReport {
     report
 }
 
-/// A file of the databases' directory, kept here and read back.
+/// Clones a test file from `source_dir` into `target_dir`, reads it back, and deletes both files.
 fn test_reflink(source_dir: &Path, target_dir: &Path) -> Result<()> {
     let source = probe_path(source_dir);
     let target = probe_path(target_dir);
@@ -114,7 +115,7 @@ fn clone_error(e: Errno, source_dir: &Path, target_dir: &Path) -> Error {
     Error::failed(ErrorCode::NotShared, reason)
 }
 
-/// As people call it.
+/// Returns the usual name of the file system that `path` is on.
 fn file_system_name(path: &Path) -> String {
     let Ok(stats) = statfs(path) else { return "the file system".into() };
     let names = [

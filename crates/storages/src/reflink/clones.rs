@@ -18,11 +18,11 @@ use std::{
     sync::Arc,
 };
 
-/// The files of one snapshot that were kept and did not come as entries yet.
+/// Clones the files of one snapshot, and tracks each clone until the source yields its entry.
 pub struct Clones {
     files_dir: PathBuf,
     tally: Arc<Tally>,
-    /// `None` when the snapshot takes no more.
+    /// The clones whose entries have not arrived yet. `None` after `close`.
     unclaimed: Mutex<Option<HashSet<PathBuf>>>,
 }
 
@@ -35,13 +35,13 @@ impl Clones {
         })
     }
 
-    /// Whether this file is there already.
+    /// Returns whether the file was cloned, and notes that its entry has arrived.
     pub fn claim(&self, path: &Path) -> bool {
         self.unclaimed.lock().as_mut().is_some_and(|unclaimed| unclaimed.remove(path))
     }
 
-    /// Returns when nothing can be kept any more: the directory may go. What was kept and never
-    /// came as an entry is in no list and must not be in the snapshot.
+    /// Waits for a running clone and refuses further ones, so that the directory can be deleted.
+    /// Fails if a clone's entry never arrived, as that file would be missing in the list of files.
     pub fn close(&self) -> Result<()> {
         match self.unclaimed.lock().take().unwrap_or_default().into_iter().next() {
             None => Ok(()),
@@ -87,7 +87,7 @@ impl Reflinker for Clones {
     }
 }
 
-/// A file that was not there, with the directories on its way.
+/// Creates a new file, and its missing parent directories.
 pub fn create_file(root: &Path, path: &Path) -> io::Result<File> {
     let full_path = root.join(path);
     let open =
@@ -104,7 +104,7 @@ pub fn create_file(root: &Path, path: &Path) -> io::Result<File> {
     }
 }
 
-/// Why blocks are not shared, and what to do about it.
+/// Returns the error for a failed clone, with advice.
 fn clone_error(full_path: &Path, e: Errno) -> Error {
     let path = full_path.display();
     let reason = match e {

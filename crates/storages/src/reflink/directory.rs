@@ -30,16 +30,17 @@ use std::{
 const PUBLISHED: &str = "snapshots";
 const TMP: &str = "tmp";
 pub const FILES: &str = "files";
-/// Written last before a snapshot gets its name: what record and list must hash to.
+/// The file with the hashes of the record and of the list of files. It is written last, before the
+/// snapshot is published.
 const SEAL: &str = "mainstay.published";
 
-/// One cluster's directory.
+/// The directory of one cluster's snapshots.
 #[derive(Clone)]
 pub struct SnapshotDirectory {
     root: PathBuf,
 }
 
-/// `mainstay.published`.
+/// The content of `mainstay.published`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Seal {
     pub version: u32,
@@ -50,11 +51,11 @@ pub struct Seal {
     pub checks: Vec<Check>,
 }
 
-/// A snapshot with all it says of itself.
+/// All metadata of a snapshot.
 pub struct LoadedSnapshot {
     pub record: Record,
     pub seal: Seal,
-    /// In path order.
+    /// The entries, in path order.
     pub files: Vec<ListedFile>,
 }
 
@@ -67,7 +68,7 @@ impl SnapshotDirectory {
         self.root.join(PUBLISHED).is_dir()
     }
 
-    /// Makes the empty layout. Done already is done.
+    /// Creates the empty layout, unless it exists.
     pub fn create(&self) -> Result<()> {
         make_dir(&self.root.join(PUBLISHED))?;
         make_dir(&self.root.join(TMP))?;
@@ -91,7 +92,7 @@ impl SnapshotDirectory {
         self.root.join(PUBLISHED).join(id)
     }
 
-    /// Its directory, for a snapshot that is there.
+    /// Returns the snapshot's directory, or `NotFound`.
     pub fn find(&self, id: &str) -> Result<PathBuf> {
         let path = self.snapshot_path(id);
         match is_id(id) && path.is_dir() {
@@ -100,7 +101,7 @@ impl SnapshotDirectory {
         }
     }
 
-    /// The record as the seal has it.
+    /// Reads the snapshot's record, and verifies it against the seal.
     pub fn read_record(&self, id: &str) -> Result<Record> {
         self.read_sealed_record(&self.find(id)?).map(|(record, _)| record)
     }
@@ -114,6 +115,7 @@ impl SnapshotDirectory {
         Ok((record, seal))
     }
 
+    /// Reads and verifies all metadata of a snapshot.
     pub fn load(&self, id: &str) -> Result<LoadedSnapshot> {
         let dir = self.find(id)?;
         let (record, seal) = self.read_sealed_record(&dir)?;
@@ -133,7 +135,7 @@ impl SnapshotDirectory {
         }
     }
 
-    /// Oldest first. Unreadable snapshots are left out.
+    /// Lists the snapshots, oldest first, without the unreadable ones.
     pub fn list(&self) -> Result<Vec<Snapshot>> {
         let mut snapshots = Vec::new();
         for id in self.ids()? {
@@ -162,7 +164,8 @@ impl SnapshotDirectory {
             .collect())
     }
 
-    /// Loses its name first: what is interrupted never looks like a snapshot. Absent is done.
+    /// Deletes a snapshot, if it exists. It is renamed first, so that an interrupted deletion
+    /// leaves nothing that looks like a snapshot.
     pub fn delete(&self, id: &str) -> Result<()> {
         let Ok(path) = self.find(id) else { return Ok(()) };
         let renamed = self.root.join(TMP).join(format!("removed-{:016x}", rand::random::<u64>()));
@@ -191,8 +194,8 @@ impl SnapshotDirectory {
         Ok(())
     }
 
-    /// What snapshots wrote. Blocks they share cost nothing until the database changes them, and
-    /// how many those are only the file system knows.
+    /// Sums the bytes that the snapshots wrote. Shared blocks take no space until the database
+    /// changes them, and only the file system knows how many have changed.
     pub fn usage(&self) -> Result<StorageUsage> {
         let mut usage = StorageUsage::default();
         for id in self.ids()? {
@@ -204,7 +207,7 @@ impl SnapshotDirectory {
         Ok(usage)
     }
 
-    /// A new directory to be filled, held so that no sweep takes it away.
+    /// Creates a directory for a new snapshot, and locks it so that no sweep deletes it.
     pub fn stage(&self, has_few_files: bool) -> Result<Staging> {
         make_dir(&self.root.join(TMP))?;
         let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
@@ -216,7 +219,7 @@ impl SnapshotDirectory {
         Ok(Staging { path, lock, has_few_files, published: false })
     }
 
-    /// Gives it its name; `false` where that is taken.
+    /// Renames the staged snapshot to `id`. Returns `false` if that snapshot already exists.
     pub fn publish(&self, mut staging: Staging, id: &str) -> Result<bool> {
         staging.sync()?;
         let path = self.snapshot_path(id);
@@ -229,12 +232,12 @@ impl SnapshotDirectory {
     }
 }
 
-/// A snapshot on its way. Gone with its owner unless it was published.
+/// The directory of an unfinished snapshot. It is deleted on drop, unless it was published.
 pub struct Staging {
     pub path: PathBuf,
     lock: File,
-    /// They are synced one by one: a sync of the file system waits for all that databases and
-    /// restores have written.
+    /// Whether to sync the files one by one. Syncing the whole file system waits for all that
+    /// databases and restores have written.
     has_few_files: bool,
     published: bool,
 }
@@ -253,7 +256,7 @@ impl Staging {
         synced.map_err(|e| io_error("syncing", &self.path, e))
     }
 
-    /// What the snapshot says of itself; the seal last.
+    /// Writes the record, the list of files, and last the seal.
     pub fn write_metadata(&self, record: &[u8], list: &[u8], seal: &Seal) -> Result<()> {
         write(&self.path.join(record::NAME), record)?;
         write(&self.path.join(record::FILE_LIST), list)?;
@@ -286,7 +289,7 @@ fn sync_tree(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// The name of a backup's snapshot, which is always the same.
+/// Returns the ID of a backup's snapshot, which depends only on the backup's ID.
 pub fn snapshot_id(backup: &str) -> String {
     hex::encode(Sha256::digest(backup))
 }
@@ -317,7 +320,7 @@ fn read_verified(path: &Path, sha256: &str) -> Result<Vec<u8>> {
     }
 }
 
-/// The directory a snapshot's files lie in, once, for many of them.
+/// The open directory of a snapshot's files.
 pub struct FileTree {
     root: OwnedFd,
     path: PathBuf,
@@ -363,7 +366,6 @@ impl FileTree {
     }
 }
 
-/// Whether a repository is not there, rather than unreadable.
 pub fn is_not_found(e: &Error) -> bool {
     e.kind == ErrorKind::NotFound
 }

@@ -22,10 +22,10 @@ use std::{
     },
 };
 
-/// So many shared files may wait for their check. Each is open meanwhile.
+/// The most cloned files that may wait for their verification. Each stays open meanwhile.
 const MAX_OPEN_FILES: usize = 64;
 
-/// Reads to the end, into `to`; size and hash.
+/// Reads `file` to its end, and passes each block to `consume`. Returns the size and the SHA-256.
 pub fn read_and_hash(
     file: &mut dyn Read,
     mut consume: impl FnMut(&[u8]) -> io::Result<()>,
@@ -60,7 +60,8 @@ impl SnapshotRead {
         }
     }
 
-    /// Reads `file`, which is the listed one or shares its blocks, and holds it against the list.
+    /// Reads `file`, which is the listed file or a clone of it, and compares its hash with the
+    /// list. Returns its size.
     fn verify_file(
         &self,
         listed: &ListedFile,
@@ -88,6 +89,7 @@ impl SnapshotRead {
     }
 }
 
+/// Restores the entries that `sink` wants.
 pub fn get(
     snapshot_dir: &SnapshotDirectory,
     snapshot: &str,
@@ -123,8 +125,8 @@ pub fn get(
     Ok(())
 }
 
-/// Returns the sink's file if that shares the blocks. The caller checks that file, as it is the one
-/// that will be used.
+/// Clones or copies a file into the sink. A copy is verified here. A clone is returned for the
+/// caller to verify, as it is the file that will be used.
 fn restore_file(
     reader: &SnapshotRead,
     listed: &ListedFile,
@@ -141,6 +143,8 @@ fn restore_file(
     Ok(clone)
 }
 
+/// Checks the size of every file and, beyond `ScrubDepth::Structure`, its hash. Returns the number
+/// of bytes read.
 pub fn verify(
     snapshot_dir: &SnapshotDirectory,
     snapshot: &str,

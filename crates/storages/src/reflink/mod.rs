@@ -139,8 +139,7 @@ impl Storage for Snapshots {
         .await
     }
 
-    /// A snapshot's space comes back with the snapshot. What is left are the remnants of
-    /// interrupted work.
+    /// Deletes only the remains of interrupted work. Deleting a snapshot already frees its space.
     async fn prune(&self) -> Result<u64> {
         self.run(PoolLane::Quick, |snapshot_dir, _| snapshot_dir.sweep().map(|()| 0)).await
     }

@@ -45,14 +45,13 @@ pub fn put(
     let clones = Clones::new(&staging, &tally);
     let snapshot = SnapshotWriter::new(&staging, &tally, &clones).run(label, source, progress);
     let closed = clones.close();
-    // What went wrong with keeping comes to light as a source that broke off; the tally knows
-    // better.
+    // A failed clone shows up as an error of the source. The tally has the real cause.
     let snapshot = snapshot.map_err(|e| tally.ensure_running().err().unwrap_or(e))?;
     closed?;
     verify_and_publish(snapshot_dir, staging, &id, snapshot, progress, &tally)
 }
 
-/// The same backup, published by an earlier call whose reply was lost.
+/// Returns the snapshot if an earlier call has published it and its reply was lost.
 fn find_published(snapshot_dir: &SnapshotDirectory, id: &str) -> Result<Option<StoredSnapshot>> {
     match snapshot_dir.load(id) {
         Err(e) if is_not_found(&e) => Ok(None),
@@ -72,11 +71,11 @@ fn stored_snapshot(id: &str, record: Record, seal: Seal) -> StoredSnapshot {
     }
 }
 
-/// What was written, before it is verified.
+/// A snapshot that was written but not yet verified.
 struct WrittenSnapshot {
     record: Record,
     files: Vec<ListedFile>,
-    /// Indexes in `files` of those that were written.
+    /// The indexes in `files` of the files that were copied instead of cloned.
     written: Vec<usize>,
 }
 
@@ -87,7 +86,7 @@ struct SnapshotWriter<'a> {
     order: PathOrderCheck,
     files: Vec<ListedFile>,
     written: Vec<usize>,
-    /// Made at the end: nothing is written through them.
+    /// The symlinks, which are created last so that no write follows one.
     links: Vec<(PathBuf, PathBuf)>,
 }
 
@@ -170,7 +169,8 @@ impl<'a> SnapshotWriter<'a> {
         Ok(())
     }
 
-    /// What was kept is read from where it lies; anything else is written.
+    /// Hashes a file, and copies it unless it was cloned. Returns its size and SHA-256, or `None`
+    /// if it has vanished.
     fn store_file(&mut self, file: UnopenedFile) -> Result<Option<(u64, String)>> {
         let path = file.path.clone();
         let first_error =
@@ -230,7 +230,8 @@ fn verify_and_publish(
     }
 }
 
-/// Sizes of all, content of what was written; what was kept was read from where it lies.
+/// Checks the size of every file, and the content of the copied files. Clones were already hashed
+/// from their stored blocks. Also returns the number of bytes read.
 fn read_back(
     staging: &Staging,
     snapshot: &WrittenSnapshot,
@@ -251,7 +252,7 @@ fn read_back(
         tally.ensure_running()?;
         let path = &listed.entry.path;
         let mut file = tree.open_file(path)?;
-        // From the disk, not from what is still in memory.
+        // Read from the disk, not from the page cache.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         let (size, sha256) =
             read_and_hash(&mut file, |_| Ok(())).map_err(|e| tree.io_error("reading", path, e))?;

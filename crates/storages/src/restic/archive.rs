@@ -1,6 +1,6 @@
-//! Stores the content of files. One thread reads and cuts them, others hash, compress and encrypt
-//! the chunks, and the blobs go into packs in the order of the files, so that a restore reads long
-//! stretches.
+//! Stores the content of files. One thread reads the files and splits them into chunks, and other
+//! threads hash, compress and encrypt those. The blobs go into packs in the order of the files, so
+//! that a restore reads long ranges.
 
 use super::{
     blobs::Blobs,
@@ -24,7 +24,7 @@ use std::{
     sync::Arc,
 };
 
-/// Chunks without content would never fill a batch.
+/// Limits a batch by count too, as chunks without content would never fill it.
 const MAX_CHUNKS_PER_BATCH: usize = 1024;
 
 /// Chunks of one or several files.
@@ -34,9 +34,9 @@ struct Batch {
 }
 
 struct ChunkRange {
-    /// Where the content is in the batch.
+    /// The position of the chunk's content in the batch.
     range: Range<usize>,
-    /// What the source says, if it has cut the chunk itself.
+    /// The chunk's header, if the source has chunked the file itself.
     source_header: Option<ChunkHeader>,
 }
 
@@ -48,29 +48,32 @@ struct Chunk {
 
 enum ChunkContent {
     Sealed(Vec<u8>),
-    /// The repository has it, or it repeats the chunk before it.
+    /// The repository has the chunk, or it repeats the previous chunk.
     Stored,
-    /// The source left it out and the index lacks it, so it must have come earlier in this backup.
+    /// The source omitted the content and the index lacks it, so it must have come earlier in this
+    /// backup.
     Earlier,
 }
 
 impl ChunkIndex for Blobs {
-    /// After an error the content is sent, and storing it reports that error.
+    /// Returns `false` after an error. The source then sends the content, and storing it reports
+    /// that error.
     fn contains(&self, id: &ChunkId) -> bool {
         matches!(self.index.find(BlobType::Data, id), Ok(Some(_)))
     }
 }
 
+/// Turns the files of one snapshot into blobs, and passes them to the packer.
 pub struct Archiver<'a> {
     chunker: Chunker,
     packer: &'a mut Packer,
     workers: Workers<Batch, Vec<Chunk>>,
     batch: Batch,
-    /// The buffer of a batch that is done.
+    /// The buffer of a finished batch, for reuse.
     spare_buffer: Vec<u8>,
     /// The bytes of the batch that were read and are in no chunk yet.
     uncut: Range<usize>,
-    /// How many chunks were cut, and the IDs of those that came back from the workers.
+    /// The number of chunks that were cut, and the IDs of those that the workers have finished.
     chunk_count: u64,
     ids: Spool,
 }
@@ -96,8 +99,8 @@ impl<'a> Archiver<'a> {
         })
     }
 
-    /// Reads a file to its end. Returns its size, and where the IDs of its chunks will be in the
-    /// result of [`Archiver::finish`].
+    /// Reads a file to its end. Returns its size, and the byte range of its chunk IDs in the result
+    /// of [`Archiver::finish`].
     pub fn add_file(&mut self, reader: &mut impl Read) -> Result<(u64, Range<u64>)> {
         let mut size = 0;
         let first = self.chunk_count;
@@ -125,7 +128,7 @@ impl<'a> Archiver<'a> {
         Ok((size, self.ids_since(first)))
     }
 
-    /// Does the same for a file that its source has cut.
+    /// Like [`Archiver::add_file`], for a file that its source has chunked.
     pub fn add_chunked_file(&mut self, reader: &mut CountingReader) -> Result<(u64, Range<u64>)> {
         let first = self.chunk_count;
         let mut size = 0;
@@ -152,7 +155,7 @@ impl<'a> Archiver<'a> {
         first * size_of::<BlobId>() as u64..self.chunk_count * size_of::<BlobId>() as u64
     }
 
-    /// The IDs of all chunks.
+    /// Packs the remaining chunks, and returns the IDs of all chunks.
     pub fn finish(mut self) -> Result<Spool> {
         self.submit()?;
         while let Some((_, chunks)) = self.workers.pop()? {
@@ -170,7 +173,7 @@ impl<'a> Archiver<'a> {
         self.chunk_count += 1;
     }
 
-    /// Passes the batch on, and begins the next one with what is not cut yet.
+    /// Sends the batch to the workers, and starts the next one with the bytes that are not cut yet.
     fn submit(&mut self) -> Result<()> {
         let rest = &self.batch.bytes[self.uncut.clone()];
         let size = self.chunker.buffer_size().max(2 * rest.len());
@@ -231,7 +234,8 @@ fn seal_batch(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
     Ok(chunks)
 }
 
-/// Content is stored only under the hash that is computed here, whatever its source says.
+/// Hashes a chunk, and seals it unless the repository has it. Content is stored only under the hash
+/// that is computed here, whatever its source claims.
 fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
     let id = hash(plain);
     let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();

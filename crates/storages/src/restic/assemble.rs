@@ -1,6 +1,6 @@
-//! Writes the trees of a snapshot, once its files are stored. Unchanged data, which was not read,
-//! gets the chunks of the earlier snapshot here. Chunks are named by the hash of their content, so
-//! the only thing taken on trust is what the engine reports about each file.
+//! Writes the trees of a snapshot, once its files are stored. Unchanged data was not read, and gets
+//! the chunks of the base snapshot here. Chunks are named by the hash of their content, so only the
+//! engine's report of what has changed is taken on trust.
 
 use super::{
     base::BASE_LOST,
@@ -25,12 +25,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// An entry that was read.
+/// An entry of the source, after its content was stored.
 pub struct ReadEntry {
     pub path: PathBuf,
-    /// With the size that the file has in the snapshot.
+    /// The entry's node, with the size that the file has in the snapshot.
     pub node: Node,
-    /// Where the IDs of the chunks that were read lie.
+    /// The byte range in `Assembler::ids` with the IDs of the chunks that were read.
     pub new_chunks: Range<u64>,
     pub reuse: BaseReuse,
 }
@@ -41,20 +41,21 @@ impl ReadEntry {
     }
 }
 
+/// Builds and stores the trees from the entries.
 pub struct Assembler<'a> {
     pub blobs: &'a Blobs,
     pub packer: &'a mut Packer,
     pub ids: &'a Spool,
-    /// In path order, but for our own record, which comes last.
+    /// The entries in path order, except for `mainstay.json`, which is last.
     pub entries: Peekable<std::vec::IntoIter<ReadEntry>>,
-    /// A directory of the earlier snapshot that need not be read again.
+    /// A tree of the base snapshot that is already parsed.
     pub cached_tree: Option<(TreeId, Tree)>,
     pub progress: &'a Progress,
 }
 
 impl Assembler<'_> {
-    /// Stores the directory `path`. `base` is the same one in the earlier snapshot; if that cannot
-    /// be read, it counts as empty.
+    /// Stores the tree of the directory `path`. `base` is that directory's tree in the base
+    /// snapshot; if it cannot be read, it counts as empty.
     pub fn write_tree(&mut self, path: &Path, base: Option<TreeId>) -> Result<TreeId> {
         let base = base.and_then(|id| self.base_tree(id));
         let base_nodes: HashMap<&str, _> =
@@ -99,7 +100,7 @@ impl Assembler<'_> {
         cached.map(|(_, tree)| tree).or_else(|| self.blobs.tree(&id).ok())
     }
 
-    /// The next entry of `dir`. A source need not name the directories that its files lie in.
+    /// Returns the next entry of `dir`. A source need not list the parent directories of its files.
     fn next_in(&mut self, dir: &Path) -> Option<ReadEntry> {
         let next = &self.entries.peek()?.path;
         let name = next.strip_prefix(dir).ok()?.iter().next()?;
@@ -158,8 +159,8 @@ impl Assembler<'_> {
         }
     }
 
-    /// Adds a file whose `changed` stretches are the fresh chunks. All others are the old chunks at
-    /// the same place.
+    /// Adds a file that has the new chunks in its `changed` ranges, and the base's chunks
+    /// everywhere else.
     fn add_merged_file(
         &self,
         writer: &mut TreeWriter,

@@ -77,7 +77,7 @@ impl WriteBackend for Backend {
     }
 }
 
-/// Our own error from inside the library's, or the library's words in one of ours.
+/// Extracts Mainstay's error from one of `rustic_core`. Any other error becomes an integrity error.
 #[expect(clippy::boxed_local, reason = "the library's errors come boxed")]
 pub fn from_rustic(action: &str, e: Box<RusticError>) -> Error {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(&*e);

@@ -8,10 +8,11 @@ use mainstay_drivers::storage::{BaseFile, BaseSnapshot, SnapshotEntryKind};
 use mainstay_model::{ErrorCode, Result};
 use std::{collections::HashMap, path::Path};
 
-/// What is wrong when something that was there a moment ago is gone: read it all.
+/// The error code for data of the base that has disappeared. The backup is then repeated in full.
 pub const BASE_LOST: ErrorCode = ErrorCode::BaseLost;
 
-/// Every file whose pieces are all there. Of one that lacks a piece nothing is said, so it is read.
+/// Lists the snapshot's files whose chunks all exist. Other files are left out, so that the backup
+/// reads them.
 pub fn load(
     repo: &Repo,
     cache: &ReadCache,
@@ -44,8 +45,8 @@ pub fn load(
     Ok(base)
 }
 
-/// `Some` for a file that is there from its beginning to its end, with the size of its pieces where
-/// there are several, and all but the last are alike.
+/// Returns `None` if a chunk of the file is missing. Otherwise it returns the size of its chunks,
+/// if there are several and all but the last have one size.
 fn reusable_chunk_size(blobs: &Blobs, content: FileChunks, size: u64) -> Option<Option<u64>> {
     let mut finder = ChunkFinder::new(&blobs.index);
     let mut total = 0;

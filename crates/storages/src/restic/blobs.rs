@@ -26,22 +26,23 @@ use std::{
 /// A tree up to this size is decompressed whole, as JSON is parsed much faster from memory.
 const WHOLE_TREE_BYTES: u32 = 32 << 20;
 
+/// A repository with its index, for reading blobs.
 pub struct Blobs {
     pub repo: Repo,
     pub index: Index,
-    /// Read when no copy that `index` names could be read: a prune may have moved the blob, or an
-    /// index file may be damaged.
+    /// A newer index, read once no copy in `index` was readable: a prune may have moved the blob,
+    /// or an index file may be damaged.
     newer_index: Mutex<Option<Arc<Index>>>,
     windows: Windows,
 }
 
 impl Blobs {
-    /// Reads the index as it is in the place now.
+    /// Reads the repository's current index.
     pub fn open(repo: &Repo) -> Result<Self> {
         Ok(Blobs::new(repo, Index::read(repo, Scope::Indexed)?))
     }
 
-    /// Does the same, with less work if there is an `earlier` index of this repository.
+    /// Like `open`, with less work if there is an `earlier` index of this repository.
     pub fn reopen(repo: &Repo, earlier: Option<Index>) -> Result<Self> {
         match earlier {
             Some(index) => Ok(Blobs::new(repo, index.reread(repo)?)),
@@ -58,12 +59,12 @@ impl Blobs {
         }
     }
 
-    /// A copy that counts as good. An error says why there is none.
+    /// Finds a copy of the blob in a sound pack. The error says why there is none.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<(&Pack, IndexBlob)> {
         self.index.find(kind, id)?.ok_or_else(|| self.lost_error(&self.index, kind, id))
     }
 
-    /// Does the same for the next chunk of a file.
+    /// Like `find`, for the next chunk of a file.
     pub fn find_next<'a>(
         &self,
         finder: &mut ChunkFinder<'a>,
@@ -72,7 +73,7 @@ impl Blobs {
         finder.find(id)?.ok_or_else(|| self.lost_error(&self.index, BlobType::Data, id))
     }
 
-    /// The copy that is the most likely to be readable, whether it counts as good or not.
+    /// Finds the copy that is most likely to be readable, even if its pack is not sound.
     pub fn locate(&self, kind: BlobType, id: &BlobId) -> Result<(Id, IndexBlob)> {
         self.with_any_copy(kind, id, |pack, blob| Ok((*pack, *blob)))
     }
@@ -104,8 +105,8 @@ impl Blobs {
         ))
     }
 
-    /// Calls `open` with one copy after the other, until one is good. Only an index that was read
-    /// after the failure can show that there is none.
+    /// Calls `open` with each copy until one succeeds. If all fail, it tries again with a newer
+    /// index, as only an index read after the failure can prove that no copy is good.
     fn with_any_copy<T>(
         &self,
         kind: BlobType,
@@ -120,7 +121,7 @@ impl Blobs {
             };
         let newer = {
             let mut newer = self.newer_index.lock();
-            // Another thread may have read it in the meantime.
+            // Another thread may have read a newer index meanwhile.
             match newer
                 .clone()
                 .filter(|newer| known.as_ref().is_none_or(|known| !Arc::ptr_eq(known, newer)))
@@ -147,7 +148,7 @@ impl Blobs {
                 continue;
             }
             match open(&pack.id, &row.blob) {
-                // A copy that could not be read may be good.
+                // Prefer an error that is not damage: a copy that could not be read may be good.
                 Err(e) if !e.is_transient() => {
                     failure = failure.filter(|first| first.kind != ErrorKind::Integrity).or(Some(e))
                 }
@@ -194,19 +195,19 @@ impl Blobs {
         Ok(tree)
     }
 
-    /// The content of this copy.
+    /// Reads, decrypts and verifies one copy of a blob.
     pub fn read_plain(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
         let mut plain = vec![0; blob.size() as usize];
         self.repo.open_blob(pack, blob, &self.read_sealed(pack, blob)?, &mut plain)?;
         Ok(plain)
     }
 
-    /// The content of a chunk, from any good copy.
+    /// Reads a chunk from any good copy.
     pub fn read_chunk(&self, id: &BlobId) -> Result<Vec<u8>> {
         self.with_any_copy(BlobType::Data, id, |pack, blob| self.read_plain(pack, blob))
     }
 
-    /// The bytes of a small file.
+    /// Reads a small file into memory.
     pub fn read_file(&self, content: FileChunks) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         for id in content {
@@ -215,8 +216,8 @@ impl Blobs {
         Ok(bytes)
     }
 
-    /// Does the same without fetching the megabytes around it, for a file whose neighbours in the
-    /// pack nobody reads.
+    /// Like `read_file`, but does not fetch the megabytes around each chunk. Use it if nothing else
+    /// in the pack will be read.
     pub fn read_file_exactly(&self, content: FileChunks) -> Result<Vec<u8>> {
         let repo = &self.repo;
         let open = |pack: &Id, blob: &IndexBlob| -> Result<Vec<u8>> {
@@ -234,8 +235,8 @@ impl Blobs {
         Ok(bytes)
     }
 
-    /// Every node below `root` in path order, directories before what they hold. Iterative, so that
-    /// no tree is too deep. Returns the directory with the most chunks.
+    /// Visits every node below `root` in path order, each directory before its entries. It is
+    /// iterative, so that no tree is too deep. Returns the tree with the most chunks.
     pub fn walk(
         &self,
         root: &TreeId,

@@ -11,14 +11,14 @@ use std::io::{self, Write};
 pub const MAX_READ_BYTES: u64 = 24 << 20;
 pub const ADVICE: &str = "Check the disk and run `mainstay storage repair`, or restore another backup. A new backup stores the data again";
 
-/// The error for an object whose bytes are wrong.
+/// Returns the error for an object with wrong content.
 pub fn damaged_error(name: &str, reason: &str) -> Error {
     Error::integrity(format!(
         "{name} is damaged: {reason}. Backups that use it may be damaged. {ADVICE}"
     ))
 }
 
-/// Reads an object from its place and holds it against the name it was stored under, in slices.
+/// Reads an object from the storage in slices, and compares its hash with its name.
 pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -> Result<()> {
     let mut hashing = HashingStream::new(io::sink());
     let read_bytes = if objects.is_remote() { MAX_READ_BYTES } else { 1 << 20 };
@@ -37,7 +37,7 @@ pub fn check_object(objects: &dyn Objects, kind: FileType, id: &Id, size: u64) -
     }
 }
 
-/// Reads a whole small object and checks it.
+/// Reads a small object, and compares its hash with its name.
 pub fn read_object(objects: &dyn Objects, kind: FileType, id: &Id) -> Result<Bytes> {
     objects.drop_cached(kind, id);
     let bytes = objects.read(kind, id)?;

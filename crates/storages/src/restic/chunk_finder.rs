@@ -9,16 +9,16 @@ use super::{
 use mainstay_model::Result;
 use rustic_core::repofile::BlobType;
 
-/// The rows of a large index are in a file, so several are read at once.
+/// The most rows that are read at once. The rows of a large index are in a file.
 const MAX_READ_AHEAD: u32 = 256;
 
 pub struct ChunkFinder<'a> {
     index: &'a Index,
     /// The number of the row after the last one that was found.
     next_row: u32,
-    /// How many chunks were in adjacent rows up to there. As many rows are read ahead.
+    /// How many of the last chunks were in adjacent rows. As many rows are read ahead.
     run_length: u32,
-    /// The rows from `next` on, as far as they were read.
+    /// The rows from `next_row` on that were read ahead.
     ahead: std::vec::IntoIter<Row>,
 }
 
@@ -27,7 +27,7 @@ impl<'a> ChunkFinder<'a> {
         ChunkFinder { index, next_row: 0, run_length: 0, ahead: vec![].into_iter() }
     }
 
-    /// A copy of the chunk in a sound pack.
+    /// Finds a copy of the chunk in a sound pack.
     pub fn find(&mut self, id: &BlobId) -> Result<Option<(&'a Pack, IndexBlob)>> {
         let index = self.index;
         let pack_of = |row: &Row| &index.packs[row.pack as usize];

@@ -1,4 +1,4 @@
-//! How files are cut into the chunks that become blobs, as the repository's config says.
+//! Builds the chunker that the repository's config specifies.
 
 use mainstay_checksums::chunker::Chunker;
 use mainstay_drivers::chunks::ChunkerParams;

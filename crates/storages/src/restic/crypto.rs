@@ -1,5 +1,6 @@
-//! The format's cryptography: AES-256-CTR with Poly1305-AES under the repository's master key, and
-//! SHA-256 as every object's and every blob's name.
+//! restic's cryptography: AES-256-CTR with Poly1305-AES under the repository's master key, and
+//! SHA-256 for the IDs of objects and blobs. As in restic, `seal` encrypts and authenticates, and
+//! `open` verifies and decrypts.
 
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, Nonce, Tag, aead::AeadInPlace};
 use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
@@ -13,10 +14,9 @@ use std::{
 };
 use zstd::bulk::{Compressor, Decompressor};
 
-/// Bytes of nonce before and of tag after every sealed text.
+/// The bytes that sealing adds: the nonce before the ciphertext, and the tag after it.
 pub const OVERHEAD: usize = 32;
 pub const NONCE_BYTES: usize = 16;
-/// Of zstd.
 pub const ZSTD_LEVEL: i32 = 1;
 
 /// The hash of a blob's content.
@@ -32,7 +32,7 @@ thread_local! {
     static PLAIN: RefCell<Vec<u8>> = RefCell::default();
 }
 
-/// Calls `work` with `size` bytes of a buffer that is used again.
+/// Calls `work` with `size` bytes of a reusable buffer.
 fn with_buffer<T>(
     buffer: &'static LocalKey<RefCell<Vec<u8>>>,
     size: usize,
@@ -52,7 +52,7 @@ pub struct Cipher {
     master: MasterKey,
 }
 
-/// A key derived from a password, laid out as the format wants it.
+/// Uses a key derived from a password, in restic's layout.
 impl From<[u8; 64]> for Cipher {
     fn from(key: [u8; 64]) -> Self {
         let mut master = MasterKey::new();
@@ -103,7 +103,7 @@ impl Cipher {
         self.seal_in_place(bytes)
     }
 
-    /// `bytes` begin with room for the nonce.
+    /// Seals `bytes`, which must begin with [`NONCE_BYTES`] of space for the nonce.
     pub fn seal_in_place(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
         let (nonce, text) = bytes.split_at_mut(NONCE_BYTES);
         rand::rng().fill_bytes(nonce);
@@ -116,7 +116,7 @@ impl Cipher {
         Ok(bytes)
     }
 
-    /// Opens a blob into `plain`, which has its size, and holds it against its name.
+    /// Opens a blob into `plain`, which must have its size, and compares its hash with `id`.
     pub fn open_blob(
         &self,
         sealed: &[u8],
@@ -152,7 +152,7 @@ impl Cipher {
         }
     }
 
-    /// Compresses and seals a blob. The result is opened again, as faulty memory would else go
+    /// Compresses and seals a blob. The result is opened again, as faulty memory would otherwise go
     /// unnoticed until a restore.
     pub fn seal_blob(&self, plain: &[u8]) -> Result<Vec<u8>> {
         let sealed =
@@ -173,7 +173,7 @@ impl Cipher {
         }
     }
 
-    /// Opens a whole object: an index, a snapshot record.
+    /// Opens and decompresses an object that is not a pack, such as an index or snapshot file.
     pub fn open_object(&self, sealed: &[u8]) -> Result<Vec<u8>> {
         let bytes = self.open(sealed)?;
         match bytes.first() {
@@ -190,7 +190,7 @@ impl Cipher {
         self.seal(&bytes)
     }
 
-    /// A short name for a password that says nothing about it to anyone without the master key.
+    /// Returns a short name for a password, which reveals nothing without the master key.
     pub fn fingerprint(&self, password: &str) -> String {
         hex::encode(
             &hash(&[b"mainstay key fingerprint 1", &self.key[..], password.as_bytes()].concat())
@@ -213,7 +213,7 @@ pub fn object_id(bytes: &[u8]) -> Id {
     Id::new(hash(bytes))
 }
 
-/// The 32 bytes behind an id.
+/// Returns the 32 bytes of an ID.
 pub fn blob_id(id: &Id) -> BlobId {
     hex::FromHex::from_hex(&*id.to_hex()).unwrap_or_default()
 }

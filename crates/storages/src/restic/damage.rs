@@ -1,4 +1,4 @@
-//! What this process knows about damaged and sound packs.
+//! Tracks which packs this process has found damaged or sound.
 
 use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
@@ -8,21 +8,22 @@ const RECENTLY: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Default)]
 pub struct Damage {
+    /// The packs that are known to be damaged.
     pub known: HashSet<Id>,
     /// Packs whose marker no longer counts, although a listing may still show it.
     pub cleared: HashSet<Id>,
-    /// The packs that were read and found good since the last damage. `None` if no pack is doubted.
+    /// The packs that were found good since the last damage; `None` if no pack is suspect.
     sound: Option<HashSet<Id>>,
-    /// When packs were last read whole and found good.
+    /// When each pack was last read in full and found good.
     pub read_at: HashMap<Id, Timestamp>,
     /// Files of any kind that were seen damaged or missing.
     seen: HashSet<Id>,
-    /// Whether one of them was seen for the first time since all snapshots were last checked.
+    /// Whether new damage was seen since all snapshots were last checked.
     pub is_new: bool,
 }
 
 impl Damage {
-    /// Where one pack is damaged, others may be.
+    /// Records a damaged pack, and returns whether that is new. All other packs become suspect.
     pub fn insert(&mut self, pack: Id) -> bool {
         let is_new = self.known.insert(pack);
         if is_new {
@@ -44,7 +45,7 @@ impl Damage {
         self.known.contains(pack)
     }
 
-    /// Whether there was damage since the pack was last read.
+    /// Whether damage was found since the pack was last read.
     pub fn is_suspect(&self, pack: &Id) -> bool {
         self.sound.as_ref().is_some_and(|sound| !sound.contains(pack))
     }
@@ -60,14 +61,14 @@ impl Damage {
         self.read_at.insert(pack, now);
     }
 
-    /// Whether the pack need not be read again at once, for another snapshot that needs it too.
+    /// Whether the pack was read so recently that verifying another snapshot can skip it.
     pub fn was_read_recently(&self, pack: &Id, now: Timestamp) -> bool {
         self.read_at
             .get(pack)
             .is_some_and(|at| (SignedDuration::ZERO..RECENTLY).contains(&now.duration_since(*at)))
     }
 
-    /// Frees the memory for packs that were deleted.
+    /// Forgets the packs that were deleted, to free memory.
     pub fn retain(&mut self, exists: impl Fn(&Id) -> bool) {
         self.read_at.retain(|id, _| exists(id));
         self.seen.retain(&exists);

@@ -15,7 +15,8 @@ use std::{collections::HashSet, fs, path::PathBuf};
 const MARKER: &[u8] = b"Mainstay found the pack with this name damaged.\n";
 
 impl Repo {
-    /// All packs that are known to be damaged.
+    /// Reads the markers, uploads the local ones, and returns all packs that are known to be
+    /// damaged.
     pub fn load_damage(&self) -> Result<HashSet<Id>> {
         let stored = self.objects.list_in(DAMAGED)?.into_iter().map(|marker| marker.id);
         let local = self.local_markers();
@@ -33,7 +34,8 @@ impl Repo {
         Ok(damage.known.clone())
     }
 
-    /// From now on nothing is built on this pack, and nothing that needs it counts as good.
+    /// Marks the pack as damaged. No new backup reuses it, and no snapshot that needs it counts as
+    /// good.
     pub fn mark_damaged(&self, pack: &Id) {
         {
             let mut damage = self.state.damage.lock();
@@ -54,7 +56,7 @@ impl Repo {
         }
     }
 
-    /// For a pack that is good again, or deleted.
+    /// Removes the marker of a pack that was repaired or deleted.
     pub fn clear_damage(&self, pack: &Id) {
         {
             let mut damage = self.state.damage.lock();
@@ -67,13 +69,14 @@ impl Repo {
         }
     }
 
-    /// Notes that a pack's bytes are wrong, and returns the error for it.
+    /// Marks the pack as damaged, and returns the error for it.
     pub fn report_damage(&self, pack: &Id, reason: &str) -> Error {
         self.mark_damaged(pack);
         damaged_error(&self.objects.name(FileType::Pack, pack), reason)
     }
 
-    /// `plain` has the blob's size.
+    /// Decrypts and verifies a blob into `plain`, which must have its size. A failure marks the
+    /// pack as damaged.
     pub fn open_blob(
         &self,
         pack: &Id,
@@ -87,7 +90,7 @@ impl Repo {
     }
 
     fn local_dir(&self) -> Option<PathBuf> {
-        // An old version of an overwritten pack is good, although the current one is not.
+        // A past view has its own markers: an old version of an overwritten pack may be good.
         let view = if self.objects.is_past_view() { "-past" } else { "" };
         let name =
             format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));

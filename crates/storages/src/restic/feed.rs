@@ -1,5 +1,5 @@
-//! The entries of a [`SnapshotSource`], and after them our own record. The source runs in a thread
-//! of its own, because it may block until everything that it handed out was read, or hang.
+//! Yields the entries of a [`SnapshotSource`], and then `mainstay.json`. The source runs on its own
+//! thread, because it may block until all its entries were read, or hang.
 
 use crate::{
     record::{self, Record},
@@ -23,7 +23,7 @@ use std::{
 const QUEUE_LENGTH: usize = 16;
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The ticket is given back when the entry was read.
+/// An entry, and the ticket to drop once the entry was read.
 type Item = (SourceEntry, FileTicket);
 
 pub struct SourceFeed {
@@ -33,7 +33,7 @@ pub struct SourceFeed {
 }
 
 impl SourceFeed {
-    /// Every error of the source ends up in `tally`.
+    /// Starts the source's thread. Its errors are recorded in `tally`.
     pub fn start(
         source: Box<dyn SnapshotSource>,
         label: SnapshotLabel,
@@ -54,7 +54,7 @@ impl SourceFeed {
         Ok(SourceFeed { items, tally: tally.clone(), thread })
     }
 
-    /// `None` at the end, and after an error.
+    /// Returns the next entry, or `None` at the end and after an error.
     pub fn next(&self) -> Option<Item> {
         while !self.tally.is_stopped() {
             match self.items.recv_timeout(CANCEL_CHECK_INTERVAL) {
@@ -65,8 +65,8 @@ impl SourceFeed {
         None
     }
 
-    /// The record, or the first error of the backup. A source that failed gets a moment to put its
-    /// things away. One that hangs is left behind: it goes when what it waits for does.
+    /// Returns the record, or the backup's first error. After an error, the source gets five
+    /// seconds to clean up. If it hangs, its thread is detached, and ends when the source returns.
     pub fn finish(self) -> Result<Record> {
         drop(self.items);
         if let Err(e) = self.tally.ensure_running() {
@@ -84,7 +84,7 @@ impl SourceFeed {
     }
 }
 
-/// `Ok(None)` when it was told to stop.
+/// Sends all entries and then the record. Returns `None` if the backup has stopped.
 fn send_entries(
     mut source: Box<dyn SnapshotSource>,
     label: SnapshotLabel,

@@ -1,6 +1,6 @@
-//! Streaming a snapshot out. The calling thread plans and writes in order; others fetch whole
-//! stretches of packs ahead of it, and others decode them. Memory is bounded by what is under way,
-//! not by the snapshot.
+//! Restores a snapshot as a stream. The calling thread plans the reads and writes the files in
+//! order. Other threads fetch ranges of packs ahead of it, and decode them. The memory used does
+//! not depend on the size of the snapshot.
 
 use super::{
     blobs::Blobs, lanes, nodes, read_cache::ReadCache, repo::Repo, snapshots, table::IndexBlob,
@@ -34,12 +34,12 @@ use std::{
 const BATCH_BYTES: u64 = 1 << 20;
 const REMOTE_BATCH_BYTES: u64 = 4 << 20;
 const BATCH_STEPS: usize = 4096;
-/// A hole up to this size is read over rather than around.
+/// A gap up to this size between two blobs is read too, which saves a request.
 const MAX_GAP_BYTES: u64 = 64 << 10;
-/// So much is decoded and written at once. It still is in the processor's cache then.
+/// This much is decoded and written at once, so that it stays in the processor's cache.
 const SLICE_BYTES: u64 = 1 << 20;
 
-/// How much of one snapshot is under way at a time.
+/// The concurrency and the batch size of one restore.
 #[derive(Clone, Copy)]
 struct Limits {
     readers: usize,
@@ -48,12 +48,13 @@ struct Limits {
     batch_ranges: usize,
 }
 
-/// Several parts are fetched at once. A part that was uploaded bit by bit lies in many small packs,
-/// and one reader fetches the stretches of a batch one after the other.
+/// The limits for one of several WAL parts that are fetched at once. A part that was uploaded bit
+/// by bit is in many small packs, and one reader fetches the ranges of a batch in sequence, so
+/// batches have few ranges.
 const WAL_PART_LIMITS: Limits =
     Limits { readers: 4, decoders: 1, batch_bytes: BATCH_BYTES, batch_ranges: 4 };
 
-/// The snapshot's entries in path order, our own file left out.
+/// Lists the snapshot's entries in path order, without `mainstay.json`.
 pub fn entries(repo: &Repo, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
     let found = snapshots::get(repo, snapshot)?;
     let mut entries = Vec::new();
@@ -68,8 +69,8 @@ fn is_record(entry: &SnapshotEntry) -> bool {
     entry.path == Path::new(record::NAME)
 }
 
-/// Gives each wanted file with the list of its chunks as its content. Only trees and the index are
-/// read.
+/// Passes each wanted file to `sink` with the checksums of its chunks as its content. Only trees
+/// and the index are read.
 pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn SnapshotSink) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
@@ -103,7 +104,8 @@ fn covers(ranges: &[Range<u64>], offset: u64) -> bool {
         .is_some_and(|range| range.contains(&offset))
 }
 
-/// With `only`, other files and other parts of files are left out.
+/// Restores the entries that `sink` wants. With a `selection`, only those ranges of those files are
+/// restored.
 pub fn get(
     repo: &Repo,
     snapshot: &str,
@@ -129,8 +131,8 @@ pub fn get(
     restore_tree(repo, &blobs, &found.file.tree, limits, writer)
 }
 
-/// Does the same for one of many parts of a WAL archive. They share one index, which grows with the
-/// database and may be larger than a part.
+/// Like `get`, for one of many parts of a WAL archive. The parts share one cached index, which
+/// grows with the database and may be larger than a part.
 pub fn get_wal_part(
     repo: &Repo,
     cache: &ReadCache,
@@ -192,7 +194,7 @@ fn restore_tree(
     pipeline.finish()
 }
 
-/// The bytes of a stretch. `None` if they cannot be had from this pack, so that other copies are
+/// The bytes of a range; `None` if they cannot be read from this pack, so that other copies are
 /// tried.
 type Fetched = Option<Bytes>;
 
@@ -207,17 +209,17 @@ fn fetch(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
 
 enum Step {
     Entry(SnapshotEntry),
-    /// With the number of the stretch that it lies in.
+    /// A blob, and the index of the batch's range that contains it.
     Blob(IndexBlob, usize),
 }
 
-/// The chunks of a later backup lie in the packs of all earlier ones, so a batch has a stretch of
-/// each.
+/// Consecutive steps of a restore, and the ranges of packs that they need. The chunks of a later
+/// backup are in the packs of all earlier ones, so there may be many ranges.
 #[derive(Default)]
 struct Batch {
     steps: Vec<Step>,
     ranges: Vec<(Id, Range<u64>)>,
-    /// The number of each pack's last stretch.
+    /// The index of each pack's last range.
     last_range: HashMap<Id, usize>,
     bytes: u64,
 }
@@ -256,7 +258,7 @@ impl BatchSlice {
     }
 }
 
-/// The content of all blobs of the part, each checked.
+/// Returns the verified content of all blobs of the slice.
 fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     let mut packs = vec![];
     let mut stored = vec![];
@@ -297,6 +299,7 @@ fn decode(blobs: &Blobs, slice: &BatchSlice) -> Result<Vec<u8>> {
     Ok(plain)
 }
 
+/// Moves batches through fetching, decoding and writing.
 struct Pipeline<'a> {
     batch: Batch,
     limits: Limits,
@@ -306,7 +309,7 @@ struct Pipeline<'a> {
 }
 
 impl Pipeline<'_> {
-    /// Passes the batch on if it is full.
+    /// Sends the batch to the fetchers if it is full.
     fn advance(&mut self) -> Result<()> {
         if self.batch.bytes >= self.limits.batch_bytes
             || self.batch.ranges.len() >= self.limits.batch_ranges

@@ -1,15 +1,17 @@
-//! The list of blobs at the end of each pack. An index can be rebuilt from these.
+//! Encodes and reads the header at the end of each pack, which lists its blobs. An index can be
+//! rebuilt from the headers.
 
 use super::{repo::Repo, table::IndexBlob};
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id, repofile::BlobType};
 
-/// So much of a pack's end is read at first. It holds the header of a full pack of database pages.
+/// How much of a pack's end is read first. It covers the header of a full pack of database pages.
 const INITIAL_READ_BYTES: u64 = 64 << 10;
 const COMPRESSED: u8 = 2;
 const TREE: u8 = 1;
 
-/// For each blob: its type; its stored length; its plain length, if it is compressed; its ID.
+/// Encodes each blob as its type, its stored length, its plain length if it is compressed, and its
+/// ID.
 pub fn encode(blobs: &[IndexBlob]) -> Vec<u8> {
     let mut header = Vec::new();
     for blob in blobs {
@@ -48,7 +50,7 @@ fn decode(mut header: &[u8]) -> Option<Vec<IndexBlob>> {
     Some(blobs)
 }
 
-/// The blobs of a pack of `size` bytes.
+/// Reads the list of blobs from the header of a pack of `size` bytes.
 pub fn read(repo: &Repo, pack: &Id, size: u64) -> Result<Vec<IndexBlob>> {
     let invalid = || {
         Error::integrity(format!("{} has no valid header", repo.objects.name(FileType::Pack, pack)))

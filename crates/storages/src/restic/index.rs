@@ -1,4 +1,4 @@
-//! In which packs each blob lies.
+//! The repository's index, which says in which packs each blob is.
 //!
 //! Readers take no lock, so index files may be replaced while they are read. Their successors are
 //! written first, which is why the files are listed again until none has vanished.
@@ -22,22 +22,23 @@ use std::{
 
 const MAX_LISTINGS: usize = 20;
 
+/// Which packs an index includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// What the small index files name. The packs are not listed.
+    /// The packs in the small index files. The storage's packs are not listed.
     SmallFiles,
-    /// What restic would find.
+    /// The packs that restic would find.
     Indexed,
-    /// Also the packs that wait for their deletion, and those that no index file names.
+    /// Also the packs that are marked for deletion, and those in no index file.
     Everything,
 }
 
-/// The better a pack is as a source, the earlier it comes.
+/// The state of a pack. Better sources of a blob sort first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PackHealth {
-    /// Only these packs count as good, and only they are built on.
+    /// Only these packs count as good, and are reused by new backups.
     Sound,
-    /// It is marked for deletion, or no index file names it.
+    /// The pack is marked for deletion, or is in no index file.
     Unindexed,
     Damaged,
     Missing,
@@ -47,11 +48,12 @@ pub struct Pack {
     pub id: Id,
     pub size: u64,
     pub health: PackHealth,
-    /// The index file that has it in one of its two lists.
+    /// The index file that lists the pack, as in use or as marked for deletion.
     pub file: Option<Id>,
     pub is_marked: bool,
-    /// When it was written, or marked for deletion.
+    /// When the pack was written, or marked for deletion.
     pub time: Option<Timestamp>,
+    /// The rows of the pack's blobs in `Index::table`.
     pub rows: Range<u32>,
 }
 
@@ -59,10 +61,10 @@ pub struct Index {
     pub scope: Scope,
     pub table: Table,
     pub packs: Vec<Pack>,
-    /// The sizes of the files that were read.
+    /// The sizes of the index files that were read.
     pub files: HashMap<Id, u64>,
     pub damaged_files: Vec<Id>,
-    /// Files that name a pack which another file names too.
+    /// The index files that list a pack which another file lists too.
     pub redundant_files: HashSet<Id>,
     pack_numbers: HashMap<Id, usize>,
 }
@@ -82,7 +84,7 @@ impl Index {
         }
     }
 
-    /// An index of these packs alone.
+    /// Builds an index of only these packs.
     pub fn with_packs(repo: &Repo, packs: &[IndexPack]) -> Index {
         let mut index = Index::empty(repo, Scope::SmallFiles);
         packs.iter().for_each(|pack| index.add(pack, None, false));
@@ -90,12 +92,12 @@ impl Index {
         index
     }
 
-    /// As it is in the storage now.
+    /// Reads the current index from the storage.
     pub fn read(repo: &Repo, scope: Scope) -> Result<Index> {
         Index::complete(Index::empty(repo, scope), repo)
     }
 
-    /// Gives the same as [`Index::read`]. Every file is read from the storage again, but one that
+    /// Returns the same as [`Index::read`]. Every file is read from the storage again, but one that
     /// still has its hash is not parsed again.
     pub fn reread(mut self, repo: &Repo) -> Result<Index> {
         let scope = self.scope;
@@ -131,7 +133,7 @@ impl Index {
         let uploads = repo.state.uploads.watch();
         let mut failures = HashMap::new();
         let mut listed = index.read_new_files(repo, &mut failures)?;
-        // A pack is written before its index file, so all that are named by now must be in this
+        // A pack is written before its index file, so all packs indexed by now must be in this
         // listing.
         let indexed_count = index.packs.len();
         let stored =
@@ -183,7 +185,7 @@ impl Index {
         Ok(index)
     }
 
-    /// Returns the files that there are.
+    /// Adds the index files that were not read yet. Returns the IDs of all listed files.
     fn read_new_files(
         &mut self,
         repo: &Repo,
@@ -221,7 +223,7 @@ impl Index {
         Ok(listed.into_iter().map(|file| file.id).collect())
     }
 
-    /// A pack is marked for deletion only if no file names it as being in use.
+    /// Adds a pack. It counts as marked for deletion only if no file lists it as in use.
     fn add(&mut self, pack: &IndexPack, file: Option<Id>, is_marked: bool) {
         let existing = self.pack_numbers.get(&pack.id).copied();
         if let Some(existing) = existing.map(|number| &self.packs[number]) {
@@ -250,8 +252,8 @@ impl Index {
         self.pack_numbers.insert(pack.id, number);
     }
 
-    /// Compares the packs with the storage's listing, which has to contain the first `named` of
-    /// them.
+    /// Finds missing packs and packs of the wrong size. Only the first `indexed_count` packs are
+    /// known to be older than the listing.
     fn compare_with_listing(
         &mut self,
         repo: &Repo,
@@ -268,7 +270,8 @@ impl Index {
         }
     }
 
-    /// A pack whose header cannot be read is added without blobs.
+    /// Adds unindexed packs from their headers. A pack whose header cannot be read is added without
+    /// blobs.
     fn read_headers(&mut self, repo: &Repo, packs: Vec<(Id, u64)>) -> Result<()> {
         let reader_repo = repo.clone();
         let readers = repo.readers().min(packs.len());
@@ -285,14 +288,14 @@ impl Index {
         })
     }
 
-    /// All copies of a blob, the best first.
+    /// Returns all copies of a blob, the best first.
     pub fn copies(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
         let mut rows = self.table.find(kind, id)?;
         rows.sort_by_key(|row| self.packs[row.pack as usize].health);
         Ok(rows)
     }
 
-    /// A copy in a sound pack.
+    /// Finds a copy of the blob in a sound pack.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Option<(&Pack, IndexBlob)>> {
         let copies = self
             .table
@@ -302,7 +305,7 @@ impl Index {
         Ok(copies.into_iter().find(|(pack, _)| pack.health == PackHealth::Sound))
     }
 
-    /// The pack as an index file has it.
+    /// Returns the pack's entry for an index file.
     pub fn index_entry(&self, pack: &Pack) -> Result<IndexPack> {
         let blobs = pack
             .rows

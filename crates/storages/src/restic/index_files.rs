@@ -9,8 +9,8 @@ use super::{
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id};
 
-/// Files below this size are merged. A full one has more, as the IDs alone take 32 bytes for each
-/// blob.
+/// Index files below this size are merged. A full one is larger, as the IDs alone take 32 bytes for
+/// each blob.
 pub const SMALL_INDEX_BYTES: u64 = 1 << 20;
 
 impl IndexFile {
@@ -21,8 +21,8 @@ impl IndexFile {
         serde_json::from_slice(&plain).map_err(|e| damaged(&e.to_string()))
     }
 
-    /// Returns its name and size. A file that does not read back is deleted again, as restic reads
-    /// no repository with such a file.
+    /// Writes the file, reads it back, and returns its ID and size. A file that fails to read back
+    /// is deleted, as restic reads no repository with a damaged index file.
     pub fn write(&self, repo: &Repo) -> Result<(Id, u64)> {
         let sealed =
             repo.cipher.seal_object(&serde_json::to_vec(self).map_err(Error::internal)?)?;
@@ -38,7 +38,7 @@ impl IndexFile {
                 }
             })
         };
-        // Until it was read back, no merge or prune replaces it.
+        // Keep merges and prunes from replacing the file until it was read back.
         repo.state.uploads.begin(id);
         let written = write();
         repo.state.uploads.end([id].iter());

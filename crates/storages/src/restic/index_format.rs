@@ -1,4 +1,4 @@
-//! The content of an index file.
+//! The JSON format of restic's index files.
 
 use super::{crypto::OVERHEAD, table::IndexBlob};
 use jiff::Timestamp;
@@ -11,8 +11,8 @@ pub const MAX_BLOBS_PER_FILE: usize = 50_000;
 pub struct IndexFile {
     #[serde(default, deserialize_with = "null_as_default")]
     pub packs: Vec<IndexPack>,
-    /// Packs that no snapshot needed at their `time`. This list is rustic's; to restic they are
-    /// files that no index names.
+    /// The packs that no snapshot needed at their `time`. Only rustic knows this list; to restic,
+    /// these packs are unindexed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub packs_to_delete: Vec<IndexPack>,
 }
@@ -33,13 +33,14 @@ fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     Ok(Option::deserialize(json)?.unwrap_or_default())
 }
 
-/// Another tool's way to write a time is no damage.
+/// Ignores a time that cannot be parsed. Another tool's format is not damage.
 fn lenient_time<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Timestamp>, D::Error> {
     Ok(Option::<String>::deserialize(json)?.and_then(|text| text.parse().ok()))
 }
 
 impl IndexPack {
-    /// The blobs, the sealed header with a line for each, and the header's length.
+    /// Returns the pack's size: the blobs, the sealed header with an entry for each, and the
+    /// header's length.
     pub fn size(&self) -> u64 {
         let with_header_entry = |blob: &IndexBlob| {
             u64::from(blob.length) + if blob.uncompressed_length.is_some() { 41 } else { 37 }

@@ -55,7 +55,7 @@ pub fn write(objects: &dyn Objects, cipher: &Cipher, password: &Secret) -> Resul
     Ok(id)
 }
 
-/// Adds what is missing; with `exact`, then removes what is not in `keys`.
+/// Adds the missing keys. With `removes_others`, it then deletes all other key files.
 pub fn ensure(repo: &Repo, keys: &RepositoryKeys, removes_others: bool) -> Result<()> {
     let _guard = repo.state.keys_lock.lock();
     let existing = by_fingerprint(repo)?;
@@ -68,7 +68,8 @@ pub fn ensure(repo: &Repo, keys: &RepositoryKeys, removes_others: bool) -> Resul
         });
     }
     if !removes_others {
-        // The library opens no repository with such a file. All keys have a good one by now.
+        // `rustic_core` opens no repository with a damaged key file. All keys have a good one by
+        // now.
         for id in damaged_files(repo.objects.as_ref())? {
             tracing::warn!(
                 "replacing the damaged key file {}",
@@ -85,7 +86,7 @@ pub fn ensure(repo: &Repo, keys: &RepositoryKeys, removes_others: bool) -> Resul
         .try_for_each(|file| repo.objects.remove(FileType::Key, &file.id))
 }
 
-/// The key files whose content is not what their name says.
+/// Returns the key files whose content does not match their name.
 pub fn damaged_files(objects: &dyn Objects) -> Result<Vec<Id>> {
     let mut damaged = Vec::new();
     for object in objects.list(FileType::Key)? {
@@ -97,7 +98,7 @@ pub fn damaged_files(objects: &dyn Objects) -> Result<Vec<Id>> {
     Ok(damaged)
 }
 
-/// The master key from any good key file that one of the passwords opens.
+/// Returns the master key from any good key file that one of the passwords opens.
 pub fn find_master_key(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<MasterKey>> {
     let unlock = |file: &KeyFile, password: &Secret| {
         let params =
@@ -123,7 +124,7 @@ pub fn find_master_key(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<O
     Ok(None)
 }
 
-/// Opens the repository anew with the password, from the key files that lie in the place now.
+/// Opens the repository again with the password, from the key files that the storage has now.
 pub fn try_password(repo: &Repo, secret: &Secret) -> Result<()> {
     let action = "opening the repository with a recovery key";
     let backends = Backend::backends(&repo.objects);
@@ -142,7 +143,7 @@ pub fn try_password(repo: &Repo, secret: &Secret) -> Result<()> {
     }
 }
 
-/// Key files by fingerprint. One that is damaged opens nothing and counts as absent.
+/// Returns the key files by fingerprint. A damaged file counts as absent.
 fn by_fingerprint(repo: &Repo) -> Result<HashMap<String, Id>> {
     let mut existing = HashMap::new();
     for object in repo.objects.list(FileType::Key)? {
@@ -164,7 +165,7 @@ fn read_key_file(repo: &Repo, id: &Id) -> Result<KeyFile> {
         .map_err(|e| Error::integrity(format!("a key file is not readable: {e}")))
 }
 
-/// Writes a key file and opens it once: a recovery key that was never tried is none.
+/// Writes a key file, and opens it once to prove that the password works.
 fn add(repo: &Repo, password: &Secret) -> Result<Id> {
     let id = write(repo.objects.as_ref(), &repo.cipher, password)?;
     read_key_file(repo, &id)?

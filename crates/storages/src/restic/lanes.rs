@@ -1,5 +1,5 @@
 //! Opens several blobs of one size together. Hashing is most of the work of reading a backup, and
-//! the processor's vectors hash that many at once.
+//! SIMD hashes one blob in each lane at once.
 
 use super::{
     crypto::{Cipher, hash},
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn a_group_opens_only_if_each_blob_has_its_hash() {
         let cipher = Cipher::new(MasterKey::new());
-        // The vectors take only the first size.
+        // Only the first size takes the SIMD path.
         for size in [4096, 1000] {
             let contents: Vec<Vec<u8>> = (0..LANES).map(|lane| vec![lane as u8; size]).collect();
             let stored: Vec<_> = contents.iter().map(|bytes| cipher.seal(bytes).unwrap()).collect();

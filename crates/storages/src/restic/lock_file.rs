@@ -1,23 +1,23 @@
-//! The content of one of restic's lock files, and whether it still counts.
+//! The format of restic's lock files, and whether a lock is still active.
 
 use jiff::{SignedDuration, Timestamp};
 use mainstay_model::error::sanitize;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::Path};
 
-/// How long a lock counts, by restic's rules.
+/// A lock that was not refreshed for this long is stale, by restic's rules.
 pub const STALE_AFTER: SignedDuration = SignedDuration::from_mins(30);
 
-/// Which Mainstay holds a lock.
+/// Identifies the Mainstay that holds a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// The same after a restart. One process at a time has it.
+    /// Stays the same after a restart. Only one process at a time has it.
     installation: String,
     process: String,
 }
 
 impl Default for Owner {
-    /// Of a process that leaves nothing for a later one to know.
+    /// Returns a random owner, whose locks a later process cannot recognise.
     fn default() -> Self {
         let random_id = || format!("{:032x}", rand::random::<u128>());
         Owner { installation: random_id(), process: random_id() }
@@ -25,7 +25,7 @@ impl Default for Owner {
 }
 
 impl Owner {
-    /// The one that uses `dir`, which no other process does.
+    /// Loads the installation's ID from `dir`, or stores a new one. No other process may use `dir`.
     pub fn load(dir: &Path) -> Owner {
         let path = dir.join("owner");
         let new = Owner::default();
@@ -42,7 +42,7 @@ impl Owner {
     }
 }
 
-/// The file, with restic's names.
+/// The content of a lock file, with restic's field names.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LockFile {
     pub time: Timestamp,
@@ -58,14 +58,14 @@ pub struct LockFile {
     mainstay: Option<Owner>,
 }
 
-/// What a lock is to us.
+/// The status of a lock, as this process sees it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LockStatus {
-    /// Of this process, which has its own order inside.
+    /// The lock of this process, which orders its own work in memory.
     Mine,
-    /// From an earlier process of ours, so it can be deleted.
+    /// The lock of an earlier process of this installation, so it can be deleted.
     Leftover,
-    /// From a process that is gone.
+    /// The lock of a process that has ended.
     Stale,
     Active,
 }
@@ -175,7 +175,7 @@ mod tests {
         assert_ne!(Owner::load(dir.path()).installation, first.installation);
     }
 
-    /// As restic 0.14 writes it.
+    /// The sample is from restic 0.14.
     #[test]
     fn restics_files_are_read() {
         let text = r#"{"time":"2026-12-18T18:49:50.123456789+01:00","exclusive":true,"hostname":"vm","username":"root","pid":4711}"#;

@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 pub fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let ids: Vec<Id> = ids.iter().filter_map(|id| snapshots::parse_id(id).ok()).collect();
     repo.objects.remove_all(FileType::Snapshot, &ids)?;
-    // The storage may have refused deletions until now.
+    // A deletion has succeeded, so lock files can be deleted again too.
     repo.state.cannot_remove_locks.fetch_and(ids.is_empty(), Ordering::Relaxed);
     Ok(())
 }
 
-/// Returns the objects that are locked and stay for now. A later prune finds them again.
+/// Deletes objects, and returns those that object lock protects for now. A later prune finds them
+/// again.
 pub fn remove_unlocked(repo: &Repo, kind: FileType, ids: &[Id]) -> Result<Vec<Id>> {
     match repo.objects.remove_all(kind, ids) {
         Err(e) if e.code == ErrorCode::ObjectLocked => tracing::info!("{e}"),

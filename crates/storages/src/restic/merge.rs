@@ -1,5 +1,5 @@
-//! Keeps index files few, and replaces damaged ones. Neither needs to know what snapshots use, so
-//! both are safe beside a backup.
+//! Merges small index files, and replaces damaged ones. Neither needs to know what snapshots use,
+//! so both are safe while a backup runs.
 
 use super::{
     index::{Index, PackHealth, Scope},
@@ -15,12 +15,12 @@ use mainstay_model::Result;
 use rustic_core::{FileType, Id};
 use std::{collections::HashSet, sync::atomic::Ordering};
 
-/// After this many uploads of the archive, their index files are merged.
+/// After this many WAL uploads, their index files are merged.
 pub const UPLOADS_PER_MERGE: usize = 30;
-/// So many files are merged at once, as the repository is locked against restic meanwhile.
+/// The most files in one merge, as the repository is locked against restic meanwhile.
 const MAX_FILES_PER_MERGE: usize = 1000;
 
-/// Merges small index files. `false` if more are left to merge.
+/// Merges small index files. Returns `false` if more are left to merge.
 pub fn merge(repo: &Repo) -> Result<bool> {
     let cached = std::mem::take(&mut repo.state.wal_cache.lock().index_files);
     if repo.state.cannot_remove_locks.load(Ordering::Relaxed) {
@@ -48,7 +48,7 @@ pub fn merge(repo: &Repo) -> Result<bool> {
     Workers::new(readers, 2 * readers, read)?.for_each(files.clone(), |(id, file)| {
         let file = match file {
             Err(e) if e.is_transient() => return Err(e),
-            // It is left to `rebuild`.
+            // A damaged file is left to `rebuild`.
             Err(_) => return Ok(()),
             Ok(file) => file,
         };
@@ -70,8 +70,8 @@ pub fn merge(repo: &Repo) -> Result<bool> {
     Ok(is_last || removed < MAX_FILES_PER_MERGE / 2)
 }
 
-/// The smallest files, up to the last one that is no larger than all before it together. So a file
-/// is rewritten only when its size doubles, and few files are left.
+/// Selects the smallest files, up to the last one that is no larger than all before it together. So
+/// a file is rewritten only when its size doubles, and few files are left.
 fn candidates(mut files: Vec<Object>) -> Vec<Id> {
     files.retain(|file| file.size < SMALL_INDEX_BYTES);
     files.sort_by_key(|file| file.size);
@@ -86,8 +86,8 @@ fn candidates(mut files: Vec<Object>) -> Vec<Id> {
     files.iter().take(count).map(|file| file.id).collect()
 }
 
-/// Names the packs that no readable index file names, from their headers, and then deletes the
-/// damaged index files. Returns how many there were.
+/// Indexes the packs that no readable index file lists, from their headers, and then deletes the
+/// damaged index files. Returns the number of those files.
 pub fn rebuild(repo: &Repo) -> Result<usize> {
     let _guard = repo.state.index_lock.lock();
     let index = Index::read(repo, Scope::Everything)?;

@@ -1,6 +1,7 @@
 //! One repository in the restic format, version 2, readable by restic itself with any of its keys.
 //!
-//! `rustic_core` creates and opens it. All else is done here (decisions 0027 and 0028).
+//! `rustic_core` creates and opens it. Everything else is implemented here (decisions 0027 and
+//! 0028).
 
 mod archive;
 mod assemble;
@@ -86,7 +87,7 @@ use std::{
 use tokio::sync::OwnedRwLockWriteGuard;
 use wal_lock::WalLock;
 
-/// A regular prune is left out this soon after another.
+/// A periodic prune is skipped if the last one was less than this long ago.
 const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
 
 #[derive(Clone)]
@@ -106,13 +107,13 @@ impl Restic {
         Ok(Restic { repo: parameters.run(mode)?, pool, timeout, cache: Arc::default(), wal_lock })
     }
 
-    /// Deletes the lock that is kept between uploads of the archive. It blocks.
+    /// Deletes the lock that is kept between WAL uploads. Blocks.
     pub(crate) fn release_wal_lock(&self) {
         self.wal_lock.release();
     }
 
-    /// Whether what it was opened from lies there still, and no other repository in its place:
-    /// disks are swapped.
+    /// Whether the storage still has this repository, and not a different one at the same path, as
+    /// after a swap of disks.
     pub async fn still_exists(&self) -> Result<bool> {
         self.run(PoolLane::Quick, |repo, _| {
             match repo.objects.read(FileType::Config, &Id::default()) {
@@ -135,8 +136,8 @@ impl Restic {
         self.pool.run(lane, move |abandoned| work(&repo, abandoned)).await
     }
 
-    /// Like `run`, for work that writes. `held` is kept to the end of the work, not of the call: a
-    /// caller may go away earlier.
+    /// Like `run`, for work that writes. `guard` is held until the work ends, even if the caller
+    /// stops waiting earlier.
     async fn write<T, F>(&self, lane: PoolLane, guard: impl Send + 'static, work: F) -> Result<T>
     where
         T: Send + 'static,
@@ -150,7 +151,8 @@ impl Restic {
         .await
     }
 
-    /// Never queues, as a backup that comes later would have to wait behind it.
+    /// Takes the exclusive lock against backups. It polls instead of queueing, as a later backup
+    /// would have to wait behind it. `may_wait` gets the time waited so far.
     async fn without_backups(
         &self,
         may_wait: impl Fn(Duration) -> bool,
@@ -172,7 +174,7 @@ impl Restic {
         }
     }
 
-    /// Merges index files in the background, unless that is under way.
+    /// Merges index files in the background, unless a merge is running.
     fn start_merge(&self) {
         if self.repo.state.is_merging.swap(true, Ordering::AcqRel) {
             return;
@@ -336,7 +338,7 @@ impl Storage for Restic {
 
     async fn repair(&self, progress: &Progress) -> Result<()> {
         let guard = self.without_backups(|waited| {
-            // Work that says nothing new for long counts as stuck.
+            // Update the text regularly, as work without new progress counts as stuck.
             progress.start_phase(&format!(
                 "waiting for a running backup, for {} min",
                 waited.as_secs() / 60
@@ -356,7 +358,8 @@ impl Storage for Restic {
         self.write(PoolLane::Quick, (), move |repo, _| maintenance::delete(repo, &ids)).await
     }
 
-    /// Waits for others a little while, and lets our own backups in meanwhile.
+    /// Retries for a short time while other processes use the repository. This process's backups
+    /// may start between the attempts.
     async fn prune(&self) -> Result<u64> {
         let start = Instant::now();
         loop {
@@ -405,8 +408,8 @@ impl Storage for Restic {
 
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let ManualAccess { mut before, options } = self.repo.objects.manual_access();
-        // The lock of a host that died would stop restic, and a key that may only read cannot write
-        // one.
+        // Use `--no-lock`: the lock of a dead host would stop restic, and a read-only key cannot
+        // write a lock.
         let restic = format!(
             "restic -r {}{options} --password-file {} --no-lock",
             shell_quote(&self.repo.objects.location()),

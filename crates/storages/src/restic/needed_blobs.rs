@@ -1,4 +1,4 @@
-//! Finds out which copies of which blobs a prune has to keep.
+//! Finds the copies of blobs that a prune has to keep.
 
 use super::{
     blobs::Blobs,
@@ -14,7 +14,7 @@ use rustic_core::{TreeId, repofile::BlobType};
 use std::{cmp::Reverse, collections::HashSet};
 
 pub struct NeededBlobs {
-    /// A bit for each row of the index.
+    /// One bit for each row of the index, set if that copy is needed.
     rows: Vec<u64>,
     /// The bytes of each pack that are needed.
     pub bytes: Vec<u64>,
@@ -22,7 +22,7 @@ pub struct NeededBlobs {
     duplicates: Vec<u32>,
     /// Whether a needed blob has no copy that could be good.
     pub has_lost: bool,
-    /// Why it is not known what a snapshot needs. Then all data that the index names is kept.
+    /// Why it is unknown what some snapshot needs. All indexed data is then kept.
     pub uncertainty: Option<Error>,
 }
 
@@ -95,7 +95,7 @@ impl NeededBlobs {
         Ok(())
     }
 
-    /// At first all copies are needed.
+    /// Marks all copies of the blob as needed. `choose_copies` later reduces them to one.
     fn add(&mut self, blobs: &Blobs, kind: BlobType, id: &BlobId) -> Result<()> {
         let copies = present_copies(blobs, kind, id)?;
         match copies.first() {
@@ -109,8 +109,8 @@ impl NeededBlobs {
         Ok(())
     }
 
-    /// Of several copies one stays, and it is read first. It is taken from the pack that has the
-    /// least to be removed.
+    /// Keeps one copy of each duplicate blob, after verifying it. It prefers the pack with the
+    /// least unused data.
     fn choose_copies(&mut self, blobs: &Blobs, progress: &Progress, tally: &Tally) -> Result<()> {
         let index = &blobs.index;
         let packs = index.packs.iter().zip(&self.bytes);
@@ -120,7 +120,7 @@ impl NeededBlobs {
             })
             .collect();
         let mut duplicates = std::mem::take(&mut self.duplicates);
-        // In the order of the packs, so that neighbours are read together.
+        // Sort by pack, so that adjacent blobs are read together.
         duplicates.sort_unstable();
         for number in duplicates {
             tally.ensure_running()?;

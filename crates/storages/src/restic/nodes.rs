@@ -14,6 +14,7 @@ use std::{
 
 const GO_DIR: u32 = 1 << 31;
 const GO_SYMLINK: u32 = 1 << 27;
+/// The setuid, setgid and sticky bits, each in Unix and in Go.
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
 fn go_mode(mode: u32, kind: u32) -> u32 {
@@ -30,7 +31,7 @@ fn unix_mode(mode: u32) -> u32 {
         .fold(mode & 0o777, |bits, (unix, _)| bits | unix)
 }
 
-/// The size of a file is set when it was read.
+/// Converts a source's entry. The size of a file is set later, once it was read.
 pub fn node(entry: &SourceEntry) -> Node {
     let (kind, bits) = match &entry.kind {
         SourceEntryKind::Dir => (NodeType::Dir, GO_DIR),
@@ -48,7 +49,7 @@ pub fn node(entry: &SourceEntry) -> Node {
     Node::new_node(entry.path.file_name().unwrap_or_default(), kind, meta)
 }
 
-/// A directory that a source did not name.
+/// Returns the node for a parent directory that the source did not list.
 pub fn implied_dir(name: &OsStr) -> Node {
     Node::new_node(
         name,
@@ -57,7 +58,7 @@ pub fn implied_dir(name: &OsStr) -> Node {
     )
 }
 
-/// `None` for kinds of nodes no source of ours yields.
+/// Converts a node. Returns `None` for types that Mainstay never stores.
 pub fn entry(path: PathBuf, node: &Node) -> Option<SnapshotEntry> {
     let kind = match &node.node_type {
         NodeType::Dir => SnapshotEntryKind::Dir,
@@ -72,8 +73,8 @@ pub fn entry(path: PathBuf, node: &Node) -> Option<SnapshotEntry> {
     Some(SnapshotEntry { path, mode, mtime, kind })
 }
 
-/// Whether a name from a tree may become part of a path: trees come from a place others may write
-/// to.
+/// Whether a name from a tree is safe as one component of a path. Others may be able to write to
+/// the storage.
 pub fn is_plain_name(name: &Path) -> bool {
     let mut parts = name.components();
     matches!((parts.next(), parts.next()), (Some(std::path::Component::Normal(n)), None) if n == name.as_os_str())

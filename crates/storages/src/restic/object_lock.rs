@@ -13,13 +13,14 @@ use mainstay_model::{Result, Time};
 use rustic_core::{FileType, Id};
 use std::{collections::HashSet, time::Duration};
 
-/// Requests for locks on their way at a time.
+/// The most concurrent requests for locks.
 const CONCURRENCY: usize = 4;
 
-/// Until when it is locked, by the place's clock; `None` where nothing can be.
+/// Locks the snapshot for `duration`. Returns when the lock ends by the storage's clock, or `None`
+/// if the storage has no object lock.
 pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Time>> {
     let Some(now) = repo.objects.object_lock_time()? else { return Ok(None) };
-    // Times in a lock have no fractions.
+    // Retention times have no fractions of a second.
     let until = now
         + jiff::SignedDuration::from_secs(
             i64::try_from(duration.as_secs()).unwrap_or(i64::MAX / 4),
@@ -38,7 +39,8 @@ pub fn lock(repo: &Repo, snapshot: &str, duration: Duration) -> Result<Option<Ti
         let packs = packs.into_keys().map(|id| (FileType::Pack, id));
         Ok(packs.chain(files.into_iter().map(|id| (FileType::Index, id))).collect())
     };
-    // A part of the archive is locked every hour, and the small index files name its packs.
+    // A WAL part is locked every hour, and the small index files list its packs, so try those
+    // first.
     let is_wal = found.label.as_ref().is_some_and(|label| label.kind == WAL_KIND);
     let recent: Option<Result<Vec<(FileType, Id)>>> =
         is_wal.then(|| needed_objects(Scope::SmallFiles));

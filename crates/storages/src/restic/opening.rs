@@ -25,16 +25,17 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 /// Files of interrupted writes that are older than this are deleted.
 const SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// How a repository is opened; `keep_delete` is how long unused packs are kept.
+/// All that is needed to open or create a repository.
 pub struct OpenParameters {
     pub objects: Arc<dyn Objects>,
     pub keys: RepositoryKeys,
     pub chunking: Chunking,
     pub state: Arc<RepoState>,
+    /// How long unused packs are kept.
     pub keep_delete: Duration,
     pub owner: Owner,
-    /// How long space that is not needed any more waits for others to be done with the repository;
-    /// then it comes back with a later deletion.
+    /// How long a prune waits for other processes to finish with the repository. After that, a
+    /// later prune frees the space.
     pub timeout: Duration,
     pub scratch: Option<PathBuf>,
     pub state_dir: Option<PathBuf>,
@@ -62,7 +63,7 @@ impl OpenParameters {
         Ok(!objects.list(FileType::Config)?.is_empty())
     }
 
-    /// Opens what is there, or makes it. Blocks for the key derivation.
+    /// Opens the repository, or creates it if `mode` allows. Blocks for the key derivation.
     pub fn run(mut self, mode: OpenMode) -> Result<Repo> {
         let keys = self.keys.clone();
         let backends = Backend::backends(&self.objects);
@@ -102,8 +103,8 @@ impl OpenParameters {
         Ok(repo)
     }
 
-    /// With its own key, or, where that was never let in (nothing can be written there), with a
-    /// recovery key.
+    /// Tries Mainstay's own key and then the recovery keys. Its own key may never have been added,
+    /// if the storage is read-only.
     fn open(&mut self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
         let open = |key: &Secret| {
             Repository::new(&repository_options(), backends)?
@@ -122,8 +123,8 @@ impl OpenParameters {
         Err(self.open_error(error))
     }
 
-    /// The library gives up at one damaged key file, or a damaged config. Any good key file is
-    /// enough, and the config is needed only to write: it holds nothing that cannot be chosen anew.
+    /// Opens a repository that `rustic_core` rejects because of a damaged key file or config. Any
+    /// good key file is enough. The config is needed only for writing, and can be created again.
     fn open_damaged(
         &self,
         backends: &RepositoryBackends,
@@ -138,7 +139,7 @@ impl OpenParameters {
             return Err(error);
         }
         let Some(master) = keys::find_master_key(objects, &self.keys)? else {
-            // A key that is wrong for the good files says nothing about the repository.
+            // If there are good key files that the key does not open, the key is wrong.
             if keys::damaged_files(objects)?.len() < objects.list(FileType::Key)?.len() {
                 return Err(self.wrong_key_error());
             }
@@ -191,8 +192,8 @@ impl OpenParameters {
         }
     }
 
-    /// Writes the key first and the config last: without the config it is not a repository yet.
-    /// What an interrupted creation left is deleted, as its master key is lost.
+    /// Writes the key first and the config last: without the config it is not a repository yet. The
+    /// key files of an interrupted creation are deleted, as its master key is lost.
     fn create(&self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
         self.objects.create()?;
         for kind in [FileType::Snapshot, FileType::Pack, FileType::Index] {
@@ -227,7 +228,8 @@ impl OpenParameters {
         init().map_err(|e| from_rustic("creating the repository", e))
     }
 
-    /// The chunker is chosen once: blobs cut otherwise would not be found again.
+    /// Returns the config of a new repository. The chunker never changes later, as chunks that are
+    /// cut differently would not be deduplicated.
     fn config_options(&self) -> ConfigOptions {
         let mut config = ConfigOptions::default()
             .set_version(2)

@@ -1,5 +1,5 @@
-//! Puts new blobs into packs, and the packs into the storage. Each object is read back at once,
-//! while the next ones are written, and an index file names only packs that were read back.
+//! Puts new blobs into packs, and uploads the packs. Each object is read back at once, while the
+//! next ones are written, and an index file lists only packs that were read back.
 
 use super::{
     checked_read::{MAX_READ_BYTES, check_object},
@@ -24,9 +24,10 @@ use std::{
 };
 
 const MAX_BLOBS_PER_PACK: usize = 10_000;
-/// What an index file names need not be sent again after a backup was interrupted.
+/// How often an index file is written. Indexed packs need not be uploaded again after an
+/// interrupted backup.
 const INDEX_INTERVAL: Duration = Duration::from_secs(300);
-/// How many packs are under way. A near storage writes one while another is read back.
+/// How many packs are uploaded at once. A local storage writes one while another is read back.
 const LOCAL_UPLOADS: usize = 2;
 const REMOTE_UPLOADS: usize = 4;
 
@@ -35,7 +36,7 @@ const REMOTE_UPLOADS: usize = 4;
 pub struct WrittenObjects {
     pub packs: Vec<(Id, u64)>,
     pub indexes: Vec<(Id, u64)>,
-    /// The packs that an index file names, or may name because the reply to its write was lost.
+    /// The packs that an index file lists, or may list because the reply to its write was lost.
     indexed: HashSet<Id>,
 }
 
@@ -71,7 +72,7 @@ impl Uploader {
         self.written.lock()
     }
 
-    /// An error ends the whole backup at once.
+    /// Runs one upload. Its error stops the whole backup at once.
     fn track_upload<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.in_progress.fetch_add(1, Ordering::Relaxed);
         let result = self.tally.ensure_running().and_then(|()| work());
@@ -109,8 +110,8 @@ impl Uploader {
         })
     }
 
-    /// Deletes the packs of work that failed. Those that an index file names may be used by another
-    /// backup, and wait for a prune.
+    /// Deletes the packs of failed work. Indexed packs may be used by another backup, and are left
+    /// to a prune.
     pub fn abandon(&self) {
         let written = self.written().clone();
         for (id, _) in written.packs.iter().filter(|(id, _)| !written.indexed.contains(id)) {
@@ -138,15 +139,16 @@ struct OpenPack {
 
 type ClosedPack = (Bytes, Vec<IndexBlob>);
 
+/// Collects blobs into packs, and writes index files for the uploaded packs.
 pub struct Packer {
     uploader: Arc<Uploader>,
-    /// All blobs that were added. Their packs have no numbers.
+    /// All blobs that were added. The pack numbers in this table are not used.
     added: Table,
     open_pack: OpenPack,
     uploads: Workers<ClosedPack, Id>,
-    /// The packs that no index file names yet, and since when.
+    /// The packs that are in no index file yet, and when the last file was written.
     unindexed: (IndexFile, Instant),
-    /// The index files that were written, if they are wanted.
+    /// The index files that were written, if the caller wants them.
     index_files: Option<Vec<(Id, IndexFile)>>,
 }
 
@@ -172,7 +174,7 @@ impl Packer {
         Packer { index_files: Some(vec![]), ..self }
     }
 
-    /// The size of a blob that was added.
+    /// Returns the size of a blob, if it was added.
     pub fn size_of(&self, kind: BlobType, id: &BlobId) -> Result<Option<u64>> {
         Ok(self.added.find(kind, id)?.first().map(|row| row.blob.size()))
     }
@@ -199,7 +201,8 @@ impl Packer {
         match is_large {
             true => self.open_pack.bytes = sealed,
             false => {
-                // Growing step by step would copy it, and leave the old parts to the allocator.
+                // Reserve the whole pack. Growing it step by step would copy it, and fragment the
+                // heap.
                 self.open_pack
                     .bytes
                     .reserve((MAX_READ_BYTES as usize).saturating_sub(self.open_pack.bytes.len()));
@@ -215,13 +218,13 @@ impl Packer {
         }
     }
 
-    /// Frees memory for the trees.
+    /// Ends the data blobs, which frees memory for the trees.
     pub fn end_data(&mut self) -> Result<()> {
         self.added.freeze();
         self.close_pack()
     }
 
-    /// Returns when all blobs are in the storage, and in its index.
+    /// Waits until all blobs are uploaded and indexed.
     pub fn finish(mut self) -> Result<Vec<(Id, IndexFile)>> {
         self.close_pack()?;
         while let Some((pack, id)) = self.uploads.pop()? {

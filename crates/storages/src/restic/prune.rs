@@ -4,8 +4,8 @@
 //! program may still use it. Where the disk is nearly full, it is deleted at once. New packs and
 //! index files are read back before anything that they replace is removed.
 //!
-//! No backup of this process runs meanwhile, but the archive goes on. The packs that it writes or
-//! builds on are left alone.
+//! No backup of this process runs meanwhile, but WAL archiving continues. The packs that it writes
+//! or reuses are kept.
 
 use super::{
     blobs::Blobs,
@@ -32,28 +32,29 @@ use std::{
     },
 };
 
-/// With less room than this space comes back at once, and not a day later.
+/// With less free space than this, unused packs are deleted at once instead of a day later.
 const MIN_FREE_BYTES: u64 = 1 << 30;
-/// One part in so many may be unused before packs are rewritten for it.
+/// Packs are rewritten once the unused data exceeds the needed data divided by this.
 const UNUSED_DIVISOR: u64 = 20;
-/// Small packs are joined when there are more than this.
+/// Small packs are merged when there are more than this.
 const MAX_SMALL_PACKS: usize = 20;
 
 pub struct PruneReport {
     pub freed: u64,
-    /// Why all data was kept.
+    /// Why all data was kept, if it is unknown what some snapshot needs.
     pub uncertainty: Option<Error>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PackAction {
-    /// The index names it as being in use.
+    /// Index the pack as in use.
     Keep,
-    /// Its entry stays as it is, if it has one.
+    /// Leave the pack's index entry unchanged, if it has one.
     Leave,
+    /// Mark the pack for deletion by a later prune.
     Mark,
     Delete,
-    /// It is not there, and only its entry is removed.
+    /// Remove the index entry of a pack that is missing.
     Forget,
 }
 
@@ -62,7 +63,7 @@ struct Prune<'a> {
     lock: Lock,
     blobs: Blobs,
     needed: NeededBlobs,
-    /// The packs of the archive's current part, and the index files that were written during this
+    /// The packs of the WAL archive's current part, and the objects that were written during this
     /// prune.
     pinned: HashSet<Id>,
     /// The packs whose needed blobs were copied to new ones.
@@ -74,7 +75,8 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
     let _guard = repo.state.index_lock.lock();
     let lock = Lock::take(repo, true, |holder| Err(repository_lock::locked_error(repo, holder)))?;
     let tally = Tally::new(progress, abandoned);
-    // In this order: a part that is published in between has its packs in one of the two.
+    // The order matters: a WAL part that is published in between has its packs in one of the two
+    // sets.
     let uploads = repo.state.uploads.watch();
     let mut pinned = repo.state.wal_cache.lock().packs();
     progress.start_phase("finding the data that is still needed");
@@ -111,8 +113,8 @@ impl Prune<'_> {
         self.repo.state.damage.lock().contains(&pack.id)
     }
 
-    /// The numbers of the packs to rewrite: the damaged ones, the small ones, and those with the
-    /// most unused data.
+    /// Selects the packs to rewrite, by number: the damaged ones, the small ones, and those with
+    /// the most unused data.
     fn candidates(&self, free_bytes: Option<u64>) -> Vec<usize> {
         let packs = &self.blobs.index.packs;
         let needed = &self.needed.bytes;
@@ -145,7 +147,7 @@ impl Prune<'_> {
         used
     }
 
-    /// Returns the bytes that were written.
+    /// Copies the needed blobs of the selected packs into new packs. Returns the bytes written.
     fn repack(&mut self, free_bytes: Option<u64>, tally: &Arc<Tally>) -> Result<u64> {
         let candidates = self.candidates(free_bytes);
         self.progress.start_phase("rewriting packs");
@@ -178,7 +180,7 @@ impl Prune<'_> {
         Ok(written)
     }
 
-    /// Copies the needed blobs that are good. `false` if one is not.
+    /// Copies the pack's needed blobs that are good. Returns `false` if one is damaged.
     fn copy_needed_blobs(&self, pack: &Pack, packer: &mut Packer) -> Result<bool> {
         let mut is_complete = true;
         for number in pack.rows.clone().filter(|row| self.needed.has(*row)) {
@@ -229,7 +231,8 @@ impl Prune<'_> {
         }
     }
 
-    /// Rewrites the index and deletes packs. Returns their size.
+    /// Rewrites the index and deletes packs, and returns their size. With `is_urgent`, packs are
+    /// deleted without being marked first.
     fn apply(&self, is_urgent: bool) -> Result<u64> {
         self.progress.start_phase("deleting unused data");
         let index = &self.blobs.index;
@@ -246,8 +249,8 @@ impl Prune<'_> {
         let to_delete: Vec<Id> = packs_with(PackAction::Delete).map(|pack| pack.id).collect();
         let mut locked = None;
         match self.rewrite_index(&actions) {
-            // Without room for an index file, the packs have to go first. Until the index is
-            // rewritten, `restic check` misses them.
+            // Without space for an index file, the packs must be deleted first. Until the index is
+            // rewritten, `restic check` reports them as missing.
             Err(e) if e.kind == ErrorKind::NoSpace && is_urgent => {
                 locked = Some(self.remove(FileType::Pack, &to_delete)?);
                 match self.rewrite_index(&actions) {
@@ -275,7 +278,7 @@ impl Prune<'_> {
         Ok(deleted().map(|pack| pack.size).sum())
     }
 
-    /// Replaces the files that are small, damaged or out of date.
+    /// Replaces the index files that are small, damaged or out of date.
     fn rewrite_index(&self, actions: &[PackAction]) -> Result<()> {
         let index = &self.blobs.index;
         let is_unchanged = |pack: &Pack, action: PackAction| {
@@ -327,8 +330,8 @@ impl Prune<'_> {
         self.remove(FileType::Index, &Vec::from_iter(files)).map(drop)
     }
 
-    /// After a long pause of this process, another program may have ignored the lock and built on
-    /// what is to be removed.
+    /// Deletes objects, and returns those under object lock. Fails if the repository's lock has
+    /// lapsed, as another program may then have reused the objects.
     fn remove(&self, kind: FileType, ids: &[Id]) -> Result<Vec<Id>> {
         let mut locked = Vec::new();
         for batch in ids.chunks(1000) {

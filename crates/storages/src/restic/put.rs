@@ -58,13 +58,13 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Keys that are added to an index stay in memory, so a larger backup is checked with a new one.
 const MAX_ADDED_INDEX_FILES: usize = 10;
 
-/// All of a snapshot but its record.
+/// A snapshot that is stored except for its snapshot file.
 pub struct SnapshotContents {
     snapshot: SnapshotFile,
     record: Record,
     /// The IDs of the chunks that were read.
     pub chunks: Spool,
-    /// Empty, unless the packer keeps them.
+    /// The index files that were written; empty unless the packer returns them.
     pub index_files: Vec<(Id, IndexFile)>,
 }
 
@@ -96,7 +96,7 @@ pub fn put(
         let packer = Packer::new(repo, &uploader)?;
         let contents = store(blobs.clone(), base_tree, packer, label, source, progress, &tally)?;
         let written = uploader.written().clone();
-        // A thread that stands still on the spare processor may not have let go of it.
+        // A stalled thread on the spare processor may still hold a reference.
         let index = Arc::into_inner(blobs)
             .map(|blobs| blobs.index)
             .filter(|_| written.indexes.len() <= MAX_ADDED_INDEX_FILES);
@@ -123,8 +123,8 @@ pub fn put(
         .inspect_err(|_| uploader.abandon())
 }
 
-/// restic could restore no backup beside a damaged index file, so it is replaced first. Returns
-/// what is to be said about that.
+/// Reads the index, and first replaces damaged index files, with which restic could restore no
+/// backup. Also returns a note about that for the check's text.
 fn open_and_repair_index(
     repo: &Repo,
     earlier: Option<Index>,
@@ -140,7 +140,7 @@ fn open_and_repair_index(
     Ok((Blobs::open(repo)?, format!("; {rebuilt} had to be rebuilt, so check the storage")))
 }
 
-/// The right to write there. Who removes data there is waited for as long as that one is alive.
+/// Takes a shared lock. Waits up to [`LOCK_TIMEOUT`] while another process holds an exclusive one.
 pub fn take_shared_lock(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
     let start = Instant::now();
     Lock::take(repo, false, |holder| {
@@ -148,12 +148,12 @@ pub fn take_shared_lock(repo: &Repo, progress: &Progress, tally: &Tally) -> Resu
         if start.elapsed() >= LOCK_TIMEOUT {
             return Err(repository_lock::locked_error(repo, holder));
         }
-        // Said anew each minute: who says nothing for long is taken to hang.
+        // The text changes each minute, as work without new progress counts as stuck.
         progress.start_phase(&format!(
             "waiting for {holder}, which has locked the repository, for {} min",
             start.elapsed().as_secs() / 60
         ));
-        // Two that gave way to each other come back at different times.
+        // The jitter separates two processes that backed off from each other.
         thread::sleep(LOCK_POLL_INTERVAL.mul_f64(0.5 + rand::random::<f64>()));
         Ok(())
     })
@@ -167,7 +167,7 @@ pub fn lapsed_error(repo: &Repo) -> Error {
     Error::unavailable(ErrorCode::RepositoryChanged, message)
 }
 
-/// Writes everything but the snapshot's record. Chunks that `blobs` has are not stored again.
+/// Writes everything but the snapshot file. Chunks that `blobs` has are not stored again.
 pub fn store(
     blobs: Arc<Blobs>,
     cached_tree: Option<(TreeId, Tree)>,
@@ -219,7 +219,7 @@ pub fn store(
     write().or_else(|e| tally.ensure_running().and(Err(e)))
 }
 
-/// Returns the entries, and the IDs of their chunks.
+/// Stores the content of all files. Returns the entries, and the IDs of their chunks.
 fn read_files(
     feed: &SourceFeed,
     mut archiver: Archiver,
@@ -244,14 +244,15 @@ fn read_files(
         if let Some(mut reader) =
             (UnopenedFile { path: path.clone(), may_vanish, open, reused_bytes, ticket }).open()?
         {
-            // Our own record does not come from the source.
+            // `mainstay.json` does not come from the source, so it is not chunked.
             let has_headers = is_chunked && path != Path::new(record::NAME);
             let archived = if has_headers {
                 archiver.add_chunked_file(&mut reader)
             } else {
                 archiver.add_file(&mut reader)
             };
-            // Before the reader is dropped, which would else be the first error.
+            // Record the error before the reader is dropped, whose error would otherwise be the
+            // first.
             let (read, new_chunks) = archived.inspect_err(|e| tally.fail(e.clone()))?;
             node.meta.size = reused_file_size.unwrap_or(read);
             entries.push(ReadEntry { path, node, new_chunks, reuse });
@@ -261,7 +262,7 @@ fn read_files(
     Ok((entries, archiver.finish()?))
 }
 
-/// The record without its tree.
+/// Returns the snapshot file without its tree.
 fn new_snapshot_file(label: &SnapshotLabel) -> Result<SnapshotFile> {
     let time = Timestamp::from_microsecond(label.created_at.micros()).map_err(Error::internal)?;
     let options = SnapshotOptions::default()
@@ -278,7 +279,8 @@ fn new_snapshot_file(label: &SnapshotLabel) -> Result<SnapshotFile> {
     Ok(snapshot)
 }
 
-/// What the trees hold must be what was read, our own file included.
+/// Checks that the trees have as many files, links and bytes as were read, including
+/// `mainstay.json`.
 fn ensure_same_totals(stats: &SnapshotStats, tally: &Tally) -> Result<()> {
     let read = (tally.files(), tally.links(), tally.bytes());
     let stored = (stats.files, stats.links, stats.bytes);
@@ -292,8 +294,8 @@ fn ensure_same_totals(stats: &SnapshotStats, tally: &Tally) -> Result<()> {
     )))
 }
 
-/// Looks at the new snapshot as a reader does. Returns what is to be said about the older packs
-/// that it uses.
+/// Checks the new snapshot as a reader sees it. Returns a note about the older packs that it
+/// reuses.
 fn verify_snapshot(
     repo: &Repo,
     earlier: Option<Index>,
@@ -320,7 +322,7 @@ fn verify_snapshot(
         older.iter().copied().filter(|id| damage.is_suspect(id)).collect()
     };
     let mut verifier = PackVerifier::default();
-    // Where one pack was damaged, others may be.
+    // If one pack was damaged, others may be too.
     if !suspect.is_empty() {
         progress.start_phase("reading older packs, as this storage had damage");
     }
@@ -348,7 +350,8 @@ fn verify_snapshot(
     })
 }
 
-/// The content of older packs is what `verify` with depth `Data` reads.
+/// Returns the check that reports what was read back. Older packs are read only by `verify` with
+/// the depth `Data`.
 pub fn read_back_check(written: &WrittenObjects, suffix: &str) -> Check {
     let packs = pluralize(written.packs.len(), "pack");
     let files = pluralize(written.indexes.len(), "index file");
@@ -362,7 +365,7 @@ pub fn read_back_check(written: &WrittenObjects, suffix: &str) -> Check {
     )
 }
 
-/// Writes the record, the one step that makes the backup exist, and reads it again.
+/// Writes the snapshot file, which is the one step that publishes the backup, and reads it back.
 pub fn write_record(
     repo: &Repo,
     contents: SnapshotContents,
@@ -383,7 +386,7 @@ pub fn write_record(
     let sealed = repo.cipher.seal_object(&plain)?;
     let id = super::crypto::object_id(&sealed);
     tally.ensure_running()?;
-    // A write whose reply is lost may have been done: what is called failed must not be visible.
+    // A write whose reply is lost may have succeeded, and a failed backup must not be visible.
     let published = repo.objects.write(FileType::Snapshot, &id, &[sealed.into()]);
     published
         .and_then(|()| read_object(repo.objects.as_ref(), FileType::Snapshot, &id))
@@ -413,8 +416,8 @@ fn stored_snapshot(
     }
 }
 
-/// The same backup among these snapshots, when an earlier call published it and its reply was lost.
-/// If it is damaged by now, it is deleted, to be stored again.
+/// Finds the backup among `candidates`, in case an earlier call published it and its reply was
+/// lost. If it is damaged by now, it is deleted, so that it is stored again.
 pub fn find_published(
     repo: &Repo,
     label: &SnapshotLabel,

@@ -1,4 +1,4 @@
-//! What one call has read from a repository, kept for a short time for the calls that follow it.
+//! Caches what one call has read from a repository, for the calls that follow shortly.
 
 use super::{
     blobs::Blobs, crypto::blob_id, index::Index, repo::Repo, snapshots::FoundSnapshot, trees::Tree,
@@ -11,7 +11,8 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 /// How long the index that was read for one snapshot is kept for the next.
 const READER_TTL: Duration = Duration::from_secs(30);
-/// A backup begins to write this soon after it was prepared, unless its checkpoint is slow.
+/// How long the data for the next backup is kept. It starts to write within this time, unless its
+/// checkpoint is slow.
 const BACKUP_TTL: Duration = Duration::from_secs(120);
 
 type Slot<T> = Arc<Mutex<Option<T>>>;
@@ -19,17 +20,17 @@ type Slot<T> = Arc<Mutex<Option<T>>>;
 #[derive(Default)]
 pub struct ReadCache {
     blobs: Slot<Arc<Blobs>>,
-    /// Readers that come together wait for one index, as each would need its memory.
+    /// Makes concurrent readers share one index, as each index needs much memory.
     loading: Mutex<()>,
     base_index: Slot<Index>,
     base_tree: Slot<(TreeId, Tree)>,
-    /// The backup of each snapshot. A record never changes, as its name is its hash.
+    /// The backup ID of each snapshot. A snapshot file never changes, as its name is its hash.
     backups: Slot<HashMap<String, BackupId>>,
 }
 
 impl ReadCache {
-    /// An index that has the snapshot, if any has. It may be out of date, so it serves to read
-    /// blobs, and must not decide whether a snapshot is good.
+    /// Returns an index that has the snapshot, if any has. It may be out of date, so it is for
+    /// reading blobs, and must not decide whether a snapshot is good.
     pub fn blobs_for(&self, repo: &Repo, found: &FoundSnapshot) -> Result<Arc<Blobs>> {
         let _guard = self.loading.lock();
         let root = blob_id(&found.file.tree);
@@ -47,7 +48,7 @@ impl ReadCache {
         store_for(&self.base_index, index, BACKUP_TTL);
     }
 
-    /// The index needs [`Index::reread`] before anything is built on it.
+    /// Takes the cached index. Call [`Index::reread`] before reusing any blob in it.
     pub fn take_base_index(&self) -> Option<Index> {
         self.base_index.lock().take()
     }
@@ -61,14 +62,15 @@ impl ReadCache {
         self.base_tree.lock().take()
     }
 
-    /// Notes which backups these snapshots are.
+    /// Caches the backup ID of each snapshot.
     pub fn store_listing(&self, snapshots: &[Snapshot]) {
         let backups =
             snapshots.iter().map(|snapshot| (snapshot.id.clone(), snapshot.label.backup.clone()));
         store_for(&self.backups, backups.collect(), BACKUP_TTL);
     }
 
-    /// Leaves out the snapshots that the last listing has shown to be other backups.
+    /// Returns the snapshots that may be `backup`, without those that the last listing showed to be
+    /// other backups.
     pub fn candidates_for(&self, backup: &BackupId, snapshots: &[Id]) -> Vec<Id> {
         let cached = self.backups.lock().take().unwrap_or_default();
         let may_match =

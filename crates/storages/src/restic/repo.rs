@@ -1,4 +1,4 @@
-//! An opened repository: its objects, its key, and what its users share.
+//! An opened repository: its objects, its key, and the state that its users share.
 
 use super::{crypto::Cipher, lock_file::Owner, repo_state::RepoState};
 use crate::{backends::Objects, workers::processors};
@@ -16,9 +16,10 @@ use std::{
 
 pub type Clock = Arc<dyn Fn() -> Time + Send + Sync>;
 
-/// Whole packs are held in memory, several at a time.
+/// The target size of a pack. Several whole packs are held in memory at a time.
 pub const PACK_BYTES: usize = 16 << 20;
-/// Requests under way to a place where most of the time goes into waiting for a reply.
+/// The number of concurrent reads from a remote storage, where most of the time is spent waiting
+/// for replies.
 const REMOTE_READERS: usize = 8;
 
 /// An opened repository.
@@ -27,22 +28,22 @@ pub(crate) struct Repo {
     pub objects: Arc<dyn Objects>,
     pub cipher: Cipher,
     pub config: ConfigFile,
-    /// Where large tables are kept while they are in use.
+    /// The directory for the temporary files of large indexes.
     pub scratch: Option<PathBuf>,
-    /// Where damage is noted that the storage does not let us note.
+    /// The directory for damage markers that the storage does not accept.
     pub state_dir: Option<PathBuf>,
     pub clock: Clock,
     pub state: Arc<RepoState>,
     pub keep_delete: Duration,
     pub owner: Owner,
-    /// The fingerprint of the password it was opened with, and its key file.
+    /// The fingerprint of the password that opened the repository, and the ID of its key file.
     pub opened_with: (String, Option<Id>),
-    /// How many reads the current work waits for.
+    /// How many reads the current call is waiting for.
     pub pending_reads: Arc<AtomicUsize>,
 }
 
 impl Repo {
-    /// How many threads read from the place.
+    /// Returns how many threads read from the storage.
     pub fn readers(&self) -> usize {
         if self.objects.is_remote() { REMOTE_READERS } else { processors().max(2) }
     }
@@ -51,6 +52,7 @@ impl Repo {
         Timestamp::from_microsecond((self.clock)().micros()).unwrap_or_default()
     }
 
+    /// Runs `read`, and counts it as pending meanwhile.
     pub fn track_read<T>(&self, read: impl FnOnce() -> T) -> T {
         self.pending_reads.fetch_add(1, Ordering::Relaxed);
         let result = read();
@@ -64,7 +66,8 @@ impl Repo {
         }
     }
 
-    /// Does small work that frees space, or adds a key, even if the disk is full.
+    /// Runs small work that frees space or adds a key. If the disk is full, it deletes the reserve
+    /// file and retries.
     pub fn with_reserve<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
         match work() {
             Err(e) if e.kind == ErrorKind::NoSpace && self.objects.release_reserve()? => work(),

@@ -1,4 +1,4 @@
-//! What all users of one repository in this process share.
+//! The state that all users of one repository in this process share.
 //!
 //! | work | waits for |
 //! |---|---|
@@ -18,23 +18,23 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
 #[derive(Default)]
 pub struct RepoState {
-    /// All that write hold it together, and the removal of the repository holds it alone.
+    /// Shared by all writers, and held exclusively to delete the repository.
     pub(super) writers: Arc<RwLock<()>>,
-    /// Backups hold it together, and a prune holds it alone.
+    /// Shared by backups, and held exclusively by a prune.
     pub(super) backups: Arc<RwLock<()>>,
-    /// A backup waits for a prune.
+    /// Whether a backup is waiting for a prune.
     pub(super) is_backup_waiting: AtomicBool,
     /// Held while index files are replaced.
     pub(super) index_lock: Mutex<()>,
     pub(super) keys_lock: Mutex<()>,
-    /// One record is published at a time, so that a backup cannot be published twice.
+    /// Held while a snapshot file is written, so that a backup cannot be published twice.
     pub(super) publishing: Mutex<()>,
     pub(super) uploads: Uploads,
     pub(super) wal_cache: Mutex<WalCache>,
     pub(super) damage: Mutex<Damage>,
-    /// The lock files that were written or read. They never change.
+    /// A cache of the lock files that were written or read. They never change.
     pub(super) lock_files: Mutex<HashMap<Id, LockFile>>,
-    /// Lock files cannot be removed there, so none are written any more.
+    /// Whether the storage refuses to delete lock files, so that no more are written.
     pub(super) cannot_remove_locks: AtomicBool,
     pub(super) is_merging: AtomicBool,
     pub(super) pruned_at: Mutex<Option<Timestamp>>,
@@ -53,16 +53,16 @@ impl RepoState {
 
 type Packs = Mutex<HashSet<Id>>;
 
-/// The packs and index files of work that is not finished. No snapshot names them yet, and they are
-/// deleted again if the work fails.
+/// The packs and index files of unfinished work. No snapshot refers to them yet, and they are
+/// deleted if the work fails.
 #[derive(Default)]
 pub struct Uploads(Mutex<(HashSet<Id>, Vec<Weak<Packs>>)>);
 
-/// The packs that were unfinished at any time since it was made.
+/// The packs that were unfinished at any time since the watch was created.
 pub struct UploadWatch(Arc<Packs>);
 
 impl Uploads {
-    /// To be called before the pack is written.
+    /// Registers a pack. Call it before writing the pack.
     pub fn begin(&self, pack: Id) {
         let (unfinished, watches) = &mut *self.0.lock();
         unfinished.insert(pack);

@@ -28,9 +28,9 @@ use std::{
     time::Duration,
 };
 
-/// Another process uses the repository.
+/// The error code for a repository that another process has locked.
 pub const LOCKED: ErrorCode = ErrorCode::RepositoryInUse;
-/// How often one is written anew, as restic does.
+/// How often a lock is refreshed, as in restic.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// A lock file this old is not even read.
 const IGNORE_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -39,7 +39,8 @@ fn is_alive(pid: i64) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
-/// Who keeps a lock of this kind from being taken.
+/// Returns the holder of a lock that conflicts with a new lock of this kind. Deletes the locks of
+/// this installation's earlier processes.
 fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let host = host_name();
     let now = Timestamp::now();
@@ -65,7 +66,7 @@ fn find_conflict(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     Ok(None)
 }
 
-/// `None` if the lock file is gone, or if it cannot be read and is no longer refreshed.
+/// Returns `None` if the lock file is gone, or if it cannot be decrypted or parsed.
 fn read_lock_file(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
     if let Some(cached) = repo.state.lock_files.lock().get(&object.id) {
         return Ok(Some(cached.clone()));
@@ -99,7 +100,7 @@ pub fn locked_error(repo: &Repo, holder: &str) -> Error {
     )
 }
 
-/// A lock that is held, and kept alive, until it is dropped.
+/// A repository lock, which is refreshed until it is dropped.
 pub struct Lock {
     shared: Arc<LockShared>,
     refresher: Option<JoinHandle<()>>,
@@ -125,7 +126,7 @@ struct State {
 }
 
 impl Lock {
-    /// Calls `wait` with the owner of the other lock, as long as there is one.
+    /// Takes the lock. While another lock conflicts, it calls `wait` with that lock's holder.
     pub fn take(
         repo: &Repo,
         exclusive: bool,
@@ -133,7 +134,7 @@ impl Lock {
     ) -> Result<Lock> {
         loop {
             let lock = Lock::write(repo, exclusive)?;
-            // Two that came at the same moment see each other here.
+            // Two processes that locked at the same moment see each other here.
             let mut conflict = find_conflict(repo, exclusive)?;
             if conflict.is_none() {
                 return Ok(lock);
@@ -164,7 +165,7 @@ impl Lock {
         if repo.state.cannot_remove_locks.load(Ordering::Relaxed) {
             return Ok(Lock { shared, refresher: None });
         }
-        // The reserve is for who makes room, not for who takes it.
+        // The reserve is for work that frees space, not for backups.
         let written = if exclusive { repo.with_reserve(|| shared.renew()) } else { shared.renew() };
         match written {
             // If there is no space for a lock file, other processes cannot write either.
@@ -188,7 +189,7 @@ impl Lock {
         state.has_lapsed || is_nearly_stale(state.written_at)
     }
 
-    /// Whether it has a file that other processes see.
+    /// Whether the lock has a file that other processes see.
     pub fn is_written(&self) -> bool {
         self.refresher.is_some()
     }
@@ -199,7 +200,7 @@ fn is_nearly_stale(written_at: Timestamp) -> bool {
 }
 
 impl LockShared {
-    /// The new one is there before the old one goes.
+    /// Writes a new lock file, and then deletes the old one.
     fn renew(&self) -> Result<()> {
         let file = LockFile::new(&self.owner, self.exclusive);
         let sealed =
@@ -216,7 +217,7 @@ impl LockShared {
         old.map_or(Ok(()), |old| self.objects.remove_in(LOCKS, &old))
     }
 
-    /// Until the end.
+    /// Refreshes the lock until it is released, and then deletes its file.
     fn refresh_until_released(&self) {
         let mut state = self.state.lock();
         while !state.is_released {
@@ -238,7 +239,7 @@ impl LockShared {
         let Some(id) = self.state.lock().id.take() else { return };
         if let Err(e) = self.objects.remove_in(LOCKS, &id) {
             tracing::info!("a lock of a repository could not be removed and will expire: {e}");
-            // Where nothing can be removed each backup would leave one more.
+            // If the storage refuses deletions, each backup would leave another lock file.
             self.repo_state.cannot_remove_locks.fetch_or(refuses_deletion(&e), Ordering::Relaxed);
         }
     }

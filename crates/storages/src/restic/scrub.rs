@@ -22,6 +22,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
+/// Checks these snapshots, and reports every damaged file that it finds.
 pub fn scrub(
     repo: &Repo,
     snapshot_ids: &[String],
@@ -99,8 +100,8 @@ struct ReadRecord {
     packs: Option<Vec<Id>>,
 }
 
-/// Reads several records at a time, in their order, and checks the parts of the WAL archive among
-/// them: those are many, and their trees are small.
+/// Reads the snapshot files concurrently, keeping their order. It also checks the WAL parts among
+/// them, which are many and have small trees.
 fn read_records(
     blobs: &Arc<Blobs>,
     snapshot_ids: &[String],
@@ -134,7 +135,7 @@ fn packs_of(blobs: &Blobs, found: &FoundSnapshot, progress: &Progress) -> Result
     Ok(stats.packs.into_keys().collect())
 }
 
-/// An error that may pass ends the whole check. Any other is about one snapshot.
+/// Makes a transient error end the whole scrub. Any other error concerns only one snapshot.
 fn unless_transient<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(e) if e.is_transient() => Err(e),
@@ -142,7 +143,7 @@ fn unless_transient<T>(result: Result<T>) -> Result<Result<T>> {
     }
 }
 
-/// Records, key files and the config.
+/// Returns the damaged snapshot files, key files and config.
 fn damaged_small_files(repo: &Repo) -> Result<Vec<(FileType, Id)>> {
     let mut files: Vec<_> = snapshots::read_all_listed(repo)?
         .damaged
@@ -157,11 +158,11 @@ fn damaged_small_files(repo: &Repo) -> Result<Vec<(FileType, Id)>> {
     Ok(files)
 }
 
-/// Deletes the records that cannot be decrypted, as restic and prune stop at them. A prune then
-/// rebuilds the index, and saves the good blobs of damaged packs.
+/// Deletes the snapshot files that cannot be decrypted, as restic and a prune stop at them. A prune
+/// then rebuilds the index, and saves the good blobs of damaged packs.
 pub fn repair(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<()> {
     let failed = snapshots::read_all_listed(repo)?.damaged.into_iter().map(|(id, _)| id);
-    // One wrong answer of a server is no reason to delete.
+    // Read them again, as one wrong reply from a server is no reason to delete.
     let failed_again: Vec<(Id, Error)> = snapshots::read_all(repo, failed)?.damaged;
     for (id, e) in failed_again {
         tracing::warn!("deleting a snapshot's record: {e}");

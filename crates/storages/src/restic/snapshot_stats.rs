@@ -20,8 +20,8 @@ pub struct SnapshotStats {
     pub packs: HashMap<Id, u64>,
 }
 
-/// Walks the whole snapshot: every tree is read and hashed, the pieces of every file add up to its
-/// size, and every pack that has any of them is there and as long as the index says.
+/// Walks the whole snapshot. It reads and verifies every tree, checks that each file's chunks add
+/// up to its size, and that every chunk is in a sound pack.
 pub fn collect(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<SnapshotStats> {
     let mut stats = SnapshotStats::default();
     stats.tree_bytes += stats.add_tree(blobs, root)?;
@@ -53,14 +53,14 @@ pub fn collect(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<Snap
 }
 
 impl SnapshotStats {
-    /// Returns the tree's size.
+    /// Records the tree's pack, and returns the tree's size.
     fn add_tree(&mut self, blobs: &Blobs, id: &TreeId) -> Result<u64> {
         let (pack, blob) = blobs.find(BlobType::Tree, &blob_id(id))?;
         self.packs.insert(pack.id, pack.size);
         Ok(blob.size())
     }
 
-    /// Returns the size of all chunks.
+    /// Records the packs of a file's chunks, and returns their total size.
     fn add_chunks(&mut self, blobs: &Blobs, content: FileChunks) -> Result<u64> {
         let mut finder = ChunkFinder::new(&blobs.index);
         let mut last_pack = None;

@@ -1,4 +1,4 @@
-//! Reads restic's snapshot records. They alone define which backups exist.
+//! Reads restic's snapshot files. They alone define which backups exist.
 
 use super::{
     blobs::Blobs,
@@ -23,8 +23,8 @@ pub struct FoundSnapshot {
     pub label: Option<SnapshotLabel>,
 }
 
-/// The tags of a snapshot. Together with its label, description and time they are the whole
-/// [`SnapshotLabel`], so that a list needs nothing but the records.
+/// Returns the tags of a snapshot. With its label, description and time they make up the whole
+/// [`SnapshotLabel`], so that a listing needs only the snapshot files.
 pub fn tags(label: &SnapshotLabel) -> String {
     format!("backup={},cluster={},kind={}", label.backup, label.cluster, label.kind)
 }
@@ -50,14 +50,14 @@ fn read(objects: &dyn Objects, cipher: &Cipher, id: &Id) -> Result<FoundSnapshot
     Ok(FoundSnapshot { id: *id, label: parse_label(&file), file })
 }
 
-/// The records that were read.
+/// The result of reading several snapshot files.
 #[derive(Default)]
 pub struct Records {
     pub sound: Vec<FoundSnapshot>,
     pub damaged: Vec<(Id, Error)>,
 }
 
-/// Reads these records. Those that were deleted meanwhile are left out.
+/// Reads these snapshot files. Those that were deleted meanwhile are left out.
 pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Records> {
     let reader_repo = repo.clone();
     let readers = repo.readers();
@@ -93,12 +93,12 @@ pub fn list_ids(repo: &Repo) -> Result<Vec<Id>> {
     Ok(repo.objects.list(FileType::Snapshot)?.into_iter().map(|object| object.id).collect())
 }
 
-/// All records, including those of other tools.
+/// Reads all snapshot files, including those of other tools.
 pub fn read_all_listed(repo: &Repo) -> Result<Records> {
     read_all(repo, list_ids(repo)?)
 }
 
-/// Ours, oldest first, and the errors of the records that are damaged.
+/// Lists Mainstay's snapshots, oldest first, with the errors of the damaged snapshot files.
 pub fn list(repo: &Repo) -> Result<SnapshotListing> {
     let records = read_all_listed(repo)?;
     let ours = records.sound.into_iter().filter_map(|found| {
@@ -136,7 +136,7 @@ pub fn get(repo: &Repo, snapshot: &str) -> Result<FoundSnapshot> {
     }
 }
 
-/// Our own file in the snapshot.
+/// Reads the snapshot's `mainstay.json`.
 pub fn read_record(blobs: &Blobs, found: &FoundSnapshot) -> Result<Record> {
     let root = blobs.tree(&found.file.tree)?;
     let (_, content) =

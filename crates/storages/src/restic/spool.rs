@@ -1,4 +1,4 @@
-//! Bytes that are appended and read again. When they are many, they go to a file without a name.
+//! An append-only buffer that spills to an unnamed temporary file when it grows large.
 
 use mainstay_model::{Error, Result};
 use std::{
@@ -8,15 +8,16 @@ use std::{
 };
 
 const MAX_MEMORY_BYTES: usize = 8 << 20;
-/// Free space that the file leaves to the databases on the same disk.
+/// The free space that the file leaves to the databases on the same disk.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
 pub struct Spool {
-    /// Where the file is made. `None` if nothing more can go there: on a nearly full disk, memory
-    /// has to do.
+    /// The directory for the file. `None` if all further bytes stay in memory, as on a nearly full
+    /// disk.
     dir: Option<PathBuf>,
     file: Option<File>,
     file_bytes: u64,
+    /// The bytes after those in the file.
     tail: Vec<u8>,
 }
 

@@ -1,5 +1,6 @@
-//! Blobs by their IDs. A terabyte has 15 million, so a table takes 8 bytes of memory for each while
-//! it is filled, and next to nothing once it is frozen. The rest is in a [`Spool`].
+//! A table that finds blobs by their IDs. A terabyte has 15 million blobs, so the table takes 8
+//! bytes of memory for each while it is filled, and almost none once it is frozen. The rest is in a
+//! [`Spool`].
 
 use super::{
     crypto::{BlobId, OVERHEAD},
@@ -10,6 +11,7 @@ use rustic_core::repofile::BlobType;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, ops::Range, path::Path};
 
+/// A blob's position in its pack, as index files store it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct IndexBlob {
     #[serde(with = "hex::serde::no_prefix")]
@@ -18,13 +20,13 @@ pub struct IndexBlob {
     pub kind: BlobType,
     pub offset: u32,
     pub length: u32,
-    /// `None` if it is not compressed.
+    /// `None` if the blob is not compressed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uncompressed_length: Option<u32>,
 }
 
 impl IndexBlob {
-    /// Of its content.
+    /// Returns the size of the blob's plain content.
     pub fn size(&self) -> u64 {
         self.uncompressed_length.unwrap_or(self.length.saturating_sub(OVERHEAD as u32)).into()
     }
@@ -43,18 +45,20 @@ pub struct Row {
     pub blob: IndexBlob,
 }
 
-/// A blob's ID, the number of its pack with [`TREE`], its offset and its two lengths.
+/// The size of a record: a blob's ID, the number of its pack with [`TREE_FLAG`], its offset and its
+/// two lengths.
 const RECORD_BYTES: usize = 48;
 const TREE_FLAG: u32 = 1 << 31;
 const KEYS_IN_BLOCK: usize = 64;
 const MAX_RECENT_KEYS: usize = 1 << 20;
 
-/// A key is the beginning of an ID with the blob's type, and then the number of its record.
+/// The records of blobs, and sorted keys to find them. A key's upper half is the start of the ID
+/// with the blob's type, and its lower half is the number of the record.
 pub struct Table {
     records: Spool,
     recent: BTreeSet<u64>,
     sorted: Vec<u64>,
-    /// Sorted keys in blocks, and the first key of each.
+    /// The sorted keys in blocks, and the first key of each block.
     frozen: Spool,
     first_keys: Vec<u64>,
 }
@@ -98,7 +102,8 @@ impl Table {
         }
     }
 
-    /// Faster than [`Table::insert`], but nothing may be looked up before [`Table::freeze`].
+    /// Adds blobs faster than [`Table::insert`], but nothing may be looked up before
+    /// [`Table::freeze`].
     pub fn extend(&mut self, pack: u32, blobs: &[IndexBlob]) {
         for blob in blobs {
             let key = self.store(pack, blob);
@@ -150,7 +155,7 @@ impl Table {
         Ok(numbers.zip(&records).map(|(number, record)| decode(number, record)).collect())
     }
 
-    /// All copies of the blob.
+    /// Returns all copies of the blob.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
         let first = key_prefix(kind, id);
         let last = first | u64::from(u32::MAX - 1);

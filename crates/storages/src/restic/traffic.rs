@@ -1,5 +1,5 @@
-//! Shows the traffic of a slow storage as progress. Several packs are under way at once, so at the
-//! lowest bandwidth none of them is done within the time after which silent work counts as stuck.
+//! Shows the traffic of a slow storage as progress. Several packs are transferred at once, so at
+//! the lowest bandwidth none finishes before work without progress counts as stuck.
 
 use super::repo::Repo;
 use bytesize::ByteSize;
@@ -13,11 +13,12 @@ use std::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long traffic alone counts. After that it is probably that of other work.
+/// How long traffic alone counts as progress. After that it is probably the traffic of other work.
 const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
-/// Runs `work`. The traffic is that of all users of the storage, so it counts only while
-/// `is_waiting` says that `work` waits for it.
+/// Runs `work`, and shows the storage's traffic in `progress`. The traffic includes that of all
+/// users of the storage, so it counts only while `is_waiting` says that `work` waits for the
+/// storage.
 pub fn with_progress<T>(
     repo: &Repo,
     progress: &Progress,
@@ -48,7 +49,7 @@ pub fn with_progress<T>(
     })
 }
 
-/// The same for work that only reads.
+/// Like `with_progress`, for work that only reads.
 pub fn with_read_progress<T>(
     repo: &Repo,
     progress: &Progress,
@@ -57,7 +58,8 @@ pub fn with_read_progress<T>(
     with_progress(repo, progress, || repo.pending_reads.load(Ordering::Relaxed) > 0, work)
 }
 
-/// `idle` is the time since the work last counted bytes of its own.
+/// Returns the text to show, if any. `idle` is the time since the work last counted bytes of its
+/// own.
 fn traffic_message(idle: Duration, transferred: u64) -> Option<String> {
     ((INTERVAL..TIMEOUT).contains(&idle) && transferred > 0).then(|| {
         format!("waiting for the storage, which has transferred {}", ByteSize(transferred))

@@ -1,6 +1,6 @@
-//! Directories as the format stores them: one blob of JSON that has the IDs of all chunks of all
-//! its files. For a database of a terabyte that is a gigabyte, so it is read and written as a
-//! stream, and the IDs lie in a [`Spool`].
+//! Reads and writes restic's trees. A tree is one blob of JSON with the IDs of all chunks of a
+//! directory's files. For a database of a terabyte that is a gigabyte, so it is streamed, and the
+//! IDs are kept in a [`Spool`].
 
 use super::{
     crypto::{BlobId, Cipher, HashingStream, NONCE_BYTES, ZSTD_LEVEL, hash},
@@ -20,15 +20,15 @@ use std::{
 };
 
 const ID_BYTES: usize = size_of::<BlobId>();
-/// So many IDs are read from a spool at once.
+/// How many IDs are read from a spool at once.
 const IDS_PER_READ: u64 = 1024;
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// The chunks of one file.
+/// An iterator over the IDs of one file's chunks.
 #[derive(Clone)]
 pub struct FileChunks<'a> {
     ids: &'a Spool,
-    /// Of the spool's bytes.
+    /// The byte range in `ids` that was not read yet.
     unread: Range<u64>,
     block: std::vec::IntoIter<BlobId>,
 }
@@ -60,13 +60,13 @@ impl Iterator for FileChunks<'_> {
 }
 
 pub struct Tree {
-    /// Without their content, which is that range of `ids`.
+    /// Each node, and the byte range in `ids` with its content.
     nodes: Vec<(Node, Range<u64>)>,
     ids: Spool,
 }
 
 impl Tree {
-    /// An error unless `json` has the hash `id`.
+    /// Parses a tree, and fails unless `json` has the hash `id`.
     pub fn parse(json: impl Read, id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
         let mut json = HashingStream::new(json);
         let parser = serde_json::Deserializer::from_reader(BufReader::with_capacity(
@@ -76,7 +76,7 @@ impl Tree {
         Tree::from_parser(parser, scratch)?.with_hash(&json.finish().1, id)
     }
 
-    /// Does the same for JSON that is in memory.
+    /// Like `parse`, for JSON that is in memory.
     pub fn parse_bytes(json: &[u8], id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
         let parser = serde_json::Deserializer::from_slice(json);
         Tree::from_parser(parser, scratch)?.with_hash(&hash(json), id)
@@ -118,7 +118,7 @@ impl Tree {
     }
 }
 
-/// What a value of the JSON is.
+/// The kind of JSON value that the visitor expects.
 #[derive(Clone, Copy)]
 enum Level {
     Tree,
@@ -197,7 +197,7 @@ pub struct SealedTree {
     pub size: u32,
 }
 
-/// Nodes have to come in the order of their names, as readers search by them.
+/// Writes one tree. Nodes must be added in the order of their names, as readers search by name.
 pub struct TreeWriter {
     json: BufWriter<HashingStream<zstd::Encoder<'static, Vec<u8>>>>,
     has_nodes: bool,
@@ -213,7 +213,7 @@ impl TreeWriter {
         Ok(TreeWriter { json, has_nodes: false })
     }
 
-    /// `content` is for a file.
+    /// Adds a node. `content` has the chunk IDs of a file, and is empty for other nodes.
     pub fn add(
         &mut self,
         mut node: Node,
@@ -225,7 +225,7 @@ impl TreeWriter {
         }
         node.content = node.is_file().then(Vec::new);
         let text = serde_json::to_string(&node).map_err(Error::internal)?;
-        // In a name, these quotes would be escaped.
+        // This cannot match inside a name, where the quotes would be escaped.
         let (head, tail) =
             text.split_at(text.find(CONTENT).map_or(0, |offset| offset + CONTENT.len()));
         self.json.write_all(head.as_bytes())?;

@@ -1,7 +1,7 @@
-//! Whether snapshots could be restored, found out without restoring them.
+//! Checks that snapshots could be restored, without restoring them.
 //!
-//! Wrong bytes are damage. A pack that is not there may have been pruned meanwhile, so only an
-//! index that was read afterwards decides.
+//! Wrong bytes are damage. A missing pack may have been pruned meanwhile, so it counts as damage
+//! only if an index that was read afterwards still lists it.
 
 use super::{
     blobs::Blobs,
@@ -24,11 +24,12 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-/// Each has a whole pack in memory.
+/// The number of reading threads. Each has a whole pack in memory.
 const READERS: usize = 2;
-/// Larger blobs than a sixteenth of this are opened one by one.
+/// The buffer for a group of blobs. Blobs larger than a sixteenth of this are opened one by one.
 const GROUP_BYTES: usize = 1 << 20;
 
+/// Verifies one snapshot, and returns the number of bytes that were checked.
 pub fn verify(
     repo: &Repo,
     snapshot: &str,
@@ -43,8 +44,8 @@ pub fn verify(
     if depth != ScrubDepth::Structure && find_repaired(&blobs, depth, progress)? {
         blobs = Blobs::open(repo)?;
     }
-    // Another copy of the data in a bad pack may be good. Each round knows more bad packs than the
-    // one before.
+    // A blob in a bad pack may have another good copy, so try again. Each round knows more bad
+    // packs than the one before.
     loop {
         progress.start_phase("checking the structure");
         let stats = match check_structure(&mut blobs, &found, progress) {
@@ -73,7 +74,7 @@ pub fn verify(
     }
 }
 
-/// Reads the snapshot's trees and facts. An error unless all that it needs is in sound packs.
+/// Reads the snapshot's trees and record, and fails unless all its blobs are in sound packs.
 /// `blobs` is replaced if it turns out to be out of date.
 pub fn check_structure(
     blobs: &mut Blobs,
@@ -86,7 +87,7 @@ pub fn check_structure(
     };
     let repo = &blobs.repo.clone();
     let mut stats = attempt(blobs);
-    // Reading them may have shown new damage.
+    // Reading the trees may have revealed new damage.
     while stats
         .as_ref()
         .is_ok_and(|stats| stats.packs.keys().any(|pack| repo.state.damage.lock().contains(pack)))
@@ -95,7 +96,7 @@ pub fn check_structure(
         stats = attempt(blobs);
     }
     // Object lock keeps a snapshot's packs, but not the index files that were merged or pruned
-    // later. Nothing can be repaired there.
+    // later. A past view cannot be repaired, so its unindexed packs count as sound.
     if repo.objects.is_past_view()
         && blobs.index.scope != Scope::Everything
         && stats.as_ref().is_err_and(|e| e.kind == ErrorKind::Integrity)
@@ -116,7 +117,8 @@ pub fn check_structure(
     })
 }
 
-/// A damaged pack may have been put back from elsewhere. Returns whether one was.
+/// Reads the damaged packs again, as they may have been restored from a copy. Returns whether one
+/// is good now.
 pub fn find_repaired(blobs: &Blobs, depth: ScrubDepth, progress: &Progress) -> Result<bool> {
     let mut is_any_repaired = false;
     for pack in blobs
@@ -138,7 +140,7 @@ pub fn find_repaired(blobs: &Blobs, depth: ScrubDepth, progress: &Progress) -> R
     Ok(is_any_repaired)
 }
 
-/// What one verification has read so far.
+/// Reads packs for one verification, and remembers the results.
 #[derive(Default)]
 pub struct PackVerifier {
     good: HashSet<Id>,
@@ -148,8 +150,8 @@ pub struct PackVerifier {
 }
 
 impl PackVerifier {
-    /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so
-    /// that the next backup builds on none.
+    /// Reads the wanted packs in full, and returns whether all were good. It continues after
+    /// damage, so that the next backup reuses no damaged pack.
     pub fn read_packs(
         &mut self,
         blobs: &Blobs,
@@ -205,7 +207,7 @@ impl PackVerifier {
         if e.is_transient() {
             return Err(e);
         }
-        // The second time, the storage has listed it in between.
+        // Only a second failure counts, as the storage has listed the pack in between.
         if !self.failed.insert(pack.id) {
             if e.kind != ErrorKind::Integrity {
                 return Err(e);
@@ -219,18 +221,18 @@ impl PackVerifier {
     }
 }
 
-/// The pack's hash covers each byte of it. Each blob is decrypted, decompressed and compared with
-/// its own hash too.
+/// Verifies a pack's hash, which covers each of its bytes. Each blob is also decrypted,
+/// decompressed and compared with its own hash.
 fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     let id = &pack.id;
     let size = pack.size();
     let objects = repo.objects.as_ref();
-    // The survey has opened the snapshot's trees, and those of a large database would not fit into
-    // memory twice.
+    // The check of the structure has opened the trees, and those of a large database would not fit
+    // into memory twice.
     if size > MAX_READ_BYTES && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
         return repo.track_read(|| check_object(objects, FileType::Pack, id, size));
     }
-    // Once, and whole: what is hashed is what is opened, and over a wire it is one request.
+    // Read the pack once, so that the hashed bytes are the opened ones, and it takes one request.
     objects.drop_cached(FileType::Pack, id);
     let bytes = repo.track_read(|| objects.read_at(FileType::Pack, id, 0, size as usize))?;
     if object_id(&bytes) != *id {

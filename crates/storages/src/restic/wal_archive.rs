@@ -1,6 +1,6 @@
 //! Stores a part of a WAL archive, at a cost that depends on nothing but the part.
 //!
-//! A part is stored again every few seconds with more log in it. It shares chunks only with the
+//! A part is stored again every few seconds with more WAL in it. It shares chunks only with the
 //! part before it, whose chunks are kept in memory, so the repository's index is never read. As
 //! long as that snapshot exists, no prune of any program removes them.
 
@@ -31,8 +31,8 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-/// A part whose reply was lost is asked for again before any other, so it is one of the newest
-/// snapshots.
+/// How many snapshots are searched for a part whose reply was lost. Such a part is retried before
+/// any other, so it is one of the newest.
 const NEWEST_SNAPSHOTS: usize = 4;
 
 pub fn put(
@@ -66,6 +66,7 @@ pub fn put(
         .inspect_err(|_| uploader.abandon())
 }
 
+/// Returns the part if an earlier call has published it and its reply was lost.
 fn find_published(repo: &Repo, label: &SnapshotLabel) -> Result<Option<StoredSnapshot>> {
     let cached = repo.state.wal_cache.lock().published.clone();
     let published = cached.map_or_else(|| read_newest(repo), Ok)?;
@@ -90,6 +91,7 @@ fn read_newest(repo: &Repo) -> Result<VecDeque<(BackupId, Id)>> {
         .collect())
 }
 
+/// Returns the undamaged packs of the previous part, if its snapshot still exists.
 fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
     let last = {
         let cache = repo.state.wal_cache.lock();
@@ -106,7 +108,8 @@ fn reusable_packs(repo: &Repo) -> Result<Vec<IndexPack>> {
     }
 }
 
-/// Leaves the blobs that the new part uses. They must add up to the bytes that were read.
+/// Drops the blobs that the new part does not use, and checks that its chunks add up to the bytes
+/// read.
 fn retain_used_blobs(
     packs: &mut Vec<IndexPack>,
     contents: &SnapshotContents,
@@ -147,7 +150,7 @@ fn publish(
         &written,
         if older_packs > 0 { "; the rest was read back with earlier parts" } else { "" },
     );
-    // If this fails, the record may be there all the same.
+    // Forget the newest snapshots for now: the snapshot file may exist even if its write fails.
     let published = repo.state.wal_cache.lock().published.take();
     let (snapshot, stored) = put::write_record(repo, contents, &written, tally, check)?;
     let mut cache = repo.state.wal_cache.lock();

@@ -1,4 +1,4 @@
-//! What is remembered between two uploads to a WAL archive.
+//! The state that is cached between two uploads to a WAL archive.
 
 use super::index_format::{IndexFile, IndexPack};
 use mainstay_model::BackupId;
@@ -11,22 +11,22 @@ use std::{
 #[derive(Default)]
 pub struct WalCache {
     pub last: Option<Arc<LastPart>>,
-    /// There was damage, so the next part builds on nothing.
+    /// Whether damage was found, so that the next part must reuse nothing.
     pub is_invalid: bool,
-    /// The newest snapshots. `None` if they are not known.
+    /// The newest snapshots; `None` if they are unknown.
     pub published: Option<VecDeque<(BackupId, Id)>>,
-    /// The index files that were written since the last merge, which then need not be read.
+    /// The index files written since the last merge, so that the merge need not read them.
     pub index_files: HashMap<Id, IndexFile>,
 }
 
 pub struct LastPart {
     pub snapshot: Id,
-    /// With only those blobs that the snapshot uses.
+    /// The part's packs, with only the blobs that it uses.
     pub packs: Vec<IndexPack>,
 }
 
 impl WalCache {
-    /// The packs that the next part may use.
+    /// Returns the packs that the next part may reuse.
     pub fn packs(&self) -> HashSet<Id> {
         self.last.iter().flat_map(|last| &last.packs).map(|pack| pack.id).collect()
     }

@@ -50,7 +50,7 @@ impl<L> State<L> {
         Some(held.lock.clone())
     }
 
-    /// `false` during a pause, or if another lock is kept.
+    /// Holds `lock` for later uploads. Returns `false` during a pause, or if another lock is held.
     fn hold(&mut self, lock: &Arc<L>, now: Instant) -> bool {
         if self.held.is_some() || self.paused_until.is_some_and(|end| now < end) {
             return false;
@@ -59,7 +59,8 @@ impl<L> State<L> {
         true
     }
 
-    /// Returns the lock if its time is over. An upload that uses it holds it to its own end.
+    /// Gives up the lock if it was idle or held for too long, and returns it. An upload that is
+    /// using it still holds it until that upload ends.
     fn expire(&mut self, idle_timeout: Duration, now: Instant) -> Option<HeldLock<L>> {
         let held = self.held.as_mut()?;
         if Arc::strong_count(&held.lock) > 1 {
@@ -79,7 +80,7 @@ impl WalLock {
         WalLock { idle_timeout, state: Mutex::default() }
     }
 
-    /// The lock of the last upload, or else the one that `take` returns.
+    /// Returns the lock of the last upload, or else a new one from `take`.
     pub fn for_upload(
         self: &Arc<Self>,
         repo: &Repo,
@@ -91,7 +92,7 @@ impl WalLock {
         }
         self.release();
         let lock = Arc::new(take()?);
-        // Without a lock file, each upload has to look for the locks of others.
+        // Without a lock file, each upload has to check for the locks of other processes.
         let is_worth_holding = repo.objects.may_keep_versions() && lock.is_written();
         if is_worth_holding && self.state.lock().hold(&lock, Instant::now()) {
             let this = self.clone();
@@ -104,17 +105,17 @@ impl WalLock {
         Ok(lock)
     }
 
-    /// Blocks while the lock file is deleted.
+    /// Releases the held lock. Blocks while its file is deleted.
     pub fn release(&self) {
         let held = self.state.lock().held.take();
         drop(held);
     }
 
-    /// Returns when `lock` is no longer kept.
+    /// Expires the held lock when it is due. Returns once `lock` was dropped.
     fn release_when_due(&self, lock: &Weak<Lock>) {
         while lock.strong_count() > 0 {
             thread::sleep(CHECK_INTERVAL);
-            // The mutex is free again before the lock file is deleted.
+            // Release the mutex before the lock file is deleted.
             let expired = self.state.lock().expire(self.idle_timeout, Instant::now());
             drop(expired);
         }

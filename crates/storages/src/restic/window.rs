@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 use rustic_core::{FileType, Id};
 use std::{collections::VecDeque, sync::Arc};
 
-/// What is fetched in one go; larger reads are not gathered.
+/// The size of the aligned windows in which small reads are fetched.
 const WINDOW_BYTES: u64 = 4 << 20;
 const MAX_SMALL_READ: u64 = 1 << 20;
-/// Kept, least recently used first out.
+/// How many windows are cached. The least recently used one is dropped first.
 const CACHED_WINDOWS: usize = 8;
 
 type WindowSlot = Arc<Mutex<Option<Bytes>>>;
@@ -26,7 +26,7 @@ impl Windows {
         Windows { objects, cache: Mutex::default() }
     }
 
-    /// Exactly `length` bytes of a pack from `offset`.
+    /// Reads exactly `length` bytes of a pack from `offset`.
     pub fn read(&self, pack: &Id, offset: u64, length: usize) -> Result<Bytes> {
         let number = offset / WINDOW_BYTES;
         let end = offset + length as u64;

@@ -1,5 +1,5 @@
-//! The address of an S3 server, its addressing style and its region, and the addresses that are not
-//! allowed.
+//! Builds the URLs of an S3 server from its endpoint, addressing style and region, and rejects
+//! forbidden addresses.
 
 use super::{request::Reply, xml};
 use crate::backends::outgoing;
@@ -11,26 +11,28 @@ use std::{net::IpAddr, time::Duration};
 
 pub const DEFAULT_REGION: &str = "us-east-1";
 
-/// How requests get in: settled once for a storage.
+/// The addressing style and region of a storage's requests. They are determined once.
 #[derive(Debug, Clone)]
 pub struct S3Addressing {
-    /// Scheme, host and port of the requests.
+    /// The scheme, host and port of the requests.
     base: String,
-    /// As the `Host` header has it.
+    /// The value of the `Host` header.
     pub host: String,
-    /// The bucket, in path style.
+    /// The bucket in path style; `None` in virtual-host style.
     bucket: Option<String>,
     pub region: String,
 }
 
+/// The URL of one request.
 pub struct Target {
     pub url: Url,
-    /// As it is signed.
+    /// The encoded path, as it is signed.
     pub path: String,
 }
 
 impl S3Addressing {
-    /// Without a region, where the endpoint is.
+    /// Without a `region`, the endpoint's host is used unchanged, and requests are signed for
+    /// [`DEFAULT_REGION`].
     pub fn new(location: &S3Location, path_style: bool, region: Option<&str>) -> Result<Self> {
         let url = parse_endpoint(&location.endpoint)?;
         let host = url.host_str().unwrap_or_default();
@@ -62,7 +64,7 @@ impl S3Addressing {
     }
 }
 
-/// `http(s)://host[:port]` and nothing else.
+/// Parses an endpoint, which must be `http(s)://host[:port]` and nothing else.
 pub fn parse_endpoint(text: &str) -> Result<Url> {
     let invalid = |reason: &str| {
         Error::invalid(
@@ -84,8 +86,8 @@ pub fn parse_endpoint(text: &str) -> Result<Url> {
     }
 }
 
-/// A client that also trusts the storage's own certificates, follows no redirects, and never
-/// connects to a forbidden address, even if a name resolves to it later.
+/// Builds an HTTP client that also trusts the storage's own certificates, follows no redirects, and
+/// never connects to a forbidden address, even if a name resolves to it later.
 pub fn http_client(location: &S3Location, connect_timeout: Duration) -> Result<reqwest::Client> {
     ensure_endpoint_allowed(&location.endpoint)?;
     let mut builder = reqwest::Client::builder()
@@ -116,7 +118,8 @@ pub fn proxy_for(url: &Url) -> Option<&'static Secret> {
     proxy::for_host(url.scheme(), url.host_str()?, url.port_or_known_default()?)
 }
 
-/// A proxy resolves names itself, so the guarded resolver never sees them.
+/// Checks the host's addresses in advance. A proxy resolves names itself, so the guarded resolver
+/// never sees them.
 pub async fn ensure_allowed_behind_proxy(url: &Url) -> Result<()> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     EgressPolicy::default()
@@ -125,7 +128,7 @@ pub async fn ensure_allowed_behind_proxy(url: &Url) -> Result<()> {
         .map(drop)
 }
 
-/// Refuses an endpoint that is written as a forbidden address: no resolver is asked for those.
+/// Rejects an endpoint that is a forbidden IP address. The resolver is not called for IP addresses.
 fn ensure_endpoint_allowed(text: &str) -> Result<()> {
     let address = ip_literal(&parse_endpoint(text)?);
     address.map_or(Ok(()), |address| {
@@ -133,8 +136,8 @@ fn ensure_endpoint_allowed(text: &str) -> Result<()> {
     })
 }
 
-/// Amazon serves a bucket only where it is. What is no plain endpoint of theirs (a private one,
-/// dual-stack) stays.
+/// Returns Amazon's host for `region`, as Amazon serves a bucket only in its region. Other hosts,
+/// including private and dual-stack endpoints, are returned unchanged.
 fn regional_host(host: &str, region: &str) -> String {
     let is_standard = |name: &str| match name.strip_prefix("s3") {
         Some("") => true,
@@ -155,10 +158,12 @@ fn ip_literal(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
+/// Whether the reply is the result of `GetBucketLocation`.
 pub fn is_location(reply: &Reply) -> bool {
     xml::parse(&reply.body, |root| root.tag_name().name() == "LocationConstraint").unwrap_or(false)
 }
 
+/// Returns the bucket's region, if the reply names a valid one.
 pub fn bucket_region(reply: &Reply) -> Option<String> {
     let is_valid = |region: &String| {
         (1..=63).contains(&region.len())
@@ -171,7 +176,7 @@ pub fn bucket_region(reply: &Reply) -> Option<String> {
         }
         false => xml::wanted_region(&reply.body),
     };
-    // Two names from before there were regions.
+    // These are the legacy names of Amazon's first two regions.
     let from_body = from_body.map(|region| match region.as_str() {
         "" => DEFAULT_REGION.to_owned(),
         "EU" => "eu-west-1".to_owned(),
@@ -180,8 +185,8 @@ pub fn bucket_region(reply: &Reply) -> Option<String> {
     from_header.or(from_body).filter(is_valid)
 }
 
-/// A host can only have names below it if it is one itself, and a bucket with a dot in its name has
-/// no certificate.
+/// Whether the bucket can be a subdomain of the endpoint. The endpoint must be a domain name, and
+/// the bucket's name may have no dot, as no certificate would cover it.
 pub fn supports_virtual_host(location: &S3Location) -> Result<bool> {
     let url = parse_endpoint(&location.endpoint)?;
     let host = url.host_str().unwrap_or_default();

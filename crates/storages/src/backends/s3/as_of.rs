@@ -1,4 +1,4 @@
-//! A bucket as it was at a time. It remembers which version each object had then.
+//! A read-only view of a bucket at an earlier time. It caches which version each object had then.
 
 use super::{listing::ListedObject, versions::ObjectHistory};
 use jiff::Timestamp;
@@ -8,15 +8,16 @@ use std::collections::HashMap;
 
 pub struct BucketAsOf {
     time: Timestamp,
-    /// The past does not change, and a list of versions may be a thousand times as long as its
-    /// result.
+    /// The past does not change, and a listing of versions may be a thousand times as long as its
+    /// result, so both are cached.
     cache: Mutex<VersionCache>,
 }
 
 #[derive(Default)]
 pub struct VersionCache {
-    /// The version of each key.
+    /// The version ID of each key.
     pub versions: HashMap<String, String>,
+    /// The objects below each prefix that was listed.
     pub lists: HashMap<String, Vec<ListedObject>>,
 }
 
@@ -32,6 +33,8 @@ impl BucketAsOf {
         self.cache.lock()
     }
 
+    /// Caches the version that the object had at this time, and returns it. Returns `None` if the
+    /// object did not exist.
     pub fn select_version(&self, history: &ObjectHistory) -> Option<ListedObject> {
         let version = history.as_of(self.time, Timestamp::MIN)?;
         self.cache().versions.insert(history.key.clone(), version.id.clone());

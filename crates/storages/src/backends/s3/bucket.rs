@@ -1,4 +1,4 @@
-//! Reads a bucket that is no storage of Mainstay: one to which an attached cluster writes.
+//! Reads a bucket to which an attached cluster writes, and which is not one of Mainstay's storages.
 
 use super::{Client, Limits, prefix::S3};
 use mainstay_drivers::{attached::BucketReader, storage::S3Location};
@@ -10,10 +10,10 @@ use std::{
     time::Duration,
 };
 
-/// Bytes in one request.
+/// The most bytes that one request reads.
 const RANGE_BYTES: u64 = 8 << 20;
 
-/// To be called on the runtime that will carry the requests.
+/// Opens the bucket. Must be called on the runtime that will send the requests.
 pub fn open_bucket(
     location: &S3Location,
     secret: &Secret,
@@ -50,7 +50,7 @@ impl BucketReader for S3 {
 }
 
 impl S3 {
-    /// The client's own advice is about storages and the backups in them.
+    /// Rewords an error of the client, whose advice is about storages and their backups.
     fn bucket_error(&self, e: Error) -> Error {
         let url = self.url(&self.prefix);
         match (&e.code, &e.kind) {
@@ -81,6 +81,7 @@ impl S3 {
     }
 }
 
+/// Reads an object with one ranged request for each `read`.
 struct ObjectReader {
     s3: Arc<S3>,
     key: String,

@@ -43,16 +43,16 @@ use tokio::{
     time::Instant,
 };
 
-/// How long, how much, how many.
+/// The timeouts and sizes of an S3 client.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// How long a storage may be without a good answer.
+    /// How long the server may be silent or unreachable before a request fails.
     pub timeout: Duration,
-    /// How long a transfer waits for a storage that answers "later".
+    /// How long a transfer is retried while the server answers with retryable errors, such as 503.
     pub busy: Duration,
-    /// Objects larger than this go up in parts of this size.
+    /// The part size of multipart uploads, which larger objects use.
     pub part: usize,
-    /// Requests under way at a time: so many large ones, and as many small ones.
+    /// The most concurrent requests. Large and small requests each have this limit.
     pub requests: usize,
 }
 
@@ -67,14 +67,15 @@ impl Default for Limits {
     }
 }
 
+/// The client of one S3 storage, shared by all its repositories.
 pub struct Client {
-    /// The storage's name, for people.
+    /// The storage's name, for messages.
     pub name: String,
     pub location: S3Location,
     pub limits: Limits,
-    /// All that is sent and received passes it.
+    /// Limits and counts all bytes that are sent and received.
     pub limiter: Arc<RateLimiter>,
-    /// Where uploads in parts are noted before they begin.
+    /// Records multipart uploads before they begin.
     pub journal: Option<MultipartJournal>,
     pub logins: Logins,
     pub is_proxied: bool,
@@ -85,28 +86,28 @@ pub struct Client {
     /// archive, must not wait for them.
     large_permits: Semaphore,
     small_permits: Semaphore,
-    /// Whether the server takes `DeleteObjects`, as far as is known.
+    /// Whether the server supports `DeleteObjects`. True until the server refuses it.
     pub deletes_batches: AtomicBool,
     addressing: OnceCell<S3Addressing>,
-    /// Whether the server knows `If-None-Match` on writes, as far as is known.
+    /// Whether the server supports `If-None-Match` on writes. True until the server refuses it.
     supports_if_none_match: AtomicBool,
-    /// Since when nothing succeeds, once the storage was given up.
+    /// When a request last ran out of retries; `None` if one has succeeded since.
     given_up_at: Mutex<Option<Instant>>,
 }
 
-/// An attempt that came to nothing.
+/// One failed attempt to send a request.
 struct FailedAttempt {
     quiet_since: Instant,
     reason: String,
     retry_after: Option<Duration>,
-    /// The server answered "later".
+    /// Whether the server answered with a retryable error, rather than not at all.
     is_busy: bool,
-    /// Asking again would not help.
+    /// The error to return at once, if a retry would not help.
     fatal_error: Option<Error>,
 }
 
 impl Client {
-    /// To be called on the runtime that will carry the requests.
+    /// Must be called on the runtime that will send the requests.
     pub fn new(
         name: &str,
         location: &S3Location,
@@ -141,7 +142,8 @@ impl Client {
         Client { journal, ..self }
     }
 
-    /// Takes the place of the storage's `earlier` client, which may still be at work.
+    /// Links this client to the storage's `earlier` one, which may still be in use, so that new
+    /// credentials reach both.
     pub fn replacing(mut self, earlier: Option<&Client>) -> Self {
         if let Some(earlier) = earlier {
             self.logins.link_earlier(&earlier.logins);
@@ -149,15 +151,15 @@ impl Client {
         self
     }
 
-    /// What is under way goes on with the credentials of `spec`.
+    /// Switches to the credentials of `spec`, also for transfers in progress.
     pub fn update_credentials(&self, spec: &StorageSpec) {
         if let (StorageLocation::S3(location), Some(secret)) = (&spec.place, &spec.secret) {
             self.logins.replace(&Login::new(location, secret));
         }
     }
 
-    /// Waits for `work` on a thread that may block: one of the storages' own, never a worker of the
-    /// runtime (there it panics).
+    /// Blocks on `work`. Must be called on a thread of the storage pool, as it panics on a worker
+    /// of the runtime.
     pub fn wait<T>(&self, work: impl Future<Output = T>) -> T {
         self.handle.block_on(work)
     }
@@ -170,11 +172,12 @@ impl Client {
         self.supports_if_none_match.store(false, Ordering::Relaxed);
     }
 
+    /// Returns the addressing style and region, which the first call detects.
     pub async fn addressing(&self) -> Result<&S3Addressing> {
         self.addressing.get_or_try_init(|| detect_addressing(self)).await
     }
 
-    /// The answer, whatever it says, as long as it is one.
+    /// Sends the request with retries, and returns the reply even if it has an error status.
     pub async fn send(&self, request: &BucketRequest) -> Result<Reply> {
         match &self.past_view {
             Some(past_view) => past_view.send(self, request).await,
@@ -182,7 +185,8 @@ impl Client {
         }
     }
 
-    /// To the bucket as it is now.
+    /// Like `send`, but always to the bucket's current state, even if the client shows an earlier
+    /// time.
     pub async fn send_current(&self, request: &BucketRequest) -> Result<Reply> {
         let addressing = self.addressing().await?;
         let reply = self.send_to(addressing, request, self.current_timeout()).await?;
@@ -199,8 +203,8 @@ impl Client {
         }
     }
 
-    /// Some servers answer 403 for a missing object, and no refusal of a `HEAD` has a reason. A
-    /// list of that key tells both.
+    /// Lists `key` to find out why reading it was denied. Some servers answer 403 for a missing
+    /// object, and the reply to a `HEAD` has no body with a reason.
     async fn explain_denial(
         &self,
         addressing: &S3Addressing,
@@ -222,12 +226,12 @@ impl Client {
         }
     }
 
-    /// Without trying again.
+    /// Sends the request without retries.
     pub async fn send_once(&self, request: &BucketRequest) -> Result<Reply> {
         self.send_to(self.addressing().await?, request, Duration::ZERO).await
     }
 
-    /// The same as `send`, where anything but success is an error.
+    /// Like `send`, but returns an error unless the status is a success.
     pub async fn send_ok(&self, action: &str, request: &BucketRequest) -> Result<Reply> {
         let reply = self.send(request).await?;
         if reply.is_success() {
@@ -237,6 +241,8 @@ impl Client {
         }
     }
 
+    /// Sends the request with this addressing, and retries until `timeout` or [`Limits::busy`] has
+    /// passed.
     pub async fn send_to(
         &self,
         addressing: &S3Addressing,
@@ -248,7 +254,8 @@ impl Client {
             &if request.method == Method::PUT { request.with_md5() } else { request.clone() };
         let mut quiet_since: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
-        // Those who ask a small question give up after a minute, and so do shortened attempts.
+        // Callers in the quick lane and callers with a shortened timeout do not wait longer for a
+        // busy server.
         let busy_timeout = if timeout < self.limits.timeout || pool::is_in_quick_lane() {
             timeout
         } else {
@@ -273,8 +280,8 @@ impl Client {
             if since.elapsed() + pause >= busy_timeout
                 || quiet_since.is_some_and(|since| since.elapsed() + pause >= timeout)
             {
-                // That a question got no answer in time must not cut short the transfers that may
-                // still wait.
+                // A short request that gives up on a busy server must not shorten the timeout of
+                // transfers that may still wait.
                 if !failure.is_busy || busy_timeout >= self.limits.busy {
                     self.record_outcome(false);
                 }
@@ -294,6 +301,7 @@ impl Client {
         *given_up_at = if succeeded { None } else { Some(Instant::now()) };
     }
 
+    /// Returns the timeout, which is much shorter for a while after a request ran out of retries.
     fn current_timeout(&self) -> Duration {
         let given_up_at = *self.given_up_at.lock();
         match given_up_at {
@@ -302,7 +310,8 @@ impl Client {
         }
     }
 
-    /// The backoff doubles from a 600th of the timeout to a tenth, and half of it is random.
+    /// Returns the pause before the next attempt. It doubles from a 600th of the timeout to a
+    /// tenth, and half of it is random.
     fn backoff(&self, attempts: u32) -> Duration {
         let backoff = (self.limits.timeout / 600) * 2u32.pow(attempts.min(6));
         backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0)
@@ -335,7 +344,8 @@ impl Client {
         match retry_reason(request, &reply) {
             None => Ok(reply),
             Some(reason) => {
-                // An answer is a sign of life for those who watch the storage, also without a body.
+                // Count one byte, so that stall detection sees the reply as progress even if it has
+                // no body.
                 self.limiter.count_transferred(1);
                 let retry_after = reply
                     .header("retry-after")
@@ -350,6 +360,8 @@ impl Client {
         }
     }
 
+    /// Signs and sends the request, and reads the reply. The error is the reason for the failure,
+    /// and the fatal error if a retry would not help.
     async fn exchange(
         &self,
         addressing: &S3Addressing,
@@ -361,7 +373,7 @@ impl Client {
         let Target { url, path } = addressing
             .target(&request.key, &request.query_text())
             .map_err(|e| (e.message.clone(), Some(e)))?;
-        // Without TLS, nothing else keeps a name from changing its meaning.
+        // Without TLS, nothing else protects against a name that now resolves to another address.
         if self.is_proxied && url.scheme() == "http" {
             ensure_allowed_behind_proxy(&url)
                 .await
@@ -411,8 +423,8 @@ impl Client {
         while let Some(piece) = response.chunk().await.map_err(describe_error)? {
             last_progress.touch();
             if is_large(body.len()) && !request.is_large() {
-                // To wait for a turn among the large ones would leave the connection idle until the
-                // server closes it.
+                // The response turns out to be large. Waiting for a large permit now would leave
+                // the connection idle until the server closes it.
                 drop(permit.take());
             }
             self.limiter
@@ -453,7 +465,8 @@ fn traffic_class(is_large: bool) -> TrafficClass {
     if is_large { TrafficClass::Bulk } else { TrafficClass::Express }
 }
 
-/// The body in small pieces, at the storage's pace, each of them a sign of life when it is taken.
+/// Returns the request's body as a stream of small, rate-limited pieces. Each piece counts as
+/// progress when it is sent.
 fn throttled_body(
     request: &BucketRequest,
     last_progress: &LastProgress,
@@ -481,8 +494,8 @@ fn throttled_body(
     }))
 }
 
-/// The innermost cause: the outer ones only repeat the URL. And our own word, where it is a
-/// refusal.
+/// Returns the innermost cause, as the outer ones only repeat the URL. Also returns Mainstay's own
+/// error among the causes, if there is a permanent one.
 fn describe_error(e: reqwest::Error) -> (String, Option<Error>) {
     let mut cause: &(dyn std::error::Error + 'static) = &e;
     let mut fatal_error = None;
@@ -514,7 +527,7 @@ async fn detect_addressing(client: &Client) -> Result<S3Addressing> {
     }
     let mut result = Err(Error::internal("no style to try"));
     for (attempt, is_path_style) in styles.iter().enumerate() {
-        // An address style that gets no answer is given up sooner.
+        // Use a shorter timeout if there is another style to try.
         let timeout = if attempt + 1 < styles.len() {
             client.limits.timeout / 10
         } else {
@@ -529,6 +542,8 @@ async fn detect_addressing(client: &Client) -> Result<S3Addressing> {
     result
 }
 
+/// Sends `GetBucketLocation` with this addressing. Returns the addressing with the bucket's region,
+/// or an error if it does not work.
 async fn request_location(
     client: &Client,
     addressing: S3Addressing,
@@ -539,14 +554,14 @@ async fn request_location(
     if let Some(region) = bucket_region(&reply).filter(|_| client.location.s3_region.is_none()) {
         return S3Addressing::new(&client.location, addressing.is_path_style(), Some(&region));
     }
-    // A bucket that is not there, or a page of something that is no S3 server at all. A refusal may
-    // be either's; where there is a choice the path is the safer one.
+    // The bucket may be missing, or the reply may come from a server that is not S3. A 403 is
+    // ambiguous, so path style is preferred unless it is turned off.
     let is_denied = reply.status == 403 && client.location.path_style == PathStyle::Off;
     let is_understood = is_denied || reply.is_success() && is_location(&reply);
     let is_wrong_style = !addressing.is_path_style() && !is_understood;
     if is_wrong_style || reply.status == 404 {
         return Err(client.response_error("finding", "", &reply));
     }
-    // 403 and 501 to this question still mean that the style is understood.
+    // In path style, even a 403 or a 501 shows that the server understands the style.
     Ok(addressing)
 }

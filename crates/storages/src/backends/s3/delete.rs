@@ -1,4 +1,4 @@
-//! Deletes objects, a thousand in one request where the server can.
+//! Deletes objects, in batches of a thousand if the server supports `DeleteObjects`.
 
 use super::{
     prefix::S3,
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 /// The most keys that S3 takes in one request.
 const MAX_BATCH_KEYS: usize = 1000;
-/// Single deletions under way at a time.
+/// The most concurrent requests for single deletions.
 const CONCURRENCY: usize = 4;
 
 impl S3 {
@@ -26,8 +26,8 @@ impl S3 {
         }
     }
 
-    /// What a batch did not delete is deleted singly, so that it fails with the error of a single
-    /// deletion.
+    /// Deletes the keys in batches. Keys that a batch did not delete are deleted one by one, which
+    /// gives a specific error.
     pub(super) async fn delete_all(&self, keys: &[String]) -> Result<()> {
         for batch in keys.chunks(MAX_BATCH_KEYS) {
             let remaining = self.delete_batch(batch).await?;
@@ -69,7 +69,8 @@ impl S3 {
     }
 }
 
-/// `None` if the answer is not the result of a batch.
+/// Returns the keys that `DeleteObjects` reports as failed; `None` if the reply is not a
+/// `DeleteResult`.
 fn failed_keys(reply: &Reply) -> Option<Vec<String>> {
     let read = |root: roxmltree::Node| {
         let errors = root.children().filter(|node| node.tag_name().name() == "Error");

@@ -1,8 +1,8 @@
 //! Finds what somebody else deleted or overwrote in a repository.
 //!
 //! Mainstay leaves delete markers all day: for lock files, replaced parts of the WAL archive,
-//! merged index files, pruned packs and expired backups. So a marker alone says nothing. What
-//! counts is what Mainstay never does:
+//! merged index files, pruned packs and expired backups. So a marker alone proves nothing. Only
+//! changes that Mainstay never makes are reported:
 //!
 //! - to change an object, or to delete the config without leaving a [`TOMBSTONE`];
 //! - to delete the last key, or the last pack or index file while there are snapshots;
@@ -27,29 +27,30 @@ use reqwest::Method;
 use sha2::{Digest, Sha256};
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
-/// Written and deleted again when Mainstay removes a repository. One list shows its versions and
-/// those of the config.
+/// The object that Mainstay writes and deletes again when it removes a repository. Its name starts
+/// with `config`, so one listing shows the versions of both.
 pub const TOMBSTONE: &str = "config.removed";
-/// Pages of each directory, for the daily check and after a disaster.
+/// How many pages of each directory are listed: one for the daily check, and more after a disaster.
 const BRIEF_PAGES: usize = 1;
 const THOROUGH_PAGES: usize = 20;
-/// Objects that are asked about singly, for each question.
+/// The most objects of a directory that are examined with a request each.
 const SAMPLE_SIZE: usize = 5;
 const MAX_SNAPSHOT_FILES: usize = 100;
 const CONCURRENCY: usize = 8;
-/// No object of a repository is larger.
+/// No object of a repository is larger than this.
 const MAX_OBJECT_BYTES: u64 = 256 << 20;
-/// Deletions that follow each other so closely are one act.
+/// Deletions that are at most this far apart count as one event.
 const BURST_GAP: SignedDuration = SignedDuration::from_secs(2);
 
-/// What happened, and when it began.
+/// A description of a foreign change, and when it began.
 type Finding = (String, Timestamp);
 
-/// The config since the repository was last made.
+/// The versions of the config since the repository was last created.
 struct ConfigHistory {
     history: ObjectHistory,
+    /// Whether Mainstay itself removed the repository.
     is_removed: bool,
-    /// When Mainstay removed an earlier repository in the same place.
+    /// When Mainstay removed an earlier repository with the same prefix.
     previous_removed_at: Option<Timestamp>,
 }
 
@@ -60,6 +61,7 @@ struct Directory {
 }
 
 impl Directory {
+    /// Drops the objects that already existed at `time`.
     fn written_after(mut self, time: Option<Timestamp>) -> Self {
         self.objects.retain(|history| time.is_none_or(|time| history.original(time).is_none()));
         self
@@ -76,7 +78,7 @@ impl Directory {
         self.objects.iter().any(|history| history.current().is_some())
     }
 
-    /// When the last objects began to go, if none is left.
+    /// Reports when the last burst of deletions began, if no object is left.
     fn find_emptying(&self) -> Option<Finding> {
         let written = self
             .objects
@@ -99,12 +101,12 @@ impl Directory {
 }
 
 impl S3 {
-    /// The repository in that spot of the place.
+    /// Returns the objects of one repository in the bucket.
     pub fn for_repository(client: Arc<Client>, (project, cluster, edition): &RepositoryId) -> Self {
         S3::new(client, &format!("{project}/{}", directory_name(cluster, *edition)))
     }
 
-    /// The repositories that the place has or had.
+    /// Lists the storage's repositories, including deleted ones.
     pub fn all_repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let S3 { client, prefix, .. } = S3::new(client, "");
         let mut found = Vec::new();
@@ -124,8 +126,8 @@ impl S3 {
         Ok(found)
     }
 
-    /// In the `expected` repositories of that edition, or in all. `None` if the bucket keeps no
-    /// versions.
+    /// Searches the `expected` repositories of this edition, or all repositories. Returns `None` if
+    /// the bucket keeps no versions.
     pub fn find_deletions(
         client: &Arc<Client>,
         expected: Option<&[ExpectedRepository]>,
@@ -201,8 +203,8 @@ impl S3 {
         Ok(Some(ConfigHistory { history, is_removed, previous_removed_at }))
     }
 
-    /// A new repository in the place of a deleted one would have another master key, so the old one
-    /// could not come back.
+    /// Fails if somebody deleted the repository and its old versions still exist. A new repository
+    /// with the same prefix would have another master key, so the old one could not be undeleted.
     pub(super) async fn ensure_not_deleted(&self) -> Result<()> {
         match self.config_history().await {
             Ok(Some(ConfigHistory { history, is_removed: false, .. }))
@@ -339,8 +341,8 @@ impl S3 {
         Ok((!is_same).then(|| ("the config was overwritten".into(), at)))
     }
 
-    /// The content decides: in a bucket that encrypts with its own keys, equal objects have
-    /// different ETags.
+    /// Reports the first overwritten object of a sample. It compares the content with the name,
+    /// because equal objects have different ETags in a bucket that encrypts with its own keys.
     async fn find_overwritten(&self, directory: &Directory) -> Result<Option<Finding>> {
         let mut changed: Vec<_> = directory
             .objects
@@ -382,8 +384,8 @@ impl S3 {
         Ok(histories.iter().filter_map(ObjectHistory::changed_at).min().map(|at| (description, at)))
     }
 
-    /// Mainstay deletes no record that it has locked. A bucket's default lock is on everything, and
-    /// says nothing.
+    /// Reports snapshot files that were deleted while locked, which Mainstay never does. The
+    /// bucket's default retention applies to every object, so it does not count.
     async fn find_deleted_locked_snapshots(
         &self,
         snapshot_files: &Directory,
@@ -396,7 +398,8 @@ impl S3 {
             return Ok(None);
         }
         let Some(rule) = self.read_lock_config().await? else { return Ok(None) };
-        // Those that lasted less than a minute are mostly parts of the WAL archive.
+        // Examine the files that existed for less than a minute last: they are mostly parts of the
+        // WAL archive.
         let minute = SignedDuration::from_mins(1);
         deleted
             .sort_by_key(|(_, version, at)| Reverse((at.duration_since(version.at) > minute, *at)));
@@ -428,7 +431,8 @@ impl S3 {
     }
 }
 
-/// Only the index tells these packs from pruned ones, so they count only beside a damaged backup.
+/// Reports packs that existed at `completed_at` and were deleted later. Only the index
+/// distinguishes them from pruned packs, so they are reported only if a backup is damaged.
 fn find_deleted_packs(packs: &Directory, completed_at: Time) -> Option<Finding> {
     let completed_at = Timestamp::from_microsecond(completed_at.micros()).ok()?;
     let first = packs

@@ -8,7 +8,7 @@ use super::{
 use mainstay_model::{Error, ErrorCode, ErrorKind, error::sanitize};
 
 impl Client {
-    /// What a refusal means and what to do about it.
+    /// Converts an error response into an error with advice. `action` is a word such as "reading".
     pub fn response_error(&self, action: &str, key: &str, reply: &Reply) -> Error {
         let code = reply.code();
         let bucket = &self.location.bucket;
@@ -87,7 +87,7 @@ impl Client {
         }
     }
 
-    /// Old versions need permissions of their own.
+    /// Like `response_error`, and names the extra permissions that old versions need.
     pub fn version_error(&self, action: &str, key: &str, reply: &Reply) -> Error {
         let mut error = self.response_error(action, key, reply);
         if error.code == ErrorCode::Forbidden {
@@ -99,7 +99,7 @@ impl Client {
     }
 }
 
-/// Where a server that sends us elsewhere says the bucket is.
+/// Returns the endpoint to which a reply redirects.
 fn redirect_target(reply: &Reply) -> Option<String> {
     let from_body = xml::parse(&reply.body, |root| xml::text(root, "Endpoint"))
         .ok()

@@ -20,9 +20,9 @@ use reqwest::Method;
 use roxmltree::Node;
 use sha2::{Digest, Sha256};
 
-/// Signatures are refused at a quarter of an hour.
+/// The check fails at this clock skew. Servers reject signatures from 15 minutes on.
 const MAX_SKEW_SECONDS: i64 = 300;
-/// The least size of a part that is not the last, by S3's rules.
+/// The minimum size of every part but the last, by S3's rules.
 const MIN_PART_BYTES: usize = 5 << 20;
 
 pub async fn check(s3: &S3) -> StorageReport {
@@ -65,7 +65,7 @@ fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     }
 }
 
-/// Sign-in, the bucket, and how far apart the clocks are.
+/// Checks the login, the bucket and the clock skew. Returns whether the bucket could be listed.
 async fn check_access(s3: &S3, rows: &mut Vec<Check>) -> bool {
     let list = BucketRequest::new(Method::GET, "")
         .query("list-type", "2")
@@ -97,7 +97,7 @@ async fn check_access(s3: &S3, rows: &mut Vec<Check>) -> bool {
     is_reached
 }
 
-/// `code` is the server's name for the error.
+/// Returns a row that names the setting which caused `error`. `code` is the server's error code.
 fn wrong_setting(s3: &S3, error: &Error, code: &str) -> Option<Check> {
     match error.code {
         ErrorCode::DestinationAuth => {
@@ -136,14 +136,14 @@ fn check_clock(date: Option<Timestamp>) -> Check {
     }
 }
 
-/// One random object, and what can be done with it.
+/// A test object with a random key.
 struct Probe<'a> {
     s3: &'a S3,
     key: String,
 }
 
 impl Probe<'_> {
-    /// Whether there is no room left.
+    /// Tests each operation on the object. Returns whether the storage is full.
     async fn run(&self, rows: &mut Vec<Check>) -> bool {
         let content: Bytes =
             (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
@@ -239,7 +239,7 @@ impl Probe<'_> {
         }
     }
 
-    /// A wrong checksum must not be taken.
+    /// Checks that the server rejects an upload with a wrong checksum.
     async fn check_checksums(&self) -> Check {
         let name = "checksums";
         let wrong = hex::encode(Sha256::digest(b"something else"));
@@ -248,7 +248,8 @@ impl Probe<'_> {
             hash: Some(wrong),
             ..self.put_request(&Bytes::from_static(b"something"))
         };
-        // Whether it was taken is looked at; how it is refused differs, down to 500.
+        // Servers reject this in different ways, even with 500, so check whether the object exists
+        // instead.
         let _ = self.s3.client.send_once(&request).await;
         match self.s3.head(&request.key).await {
             Ok(Some(_)) => {
@@ -299,7 +300,8 @@ impl Probe<'_> {
         }
     }
 
-    /// A storage that only grows is a choice some make; it is told apart from one that is broken.
+    /// Deletes the test object. A key that may not delete is a valid append-only setup, so that is
+    /// not a failure.
     async fn check_delete(&self) -> Check {
         let name = "delete";
         match self.s3.delete(&self.key).await {
@@ -321,7 +323,8 @@ impl Probe<'_> {
     }
 }
 
-/// Reads one of the bucket's settings: `None` if it is not set, or why it is unknown.
+/// Reads one of the bucket's settings. Returns `None` if it is not set, and as the error the reason
+/// why it is unknown.
 async fn read_setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
     match s3.client.send(&BucketRequest::new(Method::GET, "").query(name, "")).await {
         Ok(reply) if reply.is_success() => Ok(Some(reply.body)),
@@ -396,7 +399,7 @@ async fn check_object_lock(s3: &S3) -> Check {
     }
 }
 
-/// The bucket's lifecycle rules, or why they are unknown.
+/// Reads the bucket's lifecycle rules. The error is the reason why they are unknown.
 async fn read_lifecycle_rules(s3: &S3) -> Result<Rules, String> {
     match read_setting(s3, "lifecycle").await? {
         None => Ok(Rules::default()),
@@ -406,7 +409,7 @@ async fn read_lifecycle_rules(s3: &S3) -> Result<Rules, String> {
     }
 }
 
-/// Rules of the bucket that would take backups away behind everybody's back.
+/// Checks that no lifecycle rule deletes or archives backups.
 fn check_lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let name = "lifecycle";
     let prefix = describe_prefix(&s3.client.location);
@@ -438,7 +441,8 @@ fn check_lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
     }
 }
 
-/// A bucket with versioning frees no space by itself.
+/// Checks that a lifecycle rule deletes noncurrent versions. Without one, a bucket with versioning
+/// never frees space.
 fn check_old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let name = "old_versions";
     let rule = format!(

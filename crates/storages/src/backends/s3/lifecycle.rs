@@ -6,16 +6,18 @@ use super::xml::text;
 use mainstay_model::error::sanitize;
 use roxmltree::Node;
 
-/// What the rules would do to objects at or around a prefix, a sentence a rule.
+/// The effect of a bucket's lifecycle rules on the objects below a prefix, with one description for
+/// each rule.
 #[derive(Debug, Default, PartialEq)]
 pub struct Rules {
     pub harmful: Vec<String>,
     pub unknown: Vec<String>,
-    /// Whether a rule deletes the old versions of all objects there.
+    /// Whether a rule deletes the noncurrent versions of all objects below the prefix.
     pub expires_versions: bool,
 }
 
-/// Why a rule would delete or move backups, or why that is unknown.
+/// The harmful effect of a rule, or `None` if it is harmless. The error is the reason why the
+/// effect is unknown.
 type Verdict = Result<Option<String>, String>;
 
 impl Rules {
@@ -27,7 +29,7 @@ impl Rules {
         for (index, node) in elements(root).enumerate() {
             let verdict = match node.tag_name().name() {
                 "Rule" => evaluate_rule(node, prefix),
-                // MinIO notes there when the rules were last changed.
+                // MinIO stores here when the rules were last changed.
                 "ExpiryUpdatedAt" => Ok(None),
                 other => Err(format!("\"{}\" is unknown", sanitize(other))),
             };
@@ -81,12 +83,12 @@ fn expires_versions(rule: Node, prefix: &str) -> bool {
     text(rule, "Status") != "Disabled" && covers && !keeps_some && deletes
 }
 
-/// Whether a rule for names that begin with `of` is one for anything below `prefix`.
+/// Whether a rule for `rule_prefix` applies to any object below `prefix`.
 fn overlaps(rule_prefix: &str, prefix: &str) -> bool {
     prefix.starts_with(rule_prefix) || rule_prefix.starts_with(prefix)
 }
 
-/// The first thing that harms, else the first that is not understood.
+/// Returns the first harmful verdict, or else the first unknown one.
 fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     let mut unknown = None;
     for verdict in verdicts {
@@ -102,7 +104,7 @@ fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
 fn evaluate_amazon_rule(rule: Node, prefix: &str) -> Verdict {
     let find = |name: &str| rule.descendants().find(|n| n.tag_name().name() == name);
     let rule_prefix = find("Prefix").and_then(|n| n.text()).unwrap_or_default();
-    // A rule for one tag leaves alone what has none, and ours has none.
+    // A rule with a tag filter never matches, as Mainstay's objects have no tags.
     if find("Tag").is_some() || !overlaps(rule_prefix, prefix) {
         return Ok(None);
     }
@@ -114,7 +116,7 @@ fn evaluate_amazon_rule(rule: Node, prefix: &str) -> Verdict {
         | "DelMarkerExpiration" => Ok(None),
         "Expiration" => evaluate_expiration(node),
         "Transition" => evaluate_transition(node, "objects"),
-        // Deleted backups are recovered from these.
+        // Noncurrent versions must stay readable, as deleted backups are recovered from them.
         "NoncurrentVersionTransition" => evaluate_transition(node, "old versions"),
         other => Err(format!("\"{}\" is unknown", sanitize(other))),
     };
@@ -123,7 +125,8 @@ fn evaluate_amazon_rule(rule: Node, prefix: &str) -> Verdict {
     })
 }
 
-/// An object in an archive cannot be read until it was restored, which takes hours.
+/// A transition to an archive tier is harmful: an object there cannot be read until it was
+/// restored, which takes hours.
 fn evaluate_transition(node: Node, subject: &str) -> Verdict {
     match text(node, "StorageClass").as_str() {
         class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives {subject} to {class}"))),
@@ -143,7 +146,7 @@ fn evaluate_expiration(node: Node) -> Verdict {
         (_, date, _) if !date.is_empty() => {
             Ok(Some(format!("deletes from {} on", sanitize(&date))))
         }
-        // The mark that something was removed goes, and nothing else.
+        // This removes only expired delete markers.
         (_, _, delete_marker) if !delete_marker.is_empty() => Ok(None),
         _ => Err("it has no time for the deletion".into()),
     }
@@ -183,7 +186,8 @@ fn evaluate_google_rule(rule: Node, action: Node, prefix: &str) -> Verdict {
     }
 }
 
-/// All conditions must hold, so one that never holds for a backup makes the rule harmless.
+/// Evaluates a `Delete` action. All conditions must hold, so one that never holds for a backup
+/// makes the rule harmless.
 fn evaluate_google_delete(conditions: &[(&str, String)]) -> Verdict {
     let excludes_backups = |(name, value): &(&str, String)| match *name {
         "IsLive" => value == "false",

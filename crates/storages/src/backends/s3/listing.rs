@@ -1,4 +1,4 @@
-//! Reads the pages of a list of objects.
+//! Parses the pages of a `ListObjectsV2` result.
 
 use super::xml;
 use crate::backends::Object;
@@ -17,6 +17,7 @@ pub fn is_config(key: &str) -> bool {
     key.rsplit('/').next() == Some("config")
 }
 
+/// Returns `None` if the last part of the key is not an ID.
 pub fn to_object(listed: ListedObject) -> Option<Object> {
     Some(Object {
         id: listed.key.rsplit('/').next()?.parse().ok()?,
@@ -25,10 +26,10 @@ pub fn to_object(listed: ListedObject) -> Option<Object> {
     })
 }
 
-/// Takes a page's objects in; the token of the next page where there is one.
+/// Appends a page's objects to `objects`. Returns the continuation token if there is another page.
 pub fn parse_page(body: &[u8], objects: &mut Vec<ListedObject>) -> Result<Option<String>> {
     xml::parse(body, |root| {
-        // The page of a proxy that wants a login would be a list without anything in it.
+        // Without this check, the login page of a proxy would be taken for an empty listing.
         if root.tag_name().name() != "ListBucketResult" {
             return Err(Error::failed(
                 ErrorCode::StorageProtocol,

@@ -19,7 +19,8 @@ impl Login {
         Login { access_key: location.access_key.clone(), secret, token }
     }
 
-    /// Why the server may have refused them with this code, and what to do.
+    /// Explains why the server may have rejected the credentials with this error code, and what to
+    /// do.
     pub fn rejection_message(&self, code: &str) -> String {
         match &self.token {
             Some(_) => {
@@ -40,8 +41,8 @@ impl Login {
         }
     }
 
-    /// The setting that a refusal with this code points to, and the options that replace the
-    /// credentials.
+    /// Returns the setting that is probably wrong for this error code, and the command-line options
+    /// that replace the credentials.
     pub fn wrong_setting(&self, code: &str) -> (&'static str, &'static str) {
         let is_temporary = self.token.is_some() || self.access_key.starts_with("ASIA");
         let setting = match code {
@@ -56,7 +57,7 @@ impl Login {
     }
 }
 
-/// The login of a client, and those of the storage's earlier clients that are still at work.
+/// The credentials of a client, and those of the storage's earlier clients that are still in use.
 pub struct Logins {
     current: Arc<Mutex<Login>>,
     earlier: Vec<Weak<Mutex<Login>>>,
@@ -79,6 +80,7 @@ impl Logins {
         self.earlier = earlier.all().map(|login| Arc::downgrade(&login)).collect();
     }
 
+    /// Replaces the credentials of this client and of the earlier ones.
     pub fn replace(&self, new: &Login) {
         self.all().for_each(|login| *login.lock() = new.clone());
     }

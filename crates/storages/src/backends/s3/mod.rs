@@ -48,7 +48,7 @@ use sha2::{Digest, Sha256};
 use std::{sync::Arc, time::Duration};
 
 impl S3 {
-    /// Looks at the whole place, not at one repository.
+    /// Checks the whole storage, not a single repository.
     pub fn check(client: Arc<Client>) -> StorageReport {
         let s3 = S3::new(client, "");
         s3.client.wait(async {
@@ -57,7 +57,7 @@ impl S3 {
         })
     }
 
-    /// The repositories in the place, complete enough to have a config.
+    /// Lists the storage's repositories that have a config.
     pub fn repositories(client: Arc<Client>) -> Result<Vec<RepositoryId>> {
         let s3 = S3::new(client, "");
         s3.client.wait(async {
@@ -86,7 +86,8 @@ impl Objects for S3 {
         self.url(&self.key(kind, id))
     }
 
-    /// A bucket has no directories to make.
+    /// A bucket has no directories to create, so this only checks that no deleted repository is in
+    /// the way.
     fn create(&self) -> Result<()> {
         self.client.wait(self.ensure_not_deleted())
     }
@@ -131,7 +132,8 @@ impl Objects for S3 {
 
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
         let key = self.key(kind, id);
-        // The signature covers the hash, so the server refuses other bytes than those named so.
+        // The signature covers the hash, so the server rejects content that does not match the
+        // object's name.
         let hash = (kind != FileType::Config).then(|| id.to_hex().to_string());
         self.client.wait(async {
             let mut outcome = self.put(&key, content, hash.clone()).await;
@@ -164,11 +166,12 @@ impl Objects for S3 {
         })
     }
 
-    /// The config first: what is interrupted is no repository any more.
+    /// Deletes the config first, so that an interrupted deletion leaves nothing that looks like a
+    /// repository.
     fn destroy(&self) -> Result<()> {
         self.client.wait(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
-            // A full bucket refuses it, and must be emptied all the same.
+            // A full bucket refuses the tombstone, and must still be emptied.
             let _ = self
                 .client
                 .send(&BucketRequest::new(

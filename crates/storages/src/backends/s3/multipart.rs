@@ -15,7 +15,7 @@ use mainstay_model::{Error, ErrorCode, Result};
 use reqwest::Method;
 use std::{fmt::Write, time::Duration};
 
-/// Parts on their way at a time.
+/// The most parts that are uploaded concurrently.
 const CONCURRENCY: usize = 3;
 const ABORT_ATTEMPTS: usize = 3;
 
@@ -31,7 +31,8 @@ impl S3 {
         outcome
     }
 
-    /// What became of it, and whether nothing but the object is left.
+    /// Runs the whole upload. Returns its outcome, and whether no unfinished upload is left on the
+    /// server.
     async fn run_upload(&self, key: &str, content: &[Bytes]) -> (Result<PutOutcome>, bool) {
         let created = match self
             .client
@@ -42,7 +43,7 @@ impl S3 {
             .await
         {
             Ok(created) => created,
-            // It may have begun all the same, with its reply lost.
+            // The upload may have been created although the reply was lost.
             Err(e) => return (Err(e), false),
         };
         match self.continue_upload(key, content, &created).await {
@@ -51,6 +52,8 @@ impl S3 {
         }
     }
 
+    /// Uploads the parts for the reply to `CreateMultipartUpload`, and aborts the upload unless it
+    /// completes. Returns the same as `run_upload`.
     async fn continue_upload(
         &self,
         key: &str,
@@ -68,14 +71,13 @@ impl S3 {
         let mut is_cleaned_up =
             matches!(outcome, Ok(PutOutcome::Written)) || self.abort(key, &upload_id).await;
         if created.attempts > 1 {
-            // The reply to an earlier attempt may have been lost, and with it the name of its
-            // upload.
+            // An earlier attempt may have created an upload whose ID was lost with the reply.
             is_cleaned_up &= self.abort_all(key).await;
         }
         Ok((outcome, is_cleaned_up))
     }
 
-    /// Takes back what a process before this one was in the middle of when it was killed.
+    /// Aborts the interrupted uploads in the journal, such as those of a killed process.
     pub(super) async fn abort_interrupted_uploads(&self) {
         for (entry, key) in
             self.client.journal.as_ref().map(MultipartJournal::interrupted).unwrap_or_default()
@@ -120,17 +122,20 @@ impl S3 {
             .body(&[body.into()]);
         let reply = self.client.send(&request).await?;
         match (reply.status, reply.code().as_str()) {
-            // An error may come in the body of a 200: the answer began before the work was done.
+            // A 200 may have an error in its body, because the server starts the reply before the
+            // upload is complete.
             (200, "") if is_completion_result(&reply) => Ok(PutOutcome::Written),
-            // Neither, as of a proxy: what is there is held against what was sent.
+            // The body has neither a result nor an error, as from a proxy. The caller compares the
+            // existing object with what was sent.
             (200, "") if self.head(key).await?.is_some() => Ok(PutOutcome::AlreadyExists),
             (200, "") => Err(self.unfinished_error("the answer has no result")),
             (409, CONFLICT) => {
                 Err(self.unfinished_error("another client was writing the same object; retrying"))
             }
             (412, _) => Ok(PutOutcome::AlreadyExists),
-            // An earlier attempt may have finished it, with its reply lost. Servers have many words
-            // for that; whether what is there is the same is looked at by whoever asked.
+            // An earlier attempt may have completed the upload, and its reply was lost. Servers
+            // report that with many different codes. The caller compares the existing object with
+            // what was sent.
             (400..=499, _) if reply.attempts > 1 && self.head(key).await?.is_some() => {
                 Ok(PutOutcome::AlreadyExists)
             }
@@ -149,6 +154,7 @@ impl S3 {
         )
     }
 
+    /// Uploads one part, and returns its ETag, escaped for XML.
     pub(super) async fn upload_part(
         &self,
         key: &str,
@@ -170,7 +176,7 @@ impl S3 {
         })
     }
 
-    /// Until nothing of it is there, or the server refuses. Whether it is seen to be gone.
+    /// Aborts an upload, with retries. Returns whether the upload was confirmed to be gone.
     pub(super) async fn abort(&self, key: &str, upload_id: &str) -> bool {
         for _ in 0..ABORT_ATTEMPTS {
             let new_request = |method| BucketRequest::new(method, key).query("uploadId", upload_id);
@@ -194,6 +200,7 @@ impl S3 {
         false
     }
 
+    /// Aborts all uploads of `key`. Returns whether all were confirmed to be gone.
     async fn abort_all(&self, key: &str) -> bool {
         let uploads = match self.list_uploads(key).await {
             Ok(uploads) => uploads,
@@ -259,7 +266,8 @@ fn is_completion_result(reply: &Reply) -> bool {
         .unwrap_or(false)
 }
 
-/// Most servers forget the upload; some only its parts.
+/// Whether a reply to `ListParts` shows that the upload is gone. Most servers answer 404; some list
+/// no parts.
 pub(super) fn is_upload_gone(parts: &Reply) -> bool {
     let has_no_parts = || {
         xml::parse(&parts.body, |root| root.children().all(|n| n.tag_name().name() != "Part"))
@@ -274,7 +282,7 @@ pub(super) struct Upload {
     pub started: Timestamp,
 }
 
-/// Slices of exactly `size` bytes but the last, without copying.
+/// Splits `content` into parts of `size` bytes without copying. Only the last part may be smaller.
 fn split_into_parts(content: &[Bytes], size: usize) -> Vec<Vec<Bytes>> {
     let mut parts: Vec<Vec<Bytes>> = Vec::new();
     let mut space_left = 0;

@@ -17,16 +17,16 @@ use std::{
     sync::Arc,
 };
 
-/// All notes of one process.
+/// The journals of all storages for one process.
 #[derive(Debug, Clone)]
 pub struct MultipartJournals {
     dir: PathBuf,
-    /// Tells its notes from those of processes before it.
+    /// A random ID that distinguishes this process's entries from those of earlier processes.
     process_id: Arc<str>,
 }
 
 impl MultipartJournals {
-    /// `dir` is used by one process at a time.
+    /// Only one process at a time may use `dir`.
     pub fn new(dir: PathBuf) -> Self {
         MultipartJournals { dir, process_id: format!("{:016x}", rand::random::<u64>()).into() }
     }
@@ -39,19 +39,19 @@ impl MultipartJournals {
     }
 }
 
-/// Those of one storage.
+/// The journal of one storage.
 #[derive(Debug)]
 pub struct MultipartJournal {
     dir: PathBuf,
     process_id: Arc<str>,
 }
 
-/// How the notes begin whose upload ended without being seen to be gone: as if left by another
-/// process.
+/// Replaces the process ID in the name of an entry whose upload was not confirmed to be gone, so
+/// that the entry looks like one of another process.
 const INTERRUPTED_PREFIX: &str = "left";
 
 impl MultipartJournal {
-    /// To be called before the upload of `key` begins. Without a note none does.
+    /// Records an upload of `key`. The upload must not begin unless this has succeeded.
     pub fn record(&self, key: &str) -> Result<JournalEntry> {
         make_dir(&self.dir)?;
         let path = self.dir.join(format!(
@@ -69,7 +69,8 @@ impl MultipartJournal {
         Ok(JournalEntry { path })
     }
 
-    /// What processes before this one were in the middle of, and what could not be taken back.
+    /// Returns the entries of earlier processes and those marked as interrupted, each with its
+    /// object's key.
     pub fn interrupted(&self) -> Vec<(JournalEntry, String)> {
         let Ok(entries) = fs::read_dir(&self.dir) else { return vec![] };
         let is_own = |path: &Path| {
@@ -83,19 +84,19 @@ impl MultipartJournal {
     }
 }
 
-/// One upload.
+/// The journal's entry for one upload.
 #[derive(Debug)]
 pub struct JournalEntry {
     path: PathBuf,
 }
 
 impl JournalEntry {
-    /// Nothing of it is left.
+    /// Deletes the entry, once no unfinished upload is left on the server.
     pub fn remove(self) {
         let _ = fs::remove_file(&self.path);
     }
 
-    /// Something of it may be: whoever looks next sees to it.
+    /// Keeps the entry for the next cleanup, because parts may be left on the server.
     pub fn mark_interrupted(self) {
         let name =
             self.path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();

@@ -20,7 +20,8 @@ fn retained_until(head: &Reply) -> Option<Timestamp> {
 }
 
 impl S3 {
-    /// `None` where the bucket has no object lock, or the access key may not know.
+    /// Reads the bucket's object lock configuration. Returns `None` if object lock is off, or if
+    /// the access key may not read it.
     pub(super) async fn read_lock_config(&self) -> Result<Option<LockConfig>> {
         let reply =
             self.client.send(&BucketRequest::new(Method::GET, "").query("object-lock", "")).await?;
@@ -68,7 +69,8 @@ impl S3 {
         ))
     }
 
-    /// Why an object was not removed: some servers refuse what is locked instead of marking it.
+    /// Returns the error for a denied deletion. Some servers refuse to delete a locked object
+    /// instead of adding a delete marker.
     pub(super) async fn deletion_error(&self, key: &str, reply: &Reply) -> Result<()> {
         match self.locked_until(key).await {
             Ok(Some(until)) => Err(Error::conflict(
@@ -82,8 +84,8 @@ impl S3 {
         }
     }
 
-    /// Longer locks stay. What is there is looked at again: a server that says yes and locks
-    /// nothing is one more that must not be believed.
+    /// Extends the object's retention to `until`; a longer one stays. The retention is read back,
+    /// because a server may accept the request without locking anything.
     pub(super) async fn lock_object(
         &self,
         key: &str,

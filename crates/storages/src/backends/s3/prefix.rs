@@ -15,25 +15,26 @@ use reqwest::Method;
 use rustic_core::{FileType, Id};
 use std::{sync::Arc, time::SystemTime};
 
+/// The objects below one prefix of a bucket, usually those of one repository.
 pub struct S3 {
     pub client: Arc<Client>,
-    /// Ends with a slash.
+    /// Ends with a slash, unless it is empty.
     pub prefix: String,
-    /// As it was when it was last asked what time it is.
+    /// The bucket's object lock configuration, as `object_lock_time` last read it.
     pub lock_config: Mutex<Option<LockConfig>>,
 }
 
-/// How the bucket locks, and what time it is there.
+/// A bucket's object lock configuration, and the server's time when it was read.
 #[derive(Debug, Clone)]
 pub struct LockConfig {
     pub now: Timestamp,
     pub mode: String,
-    /// How long the bucket locks every new object by itself.
+    /// The default retention of new objects.
     pub default: SignedDuration,
 }
 
 impl S3 {
-    /// The objects below `<the storage's prefix>/<below>/`.
+    /// Returns the objects below `<the storage's prefix>/<path>/`.
     pub fn new(client: Arc<Client>, path: &str) -> Self {
         let parts = [client.location.prefix.as_str(), path];
         let prefix = parts.iter().filter(|p| !p.is_empty()).map(|p| format!("{p}/")).collect();
@@ -44,16 +45,18 @@ impl S3 {
         format!("{}{}", self.prefix, object_path(kind, id))
     }
 
+    /// Adds `If-None-Match: *` to a write, if the server supports it.
     pub fn if_absent(&self, request: BucketRequest) -> BucketRequest {
         if self.client.is_conditional() { request.header("if-none-match", "*") } else { request }
     }
 
-    /// Whether the server refused the condition rather than the write; from then on it is left out.
+    /// Whether the server rejected `If-None-Match` rather than the write. If so, later writes omit
+    /// the header.
     pub fn refuses_condition(&self, request: &BucketRequest, reply: &Reply) -> bool {
         let has_condition = request.headers.iter().any(|(n, _)| *n == "if-none-match");
         let (code, message) = xml::error_details(&reply.body);
         let message = message.to_ascii_lowercase();
-        // Where the server names what it misses, it is not the condition.
+        // If the message names another missing header, the condition is not the cause.
         let names_other_header = ["content-md5", "checksum", "object lock"]
             .iter()
             .any(|header| message.contains(header));
@@ -71,6 +74,7 @@ impl S3 {
         is_refused
     }
 
+    /// Writes an object unless it exists. `hash` is the content's SHA-256 in hex, if it is known.
     pub async fn put(
         &self,
         key: &str,
@@ -98,7 +102,7 @@ impl S3 {
         }
     }
 
-    /// Size and time of an object, `None` where there is none.
+    /// Returns the object's size and modification time, or `None` if it does not exist.
     pub async fn head(&self, key: &str) -> Result<Option<(u64, SystemTime)>> {
         let reply = self.client.send(&BucketRequest::new(Method::HEAD, key)).await?;
         match reply.status {
@@ -132,7 +136,7 @@ impl S3 {
         )))
     }
 
-    /// Everything below `prefix`.
+    /// Lists all objects below `prefix`.
     pub async fn list_objects(&self, prefix: &str) -> Result<Vec<ListedObject>> {
         if let Some(past_view) = &self.client.past_view {
             return past_view.list_objects(&self.client, prefix).await;
@@ -145,7 +149,7 @@ impl S3 {
         Ok(objects)
     }
 
-    /// The names between `prefix` and the next slash.
+    /// Lists the names between `prefix` and the next slash.
     pub async fn directories(&self, prefix: &str) -> Result<Vec<String>> {
         if self.client.past_view.is_some() {
             return self.client.all_directories(prefix).await;
@@ -163,7 +167,7 @@ impl S3 {
         Ok(names)
     }
 
-    /// Asks for a list page by page; `take` returns the token of the next one.
+    /// Requests a listing page by page. `parse` gets each page, and returns its continuation token.
     pub async fn for_each_page(
         &self,
         first: BucketRequest,
@@ -189,7 +193,7 @@ impl S3 {
         }
     }
 
-    /// `length` bytes from `offset`, and those only.
+    /// Reads exactly `length` bytes from `offset`.
     pub async fn read_range(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
         let bytes = self.read_range_up_to(key, offset, length).await?;
         match bytes.len() == length {
@@ -201,7 +205,7 @@ impl S3 {
         }
     }
 
-    /// Up to `length` bytes from `offset`.
+    /// Reads up to `length` bytes from `offset`.
     pub async fn read_range_up_to(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
         let Some(last_byte) = (offset + length as u64).checked_sub(1).filter(|_| length > 0) else {
             return Ok(Bytes::new());
@@ -227,6 +231,7 @@ impl S3 {
         Ok(reply.body)
     }
 
+    /// Returns the key's URL in restic's notation.
     pub fn url(&self, key: &str) -> String {
         format!(
             "s3:{}/{}/{key}",

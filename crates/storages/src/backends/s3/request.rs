@@ -1,4 +1,4 @@
-//! A request to an S3 server, and its answer.
+//! A request to an S3 server, and its reply.
 
 use super::xml;
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -19,9 +19,9 @@ pub struct BucketRequest {
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(&'static str, String)>,
     pub body: Vec<Bytes>,
-    /// The body's SHA-256 in hex, where it is known already.
+    /// The body's SHA-256 in hex, if it is already known.
     pub hash: Option<String>,
-    /// More than this is not taken as an answer.
+    /// A longer response counts as a failed attempt.
     pub max_response_bytes: usize,
 }
 
@@ -29,20 +29,21 @@ pub struct Reply {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Bytes,
-    /// How often it was asked: more than once means an earlier answer may have been lost.
+    /// The number of attempts. If there were several, an earlier one may have succeeded and its
+    /// reply been lost.
     pub attempts: u32,
 }
 
-/// Another process was writing under the same name.
+/// The error code for a concurrent write to the same key.
 pub const CONFLICT: &str = "ConditionalRequestConflict";
 
 pub const COPY_SOURCE: &str = "x-amz-copy-source";
 pub const MD5: &str = "content-md5";
-/// Answers other than objects are small.
+/// The limit for responses other than objects.
 const DEFAULT_MAX_RESPONSE_BYTES: usize = 32 << 20;
-/// Transfers of more bytes are large.
+/// A transfer of more bytes than this counts as large.
 pub const LARGE_BYTES: usize = 1 << 20;
-/// Characters of a server's own message that are passed on.
+/// The most characters of a server's message that are passed on.
 const MAX_MESSAGE_CHARS: usize = 300;
 
 impl BucketRequest {
@@ -71,7 +72,8 @@ impl BucketRequest {
         self.body.iter().map(Bytes::len).sum()
     }
 
-    /// The size of a whole object is known only from the answer.
+    /// Whether the request is known to be a large transfer. The size of a whole object is known
+    /// only from the response.
     pub fn is_large(&self) -> bool {
         self.size() > LARGE_BYTES
             || self.max_response_bytes > LARGE_BYTES
@@ -90,8 +92,8 @@ impl BucketRequest {
         hex::encode(hash.finalize())
     }
 
-    /// What is written carries a checksum of its own: buckets that lock what is written take
-    /// nothing without, and this is the one that every server knows.
+    /// Returns the request with a `Content-MD5` header, unless it is a copy. Buckets with object
+    /// lock reject writes without a checksum, and every server supports this one.
     pub fn with_md5(&self) -> BucketRequest {
         let has_md5 = self.headers.iter().any(|(name, _)| *name == MD5);
         if has_md5 || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE) {
@@ -102,7 +104,7 @@ impl BucketRequest {
         self.clone().header(MD5, BASE64_STANDARD.encode(hash.finalize()))
     }
 
-    /// This one request, in the class in which providers bill it.
+    /// Counts this request as a read, a write or a deletion, as providers bill it.
     pub fn billing_class(&self) -> TrafficCounters {
         let has = |name| self.query.iter().any(|(n, _)| *n == name);
         let is_list = self.method == Method::GET
@@ -139,7 +141,7 @@ impl Reply {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
-    /// The code an S3 server gives its refusal, empty where it gave none.
+    /// Returns the S3 error code in the body, or an empty string.
     pub fn code(&self) -> String {
         xml::error_details(&self.body).0
     }
@@ -149,7 +151,7 @@ pub fn http_date(text: &str) -> Option<Timestamp> {
     jiff::fmt::rfc2822::parse(text).ok().map(|zoned| zoned.timestamp())
 }
 
-/// The status, and the server's own code and message.
+/// Formats the status, and the server's error code and message.
 pub fn describe_reply(reply: &Reply) -> String {
     let (code, message) = xml::error_details(&reply.body);
     let message: String =
@@ -158,20 +160,21 @@ pub fn describe_reply(reply: &Reply) -> String {
     if message.is_empty() { status.trim_end().into() } else { format!("{status}: {message}") }
 }
 
-/// Why the same may be asked again, for answers that say so. An upload whose end met another's has
-/// to begin anew.
+/// Returns a reason if the reply says that the request may be retried. A multipart upload that
+/// conflicts with another write is not retried, as it has to start over.
 pub fn retry_reason(request: &BucketRequest, reply: &Reply) -> Option<String> {
     if request.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
         return None;
     }
     let is_retryable = match reply.status {
-        // From 520 on they are Cloudflare's, in front of R2 and others.
+        // The statuses from 520 on come from Cloudflare, in front of R2 and others.
         408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
         400 | 409 => matches!(
             reply.code().as_str(),
             "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT
         ),
-        // A long answer begins before the work is done, so its error comes inside a 200.
+        // A slow operation sends its status before it is done, so its error comes in the body of a
+        // 200.
         200 if matches!(request.method, Method::PUT | Method::POST) => {
             matches!(reply.code().as_str(), "InternalError" | "SlowDown")
         }

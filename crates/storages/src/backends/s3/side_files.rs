@@ -1,4 +1,4 @@
-//! Lock files and markers of damage in a bucket.
+//! Stores lock files and damage markers in a bucket.
 
 use super::{listing::to_object, prefix::S3, request::BucketRequest};
 use crate::backends::{Object, PutOutcome, SideFiles};

@@ -13,16 +13,17 @@ use mainstay_model::{Error, ErrorCode, Result, Time};
 use reqwest::Method;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The config is last, as in a new repository. Snapshots are first: a prune refuses to run while
-/// they lack data, but would take data without them for unused.
+/// The order of restoring. The config is last, as in a new repository. Snapshots are first: a prune
+/// refuses to run while they lack data, but would delete data that has no snapshots.
 const ORDER: [&str; 5] = ["snapshots/", "index/", "data/", "keys/", "config"];
 const CONCURRENCY: usize = 8;
-/// Packs that were deleted so long before the time come back too. Older ones were pruned.
+/// Packs that were deleted up to this long before the target time are restored too. Packs deleted
+/// earlier were pruned.
 const PACK_MARGIN: SignedDuration = SignedDuration::from_hours(24);
 
 impl S3 {
-    /// How many objects of that time came back; `None` if a new repository was made in this place
-    /// since.
+    /// Restores the objects as of `time`, and returns their number. Returns `None` if a new
+    /// repository was created with this prefix since.
     pub fn undelete_as_of(&self, time: Time, progress: &Progress) -> Result<Option<u64>> {
         self.client.wait(self.undelete(
             Timestamp::from_microsecond(time.micros()).map_err(Error::internal)?,
@@ -57,7 +58,8 @@ impl S3 {
         Ok(Some(count))
     }
 
-    /// Another config after a deletion, with key files of its own.
+    /// Whether the config was deleted after `old_config` and replaced by another one, with new key
+    /// files.
     async fn was_recreated(&self, config: &ObjectHistory, old_config: &Version) -> Result<bool> {
         let deleted = config
             .versions
@@ -78,7 +80,8 @@ impl S3 {
                 != self.read_version(&config.key, &old_config.id).await?)
     }
 
-    /// The objects that are not what they were, each with the version that it had.
+    /// Returns the objects that were deleted or changed since `time`, each with the version to
+    /// restore.
     async fn find_lost(
         &self,
         directory: &str,
@@ -106,7 +109,8 @@ impl S3 {
         Ok(lost)
     }
 
-    /// A copy may have another ETag, so only its size is compared.
+    /// Checks that all objects in `directory` were restored. A copy may have another ETag, so only
+    /// sizes are compared.
     async fn confirm(&self, directory: &str, time: Timestamp, progress: &Progress) -> Result<()> {
         let lost = self.find_lost(directory, time, progress).await?;
         lost.iter().find(|(history, wanted)| history.current().map(Version::size) != Some(wanted.size())).map_or(Ok(()), |(history, _)| {
@@ -115,8 +119,9 @@ impl S3 {
         })
     }
 
-    /// Without its delete markers an object has its lock again, and takes no more space. A copy
-    /// needs fewer permissions.
+    /// Makes `wanted` the current version. Deleting the delete markers is tried first, as that
+    /// keeps the object's lock and takes no space. Otherwise the version is copied, which needs
+    /// fewer permissions.
     async fn restore(
         &self,
         history: &ObjectHistory,

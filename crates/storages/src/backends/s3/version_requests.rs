@@ -14,8 +14,8 @@ use roxmltree::Node;
 use std::{cmp::Reverse, collections::BTreeMap};
 
 impl Client {
-    /// Hands over the objects below `prefix` in the order of their keys, from at most so many
-    /// pages. Returns whether that was all.
+    /// Passes the history of each object below `prefix` to `visit`, in key order. Reads at most
+    /// `max_pages`, and returns whether the listing was complete.
     pub async fn histories(
         &self,
         prefix: &str,
@@ -27,7 +27,7 @@ impl Client {
             while pending.len() > held_back
                 && let Some((key, mut versions)) = pending.pop_first()
             {
-                // Some servers list delete markers apart from versions.
+                // Some servers list delete markers separately from versions.
                 versions.sort_by_key(|version| Reverse((version.is_latest, version.at)));
                 visit(ObjectHistory { key, versions });
             }
@@ -41,7 +41,7 @@ impl Client {
                 {
                     pending.entry(xml::text(node, "Key")).or_default().push(parse_version(node)?);
                 }
-                // The last key may go on in the next page.
+                // The last key may continue on the next page.
                 flush(&mut pending, 1);
                 Ok(())
             })
@@ -59,7 +59,8 @@ impl Client {
         Ok(found)
     }
 
-    /// The names between `prefix` and the next slash, also those in which everything is deleted.
+    /// Lists the names between `prefix` and the next slash, including those in which everything is
+    /// deleted.
     pub async fn all_directories(&self, prefix: &str) -> Result<Vec<String>> {
         let mut names = Vec::new();
         let request =
@@ -114,6 +115,7 @@ impl Client {
 }
 
 impl BucketAsOf {
+    /// Sends a read to the version that the object had at this time. Writes are refused.
     pub async fn send(&self, client: &Client, request: &BucketRequest) -> Result<Reply> {
         if !matches!(request.method, Method::GET | Method::HEAD) {
             return Err(Error::forbidden(self.read_only_message(&client.name)));
@@ -146,7 +148,7 @@ impl BucketAsOf {
             return Ok(cached);
         }
         let mut objects = Vec::new();
-        // The locks of that time hold nothing up any more.
+        // Locks from that time no longer apply.
         if !prefix.ends_with("/locks/") {
             client
                 .histories(prefix, usize::MAX, |history| {

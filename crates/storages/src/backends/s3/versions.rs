@@ -27,13 +27,13 @@ impl Version {
 }
 
 impl ObjectHistory {
-    /// `None` if the object is deleted.
+    /// Returns the current version; `None` if the object is deleted.
     pub fn current(&self) -> Option<&Version> {
         self.versions.first().filter(|version| version.content.is_some())
     }
 
-    /// The newest version up to `time` that has the content of the oldest one. Mainstay never
-    /// changes an object.
+    /// Returns the newest version up to `time` that has the same content as the oldest one.
+    /// Mainstay never changes an object, so that content is the valid one.
     pub fn original(&self, time: Timestamp) -> Option<&Version> {
         let first = self.versions.iter().rev().find_map(|version| version.content.as_ref())?;
         self.versions
@@ -41,7 +41,8 @@ impl ObjectHistory {
             .find(|version| version.at <= time && version.content.as_ref() == Some(first))
     }
 
-    /// When the original stopped being current; `None` if it still is, or is gone for good.
+    /// Returns when the original stopped being current; `None` if it still is, or was deleted
+    /// permanently.
     pub fn changed_at(&self) -> Option<Timestamp> {
         let original = self.original(Timestamp::MAX)?;
         self.versions
@@ -51,13 +52,14 @@ impl ObjectHistory {
             .map(|version| version.at)
     }
 
-    /// What a reader gets as of `time`. Packs that were deleted after `packs_since` are there too:
-    /// they do no harm, and may be needed if `time` is a little late.
+    /// Returns the version that a reader gets as of `time`. Packs that were deleted after
+    /// `packs_since` are included: they do no harm, and may be needed if `time` is a little late.
     pub fn as_of(&self, time: Timestamp, packs_since: Timestamp) -> Option<&Version> {
         let version_then = self.versions.iter().find(|version| version.at <= time)?;
         let is_pack = self.key.rsplit('/').nth(2) == Some("data");
         match &version_then.content {
-            // Its name is no hash: a repository that was removed and made again has another config.
+            // The config is not named by its hash: a repository that was deleted and created again
+            // has another one.
             Some(_) if is_config(&self.key) => Some(version_then),
             None if !is_pack || version_then.at < packs_since => None,
             _ => self.original(time),
@@ -73,8 +75,8 @@ pub(super) mod tests {
         Timestamp::from_second(n).unwrap()
     }
 
-    /// From events in the order of time: the second, and the content, which is empty for a
-    /// deletion.
+    /// Builds a history from events in chronological order. Each is a second and an ETag, which is
+    /// empty for a deletion.
     pub fn history(key: &str, events: &[(i64, &str)]) -> ObjectHistory {
         let version = |(at, etag): &(i64, &str)| Version {
             id: at.to_string(),

@@ -6,7 +6,7 @@ use roxmltree::{Document, Node};
 
 pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> T) -> Result<T> {
     let text = std::str::from_utf8(body).map_err(|_| unreadable("it is not UTF-8"))?;
-    // A byte order mark and white space before the declaration are seen in the wild.
+    // Some servers send a byte order mark or white space before the declaration.
     let document = Document::parse(text.trim_start_matches(['\u{feff}', ' ', '\n', '\r', '\t']))
         .map_err(unreadable)?;
     Ok(read(document.root_element()))
@@ -19,6 +19,7 @@ fn unreadable(reason: impl std::fmt::Display) -> Error {
     )
 }
 
+/// Returns the trimmed text of the child element `name`.
 pub fn text(node: Node, name: &str) -> String {
     let found = node.children().find(|n| n.tag_name().name() == name);
     found.and_then(|n| n.text()).unwrap_or_default().trim().to_owned()
@@ -28,7 +29,7 @@ pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// `Code` and `Message` of an error reply, empty where there are none.
+/// Returns the `Code` and `Message` of an error reply, or empty strings.
 pub fn error_details(body: &[u8]) -> (String, String) {
     let read = |root: Node| match root.tag_name().name() {
         "Error" => (text(root, "Code"), text(root, "Message")),
@@ -37,7 +38,7 @@ pub fn error_details(body: &[u8]) -> (String, String) {
     parse(body, read).unwrap_or_default()
 }
 
-/// The region a reply wants requests signed for.
+/// Returns the region for which the reply says that requests must be signed.
 pub fn wanted_region(body: &[u8]) -> Option<String> {
     parse(body, |root| text(root, "Region")).ok().filter(|r| !r.is_empty())
 }

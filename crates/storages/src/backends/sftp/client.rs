@@ -28,16 +28,18 @@ use tokio::{
     time::Instant,
 };
 
+/// The client of one SFTP storage, shared by all its repositories.
 pub struct SftpClient {
     pub name: String,
     pub location: SftpLocation,
     pub limiter: Arc<RateLimiter>,
     secret: Secret,
-    /// The host's key, once it was found by its fingerprint.
+    /// The pinned host key, once it was parsed or fetched by its fingerprint.
     host_key: OnceCell<PublicKey>,
     handle: Handle,
     timeout: Duration,
     session: tokio::sync::Mutex<Option<Arc<Session>>>,
+    /// When a request last ran out of retries; `None` if one has succeeded since.
     given_up_at: Mutex<Option<Instant>>,
 }
 
@@ -45,16 +47,16 @@ pub struct SftpClient {
 pub struct Session {
     pub sftp: RawSftpSession,
     pub limiter: Arc<RateLimiter>,
-    /// Whenever the server said anything.
+    /// When the server last sent any bytes.
     pub last_received: LastProgress,
     extensions: HashMap<String, String>,
-    /// Dropped, it closes the connection.
+    /// Closes the connection when it is dropped.
     _ssh: Connection,
 }
 
 impl Session {
-    /// `work`, unless the server says nothing at all for `quiet`. That one answer takes long says
-    /// little: on a slow line many others come before it.
+    /// Runs `work`, and fails if the server sends nothing at all for `timeout`. A single slow reply
+    /// is no failure: on a slow connection, many others come before it.
     async fn unless_stalled<T>(
         &self,
         work: impl Future<Output = Outcome<T>>,
@@ -72,11 +74,11 @@ impl Session {
     }
 }
 
-/// What became of one request.
+/// The result of one SFTP request.
 pub type Outcome<T> = std::result::Result<T, SftpError>;
 
 impl SftpClient {
-    /// To be called on the runtime that will carry the requests.
+    /// Must be called on the runtime that will send the requests.
     pub fn new(
         name: &str,
         location: &SftpLocation,
@@ -107,13 +109,13 @@ impl SftpClient {
         self.secret.reveal().starts_with(PASSWORD_PREFIX)
     }
 
-    /// Waits for `work` on a thread that may block.
+    /// Blocks on `work`. Must be called on a thread that may block.
     pub fn wait<T>(&self, work: impl Future<Output = T>) -> T {
         self.handle.block_on(work)
     }
 
-    /// Does `work`, again on a new connection where the one it had broke. What the server itself
-    /// says of the request is an answer, good or bad.
+    /// Runs `work`, and retries on a new connection if the current one breaks. An error status from
+    /// the server is not retried, and is returned as the inner error.
     pub async fn with_session<T>(
         &self,
         work: impl AsyncFn(&Session) -> Outcome<T>,
@@ -142,8 +144,8 @@ impl SftpClient {
                     }
                 },
             };
-            // A request is given up after a third of the timeout; before that it moved, however
-            // long it took.
+            // A stall is noticed after a third of the timeout. The time before that had progress,
+            // so it does not count.
             let since = *failing_since.get_or_insert_with(|| {
                 Instant::now().checked_sub(self.timeout / 3).map_or(start, |t| t.max(start))
             });
@@ -160,7 +162,7 @@ impl SftpClient {
         *self.given_up_at.lock() = if succeeded { None } else { Some(Instant::now()) };
     }
 
-    /// After it was given up, a storage is only tried briefly.
+    /// Returns the timeout, which is much shorter for a while after a request ran out of retries.
     fn current_timeout(&self) -> Duration {
         let given_up_at = *self.given_up_at.lock();
         match given_up_at {
@@ -179,6 +181,7 @@ impl SftpClient {
         Error::unavailable(ErrorCode::StorageUnreachable, message)
     }
 
+    /// Returns the open session, and connects if there is none.
     async fn session(&self) -> Result<Arc<Session>> {
         let mut cached = self.session.lock().await;
         if let Some(session) = &*cached {
@@ -218,7 +221,8 @@ impl SftpClient {
         self.sign_in(&mut ssh, user, login).await?;
         let channel = ssh.channel_open_session().await.map_err(transient)?;
         channel.request_subsystem(true, "sftp").await.map_err(transient)?;
-        // By age, from the moment a request is queued: what counts is whether the server is silent.
+        // The library's timeout counts from when a request is queued. It is disabled, as only the
+        // server's silence matters.
         let config = Config { request_timeout_secs: NO_TIMEOUT.as_secs(), ..Config::default() };
         let last_received = LastProgress::new();
         let sftp = RawSftpSession::new_with_config(
@@ -260,7 +264,7 @@ impl SftpClient {
     }
 }
 
-/// What logs in.
+/// The credential for the SSH login.
 enum Login<'a> {
     Key(Box<PrivateKey>),
     Password(&'a str),
@@ -277,7 +281,7 @@ impl Login<'_> {
 
 const NO_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Notes whenever something comes.
+/// A stream that records when it last received bytes.
 struct ActivityStream<S> {
     inner: S,
     last_received: LastProgress,
@@ -314,7 +318,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ActivityStream<S> {
     }
 }
 
-/// What a server says of a request it did not do, by the protocol's numbers.
+/// The SFTP status codes that callers distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SftpStatus {
     EndOfFile,
@@ -324,7 +328,7 @@ pub enum SftpStatus {
     Other,
 }
 
-/// `None` where it is no answer of the server's.
+/// Returns the server's status; `None` if the error did not come from the server.
 pub fn status_of(error: &SftpError) -> Option<SftpStatus> {
     let SftpError::Status(status) = error else { return None };
     Some(match status.status_code as u32 {

@@ -20,9 +20,10 @@ use std::{
 };
 
 const TMP: &str = "tmp";
-/// With less room than this a write that fails for no reason failed for that.
+/// A write that fails without a reason is blamed on a full disk if less than this is free.
 const FULL_BELOW_BYTES: u64 = 1 << 20;
 
+/// A directory on an SFTP server, usually that of one repository.
 pub struct Sftp {
     pub client: Arc<SftpClient>,
     pub root: String,
@@ -38,6 +39,7 @@ impl Sftp {
         format!("{}/{}", self.root, object_path(kind, id))
     }
 
+    /// Returns the path's URL in restic's notation.
     pub fn url(&self, path: &str) -> String {
         let location = &self.client.location;
         let host = if location.host.contains(':') {
@@ -48,7 +50,7 @@ impl Sftp {
         format!("sftp://{}@{host}:{}/{path}", location.user, location.port)
     }
 
-    /// What a refusal means and what to do about it.
+    /// Converts the server's error into an error with advice. `action` is a word such as "reading".
     pub fn request_error(&self, action: &str, path: &str, error: &SftpError) -> Error {
         let context = format!("{action} {} in storage {}", self.url(path), self.client.name);
         match status_of(error) {
@@ -59,7 +61,7 @@ impl Sftp {
                 "{context}: the user {} has no permission for this; give it write access there",
                 self.client.location.user
             )),
-            // SFTP has no word for a full disk; servers put it into the text, or say only
+            // SFTP has no status for a full disk. Servers put it into the message, or say only
             // "Failure".
             _ if error.to_string().contains("No space") => Error::new(
                 ErrorKind::NoSpace,
@@ -75,7 +77,8 @@ impl Sftp {
         }
     }
 
-    /// Of a write. Most servers say only "Failure" of a full disk, so its room is looked at.
+    /// Like `request_error`, for a write. Most servers report a full disk only as "Failure", so the
+    /// free space is checked.
     pub async fn write_error(&self, path: &str, error: &SftpError) -> Error {
         let e = self.request_error("writing", path, error);
         let is_full = async || {
@@ -95,6 +98,7 @@ impl Sftp {
         .with_internal_detail(error)
     }
 
+    /// Runs `work` with retries, and converts an error status into an error.
     pub async fn run<T>(
         &self,
         action: &str,
@@ -107,7 +111,7 @@ impl Sftp {
             .map_err(|error| self.request_error(action, path, &error))
     }
 
-    /// The same, where what is not there is no error.
+    /// Like `run`, but returns `None` if the file does not exist.
     pub async fn run_optional<T>(
         &self,
         action: &str,
@@ -145,6 +149,7 @@ impl Sftp {
             .map(drop)
     }
 
+    /// Writes a file under a temporary name and renames it to `path`, unless that exists.
     pub async fn put(&self, path: &str, content: &[Bytes]) -> Result<PutOutcome> {
         let staged = format!("{}/{TMP}/{:032x}", self.root, rand::random::<u128>());
         let written =
@@ -162,7 +167,8 @@ impl Sftp {
         outcome
     }
 
-    /// A rename fails where the name is taken, and with the same word for any other reason.
+    /// Renames a staged file to `path`. SFTP has one status for an existing target and for other
+    /// failures, so the target is checked afterwards.
     pub async fn publish(&self, staged: &str, path: &str) -> Result<PutOutcome> {
         let rename = async || {
             self.client.with_session(async |session| session.sftp.rename(staged, path).await).await
@@ -176,7 +182,7 @@ impl Sftp {
         }
         match renamed {
             Ok(_) => Ok(PutOutcome::Written),
-            // Also where the reply to a rename was lost: then it is the same, which is looked at.
+            // This also covers a rename whose reply was lost. The caller compares the content.
             Err(_) if self.stat(path).await?.is_some() => Ok(PutOutcome::AlreadyExists),
             Err(error) => Err(self.request_error("naming", path, &error)),
         }
@@ -254,7 +260,7 @@ impl Sftp {
             .await
     }
 
-    /// Depth first; what is a link is removed and not followed.
+    /// Deletes a directory with all its content. Links are deleted, not followed.
     pub async fn remove_tree(&self, root: &str) -> Result<()> {
         let mut pending = vec![root.to_owned()];
         let mut dirs = Vec::new();
@@ -275,6 +281,8 @@ impl Sftp {
         Ok(())
     }
 
+    /// Deletes the repository. It is renamed first, so that an interrupted deletion leaves nothing
+    /// that looks like a repository.
     pub async fn destroy_all(&self) -> Result<()> {
         let Some((project, name)) = self.root.rsplit_once('/') else { return Ok(()) };
         let prefix = format!(".removed-{name}-");
@@ -299,7 +307,7 @@ impl Sftp {
                 self.remove_tree(&format!("{project}/{}", entry.filename)).await?;
             }
         }
-        // The project's directory goes with its last repository.
+        // This succeeds only if the project has no other repository.
         let _ = self.client.with_session(async |session| session.sftp.rmdir(project).await).await?;
         Ok(())
     }
@@ -324,7 +332,7 @@ pub fn to_object(file: File) -> Option<Object> {
     Some(Object { id: file.filename.parse().ok()?, size: file.attrs.size.unwrap_or(0), modified })
 }
 
-/// Bytes that are free and that there are, where the server says so.
+/// Returns the free and the total bytes; `None` if the server does not report them.
 pub async fn disk_space(sftp: &Sftp) -> Result<Option<(u64, u64)>> {
     if !sftp.run("asking", &sftp.root, async |session| Ok(session.has_extension(STATVFS))).await? {
         return Ok(None);

@@ -13,7 +13,7 @@ use mainstay_drivers::storage::StorageReport;
 use mainstay_model::{Error, ErrorCode, Result, backup::Check};
 use russh_sftp::extensions::FSYNC;
 
-/// Below this a place is called full.
+/// With less free space than this, the check fails.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
 pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
@@ -60,7 +60,7 @@ fn outcome_row(name: &str, outcome: Result<()>, success_detail: &str) -> Check {
     }
 }
 
-/// Whether the disk there is full.
+/// Tests each operation on a test file. Returns whether the server's disk is full.
 async fn test_operations(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
     let content: Bytes = (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
     let path = format!("{}/.mainstay-probe-{:016x}", sftp.root, rand::random::<u64>());
@@ -105,7 +105,7 @@ async fn test_operations(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
         removed,
         "the test file was deleted, and is no longer in the list",
     ));
-    // The directory of a storage holds projects; this one was only for the probe.
+    // A storage's directory holds only projects. This `tmp` was needed only for the test.
     let tmp = format!("{}/tmp", sftp.root);
     let _ = sftp.client.with_session(async |session| session.sftp.rmdir(&tmp).await).await;
     false
@@ -138,7 +138,7 @@ async fn check_listing(sftp: &Sftp, path: &str, is_expected: bool) -> Result<()>
     }
 }
 
-/// Whether files are synced, and how much room there is.
+/// Adds the rows that say whether files can be synced, and how much space is free.
 async fn check_sync_and_space(
     sftp: &Sftp,
     report: &mut StorageReport,

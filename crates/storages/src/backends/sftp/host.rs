@@ -12,7 +12,8 @@ pub fn is_fingerprint(text: &str) -> bool {
     text.starts_with(FINGERPRINT)
 }
 
-/// The key of the host that `text` pins, which is a key or a fingerprint.
+/// Returns the host key for `pin`, which is a public key or a fingerprint. For a fingerprint, it
+/// connects to the host to fetch the key.
 pub async fn pinned_key(
     storage: Option<&str>,
     host: &str,

@@ -1,9 +1,8 @@
 //! A directory on another machine, reached over SFTP, laid out as restic lays out its own.
 //!
-//! Every object is written to `tmp/`, synced where the server can, and renamed to its name, which
-//! SFTP refuses where the name is taken. The protocol has no way to sync a directory; that a name
-//! is durable is up to the server's file system, and what a backup wrote is read back before it
-//! counts.
+//! Every object is written to `tmp/`, synced if the server supports that, and renamed. SFTP refuses
+//! to rename onto an existing file. The protocol cannot sync a directory, so the durability of a
+//! rename depends on the server's file system. A backup is read back before it counts as stored.
 
 mod client;
 mod directory;
@@ -35,7 +34,7 @@ impl Sftp {
         sftp.client.wait(health_check::check(&sftp))
     }
 
-    /// The repositories in the place, complete enough to have a config.
+    /// Lists the storage's repositories that have a config.
     pub fn repositories(client: Arc<SftpClient>) -> Result<Vec<RepositoryId>> {
         let sftp = Sftp::new(client, "");
         sftp.client.wait(async {
@@ -154,11 +153,11 @@ impl Objects for Sftp {
         true
     }
 
-    /// The key file is the user's own. A whole command, for not every restic takes arguments for
-    /// `ssh`.
+    /// The user supplies the key file. The option is a whole `sftp.command`, because not every
+    /// version of restic takes extra arguments for `ssh`.
     fn manual_access(&self) -> ManualAccess {
         let location = &self.client.location;
-        // With a password ssh asks for it.
+        // If the login uses a password, ssh prompts for it.
         let key = if self.client.has_password() { "" } else { "-i SSH_KEY_FILE " };
         let ssh =
             format!("ssh {key}-p {} {}@{} -s sftp", location.port, location.user, location.host);

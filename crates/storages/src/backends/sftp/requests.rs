@@ -9,9 +9,9 @@ use russh_sftp::{
     protocol::{File, FileAttributes, OpenFlags},
 };
 
-/// What every server takes in one packet.
+/// The most data in one packet that every server accepts.
 const PACKET_BYTES: usize = 32 << 10;
-/// Requests on their way at a time.
+/// The most requests in flight for one transfer.
 pub const CONCURRENCY: usize = 64;
 
 fn with_permissions(permissions: u32) -> FileAttributes {
@@ -27,7 +27,7 @@ fn with_permissions(permissions: u32) -> FileAttributes {
     }
 }
 
-/// What is in a directory, without the two that always are.
+/// Lists a directory, without `.` and `..`.
 pub async fn entries(session: &Session, dir: &str) -> Outcome<Vec<File>> {
     let handle = session.sftp.opendir(dir).await?.handle;
     let mut files = Vec::new();
@@ -46,7 +46,8 @@ pub async fn entries(session: &Session, dir: &str) -> Outcome<Vec<File>> {
     if status_of(&last_error) == Some(SftpStatus::EndOfFile) { Ok(files) } else { Err(last_error) }
 }
 
-/// Done already is done; servers have no word for that either.
+/// Creates a directory, unless it exists. SFTP has no status for that case, so the path is checked
+/// after an error.
 pub async fn make_dir(session: &Session, path: &str) -> Outcome<()> {
     match session.sftp.mkdir(path, with_permissions(0o700)).await {
         Ok(_) => Ok(()),
@@ -76,8 +77,9 @@ pub async fn make_dirs(session: &Session, path: &str) -> Outcome<()> {
     Ok(())
 }
 
+/// Writes a file, and syncs it if the server supports that.
 pub async fn stage(session: &Session, path: &str, content: &[Bytes]) -> Outcome<()> {
-    // Truncated: a connection that broke may have left the first half.
+    // Truncate, as an attempt on a broken connection may have left a partial file.
     let flags = OpenFlags::WRITE | OpenFlags::CREATE | OpenFlags::TRUNCATE;
     let handle = session.sftp.open(path, flags, with_permissions(0o600)).await?.handle;
     let written = write_packets(session, &handle, content).await;
@@ -114,18 +116,18 @@ async fn write_packets(session: &Session, handle: &str, content: &[Bytes]) -> Ou
         .await
 }
 
-/// Returns `request` when the bandwidth allows its bytes. A transfer waits for one request at a
-/// time: if it booked all that may be on their way, every small request of others would queue
-/// behind megabytes.
+/// Returns `request` once the rate limit allows its bytes. A transfer reserves bandwidth for one
+/// request at a time. If it reserved for all requests in flight, the small requests of others would
+/// queue behind megabytes.
 async fn throttled<T>(session: &Session, bytes: usize, request: T) -> T {
     session.limiter.acquire(bytes, || session.last_received.touch()).await;
     request
 }
 
-/// Up to `length` bytes: fewer where the file ends.
+/// Reads up to `length` bytes, or fewer if the file ends earlier.
 pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> Outcome<Bytes> {
     let handle = session.sftp.open(path, OpenFlags::READ, with_permissions(0o600)).await?.handle;
-    // Requests beyond the end would be charged to the bandwidth, and hold up others.
+    // Requests beyond the end of the file would use up bandwidth, and delay other transfers.
     let size = if length > PACKET_BYTES {
         session.sftp.fstat(handle.as_str()).await.ok().and_then(|file| file.attrs.size)
     } else {
@@ -154,7 +156,8 @@ pub async fn read(session: &Session, path: &str, offset: u64, length: usize) -> 
     Ok(content.freeze())
 }
 
-/// A server may answer with less than it was asked for without being at the end.
+/// Reads `size` bytes, or fewer at the end of the file. A server may return a short read anywhere,
+/// so this loops.
 async fn read_packet(session: &Session, handle: &str, offset: u64, size: usize) -> Outcome<Bytes> {
     let mut bytes = BytesMut::with_capacity(size);
     while bytes.len() < size {

@@ -1,4 +1,4 @@
-//! Lock files, markers of damage, and the room that is set aside on the server's disk.
+//! Stores lock files, damage markers and the reserve file on an SFTP server.
 
 use super::directory::{Sftp, disk_space, to_object};
 use crate::backends::{
