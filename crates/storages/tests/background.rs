@@ -13,9 +13,9 @@ use std::{
 
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
-/// By id: the name of every thread of this process, and how many processors it may use.
-fn processors() -> BTreeMap<u32, (String, u32)> {
-    let of = |task: &std::path::Path| {
+/// Returns the name of every thread of this process by its ID, and how many processors it may use.
+fn thread_affinities() -> BTreeMap<u32, (String, u32)> {
+    let read_task = |task: &std::path::Path| {
         let stat = fs::read_to_string(task.join("stat")).ok()?;
         let (head, _) = stat.rsplit_once(") ")?;
         let (id, name) = head.split_once(" (")?;
@@ -24,34 +24,39 @@ fn processors() -> BTreeMap<u32, (String, u32)> {
                 .ok()?;
         Some((id.parse().ok()?, (name.to_owned(), allowed.count())))
     };
-    fs::read_dir("/proc/self/task").unwrap().flatten().filter_map(|t| of(&t.path())).collect()
+    fs::read_dir("/proc/self/task")
+        .unwrap()
+        .flatten()
+        .filter_map(|t| read_task(&t.path()))
+        .collect()
 }
 
-fn mine() -> u32 {
+fn allowed_processors() -> u32 {
     rustix::thread::sched_getaffinity(None).unwrap().count()
 }
 
-/// What a reader in the middle of a backup sees.
+/// What a reader sees during a backup: its own number of processors, and those of all threads.
 #[derive(Default, Clone)]
-struct Seen(Arc<Mutex<Vec<u32>>>, Arc<Mutex<BTreeMap<u32, (String, u32)>>>);
+struct Observations(Arc<Mutex<Vec<u32>>>, Arc<Mutex<BTreeMap<u32, (String, u32)>>>);
 
-struct Looking(Seen, io::Cursor<Vec<u8>>);
+struct ObservingReader(Observations, io::Cursor<Vec<u8>>);
 
-impl io::Read for Looking {
+impl io::Read for ObservingReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        self.0.0.lock().unwrap().push(mine());
-        self.0.1.lock().unwrap().extend(processors());
+        self.0.0.lock().unwrap().push(allowed_processors());
+        self.0.1.lock().unwrap().extend(thread_affinities());
         self.1.read(buf)
     }
 }
 
-fn looking(seen: &Seen) -> Box<dyn SnapshotSource> {
-    let seen = seen.clone();
-    let open: FileOpener =
-        Box::new(move || Ok(Box::new(Looking(seen, io::Cursor::new(noise(5, 3_000_000))))));
+fn observing_source(observations: &Observations) -> Box<dyn SnapshotSource> {
+    let observations = observations.clone();
+    let open: FileOpener = Box::new(move || {
+        Ok(Box::new(ObservingReader(observations, io::Cursor::new(noise(5, 3_000_000)))))
+    });
     let kind =
         SourceEntryKind::File { size: None, may_vanish: false, open, reuse: BaseReuse::Nothing };
-    list([Step::Entry(SourceEntry {
+    source_from([Step::Entry(SourceEntry {
         path: "a".into(),
         mode: 0o600,
         mtime: mainstay_model::Time(0),
@@ -59,9 +64,9 @@ fn looking(seen: &Seen) -> Box<dyn SnapshotSource> {
     })])
 }
 
-struct Listening(Arc<Mutex<Vec<u32>>>);
+struct ObservingSink(Arc<Mutex<Vec<u32>>>);
 
-impl SnapshotSink for Listening {
+impl SnapshotSink for ObservingSink {
     fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
@@ -69,43 +74,43 @@ impl SnapshotSink for Listening {
         Ok(())
     }
     fn create_file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        self.0.lock().unwrap().push(mine());
-        Ok(Box::new(Void::default()))
+        self.0.lock().unwrap().push(allowed_processors());
+        Ok(Box::new(DiscardSink::default()))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_leaves_a_processor_and_a_restore_does_not() {
-    let normal = mine();
+    let normal = allowed_processors();
     let fewer = normal.saturating_sub(1).max(1);
-    let place = local(PAGES).await;
-    let before: Vec<u32> = processors().into_keys().collect();
-    let seen = Seen::default();
-    let stored = place.storage.put(&label(), looking(&seen), &quiet()).await.unwrap();
+    let repo = local_repo(PAGES).await;
+    let before: Vec<u32> = thread_affinities().into_keys().collect();
+    let observations = Observations::default();
+    let stored =
+        repo.storage.put(&label(), observing_source(&observations), &no_progress()).await.unwrap();
     assert!(
-        seen.0.lock().unwrap().iter().all(|count| *count == fewer),
+        observations.0.lock().unwrap().iter().all(|count| *count == fewer),
         "the reader: {:?}",
-        seen.0.lock().unwrap()
+        observations.0.lock().unwrap()
     );
-    let threads = seen.1.lock().unwrap().clone();
-    let begun: Vec<_> = threads
+    let threads = observations.1.lock().unwrap().clone();
+    let started: Vec<_> = threads
         .iter()
         .filter(|(id, (name, _))| !before.contains(id) && !name.starts_with("tokio"))
         .collect();
     let (spare, others): (Vec<_>, Vec<_>) =
-        begun.into_iter().partition(|(_, (name, _))| name == "backup spare");
+        started.into_iter().partition(|(_, (name, _))| name == "backup spare");
     assert!(others.len() >= 3, "{others:?}");
     assert!(others.iter().all(|(_, (_, count))| *count == fewer), "{others:?}");
     assert_eq!(spare.len(), usize::from(normal > 1));
 
     let restored = Arc::new(Mutex::new(vec![]));
-    place
-        .storage
-        .get(&stored.snapshot, Arc::new(Listening(restored.clone())), &quiet())
+    repo.storage
+        .get(&stored.snapshot, Arc::new(ObservingSink(restored.clone())), &no_progress())
         .await
         .unwrap();
     assert_eq!(*restored.lock().unwrap(), [normal]);
-    let left = processors();
+    let left = thread_affinities();
     assert!(
         left.values().all(|(name, count)| *count == normal || name.starts_with("backup")),
         "{left:?}"
@@ -138,13 +143,13 @@ async fn borg_is_the_first_to_go_when_memory_runs_out() {
     });
     let kind =
         SourceEntryKind::File { size: None, may_vanish: false, open, reuse: BaseReuse::Nothing };
-    let source = list([Step::Entry(SourceEntry {
+    let source = source_from([Step::Entry(SourceEntry {
         path: "a".into(),
         mode: 0o600,
         mtime: mainstay_model::Time(0),
         kind,
     })]);
-    storage.put(&label(), source, &quiet()).await.unwrap();
+    storage.put(&label(), source, &no_progress()).await.unwrap();
     let children = children.lock().unwrap();
     assert!(!children.is_empty(), "{children:?}");
     assert!(children.iter().all(|(_, score)| score.trim() == "1000"), "{children:?}");

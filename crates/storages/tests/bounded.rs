@@ -16,19 +16,19 @@ fn peak() -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_stream_goes_through_little_memory() {
     const BYTES: u64 = 300 << 20;
-    let place = local(Chunking::Fixed(1 << 20)).await;
-    let open: FileOpener = Box::new(|| Ok(Box::new(Noise { state: 1, left: BYTES })));
-    let stored = place
+    let repo = local_repo(Chunking::Fixed(1 << 20)).await;
+    let open: FileOpener = Box::new(|| Ok(Box::new(Noise { state: 1, remaining: BYTES })));
+    let stored = repo
         .storage
-        .put(&label(), list([file_with("dump", None, false, open)]), &quiet())
+        .put(&label(), source_from([file_with("dump", None, false, open)]), &no_progress())
         .await
         .unwrap();
     assert_eq!(stored.data_bytes, BYTES);
     let written = peak();
-    let sink = Void::default();
-    place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    let sink = DiscardSink::default();
+    repo.storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert_eq!(sink.0.load(Ordering::Relaxed), BYTES);
-    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    repo.storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     let all = peak();
     eprintln!("peak after the backup {written} MiB, after restore and verification {all} MiB");
     assert!(all < 320, "{written} MiB after the backup, {all} MiB in all");

@@ -13,42 +13,49 @@ const PAGES: Chunking = Chunking::Fixed(64 << 10);
 const RATE: u64 = 2_000_000;
 const BYTES: usize = 2_500_000;
 
-fn held(reference: RepositoryRef) -> RepositoryRef {
+fn with_rate_limit(reference: RepositoryRef) -> RepositoryRef {
     let limits = StorageLimits { bandwidth: Some(RATE), ..StorageLimits::default() };
     RepositoryRef { storage: StorageSpec { limits, ..reference.storage }, ..reference }
 }
 
 fn source(seed: u64) -> Box<dyn SnapshotSource> {
-    list([file("a", noise(seed, BYTES)), file("b", noise(seed + 1, 1000))])
+    source_from([file("a", noise(seed, BYTES)), file("b", noise(seed + 1, 1000))])
 }
 
-/// Does `work`; how many bytes it moved, and that they took their time. The tenth is what a pause
-/// before it leaves over.
-async fn in_time<T>(storage: &Arc<dyn Storage>, work: impl Future<Output = T>) -> (T, u64) {
+/// Runs `work`, and asserts that its bytes took at least as long as the rate demands, apart from a
+/// burst. Returns its result and the number of bytes.
+async fn assert_throttled<T>(
+    storage: &Arc<dyn Storage>,
+    work: impl Future<Output = T>,
+) -> (T, u64) {
     let before = storage.transferred_bytes();
-    let begun = Instant::now();
-    let done = work.await;
-    let moved = storage.transferred_bytes() - before;
-    let seconds = begun.elapsed().as_secs_f64();
-    let least = (moved as f64 - 2.0 * 65_536.0) / RATE as f64 - 0.2;
+    let start = Instant::now();
+    let result = work.await;
+    let transferred = storage.transferred_bytes() - before;
+    let seconds = start.elapsed().as_secs_f64();
+    let min_seconds = (transferred as f64 - 2.0 * 65_536.0) / RATE as f64 - 0.2;
     assert!(
-        seconds >= least,
-        "{moved} bytes in {seconds} s, at {RATE} bytes a second {least} s at least"
+        seconds >= min_seconds,
+        "{transferred} bytes in {seconds} s, at {RATE} bytes a second {min_seconds} s at least"
     );
-    (done, moved)
+    (result, transferred)
 }
 
-/// Up, down, and two at once, which share it.
-async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
-    let reference = held(reference);
+/// Checks an upload, a download, and two transfers that share the rate.
+async fn assert_rate_is_limited(storages: &OpenStorages, reference: RepositoryRef) {
+    let reference = with_rate_limit(reference);
     let storage = storages.open(&reference, true).await.unwrap();
-    let (stored, up) = in_time(&storage, storage.put(&label(), source(1), &quiet())).await;
+    let (stored, up) =
+        assert_throttled(&storage, storage.put(&label(), source(1), &no_progress())).await;
     let stored = stored.unwrap();
     // What was written was read back.
     assert!(up as usize >= 2 * BYTES, "{up}");
-    let sink = Collect::default();
-    let (got, down) =
-        in_time(&storage, storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet())).await;
+    let sink = CollectSink::default();
+    let (got, down) = assert_throttled(
+        &storage,
+        storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()),
+    )
+    .await;
     got.unwrap();
     assert!(down as usize >= BYTES, "{down}");
     assert!(sink.0.lock().unwrap().files["a"] == noise(1, BYTES), "{down}");
@@ -60,8 +67,8 @@ async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
         )
         .await
         .unwrap();
-    let reading = quiet();
-    let writing = quiet();
+    let reading = no_progress();
+    let writing = no_progress();
     let both = async {
         let put = async { other.put(&label(), source(3), &writing).await };
         let (one, two) =
@@ -69,34 +76,35 @@ async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
         one.unwrap();
         two.unwrap();
     };
-    let ((), shared) = in_time(&storage, both).await;
+    let ((), shared) = assert_throttled(&storage, both).await;
     assert!(shared as usize >= 3 * BYTES, "{shared}");
 
-    // Another rate needs no other handle, and none at all is none.
-    let free = StorageSpec { limits: StorageLimits::default(), ..reference.storage.clone() };
-    storages.set_limits(&free);
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-    let again = storages.open(&RepositoryRef { storage: free, ..reference }, false).await.unwrap();
+    // Removing the limit needs no new handle.
+    let unlimited = StorageSpec { limits: StorageLimits::default(), ..reference.storage.clone() };
+    storages.set_limits(&unlimited);
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+    let again =
+        storages.open(&RepositoryRef { storage: unlimited, ..reference }, false).await.unwrap();
     assert!(again.transferred_bytes() > shared);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory() {
     let dir = tempfile::tempdir().unwrap();
-    keeps_to_its_rate(&OpenStorages::new(), reference(&dir.path().join("place"), PAGES)).await;
+    assert_rate_is_limited(&OpenStorages::new(), reference(&dir.path().join("place"), PAGES)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket() {
     let Some(server) = Moto::start() else { return };
     server.bucket("slow", false);
-    keeps_to_its_rate(&OpenStorages::new(), server.reference("slow")).await;
+    assert_rate_is_limited(&OpenStorages::new(), server.reference("slow")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_another_machine() {
     let Some(server) = SftpServer::start() else { return };
-    keeps_to_its_rate(&OpenStorages::new(), server.reference(PAGES)).await;
+    assert_rate_is_limited(&OpenStorages::new(), server.reference(PAGES)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,29 +113,31 @@ async fn a_borg_repository() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    keeps_to_its_rate(
+    assert_rate_is_limited(
         &borg::storages(dir.path()),
         borg::in_directory(&dir.path().join("repositories"), PAGES),
     )
     .await;
 }
 
-/// Over ssh it is Borg's own limit that holds what it sends: the run has to come to a good end with
-/// it.
+/// Over SSH, Borg's own limit throttles the upload, and the run must still succeed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_borg_repository_of_another_machine() {
     let Some(server) = borg::Sshd::start(false) else { return };
     let dir = tempfile::tempdir().unwrap();
     let storages = borg::storages(dir.path());
-    let storage = storages.open(&held(server.reference(PAGES)), true).await.unwrap();
-    let begun = Instant::now();
-    let stored = storage.put(&label(), source(1), &quiet()).await.unwrap();
+    let storage = storages.open(&with_rate_limit(server.reference(PAGES)), true).await.unwrap();
+    let start = Instant::now();
+    let stored = storage.put(&label(), source(1), &no_progress()).await.unwrap();
     assert!(
-        begun.elapsed().as_secs_f64() >= BYTES as f64 / RATE as f64 - 0.2,
+        start.elapsed().as_secs_f64() >= BYTES as f64 / RATE as f64 - 0.2,
         "{:?}",
-        begun.elapsed()
+        start.elapsed()
     );
-    let (got, _) =
-        in_time(&storage, storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet())).await;
+    let (got, _) = assert_throttled(
+        &storage,
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()),
+    )
+    .await;
     got.unwrap();
 }

@@ -1,4 +1,4 @@
-//! kill -9 in the middle of a large upload: nothing of it is left once Mainstay runs again.
+//! After a `kill -9` during a multipart upload, the next process aborts that upload.
 #![allow(
     clippy::disallowed_methods,
     reason = "the process that is killed is this test's own program"
@@ -16,50 +16,57 @@ use std::{
     time::Duration,
 };
 
-/// Says to this program, started once more, what it is to upload, and where it notes that.
-const TASK: &str = "MAINSTAY_TEST_UPLOAD";
+/// The environment variable that tells the child process what to upload, and where its journal is.
+const TASK_VARIABLE: &str = "MAINSTAY_TEST_UPLOAD";
 
-fn storages(notes: &Path) -> OpenStorages {
-    OpenStorages::new().with_parts(5 << 20).with_uploads(notes.into())
+fn storages(journal_dir: &Path) -> OpenStorages {
+    OpenStorages::new().with_parts(5 << 20).with_uploads(journal_dir.into())
 }
 
-fn large() -> Box<dyn SnapshotSource> {
-    list([file("a", noise(41, 40 << 20))])
+fn large_source() -> Box<dyn SnapshotSource> {
+    source_from([file("a", noise(41, 40 << 20))])
 }
 
-/// The process that is killed. It does nothing where it is run as a test.
+/// The child process that is killed. As an ordinary test, it does nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_until_it_is_killed() {
-    let Ok(task) = std::env::var(TASK) else { return };
-    let (notes, reference): (PathBuf, RepositoryRef) = serde_json::from_str(&task).unwrap();
-    let storage = storages(&notes).open(&reference, true).await.unwrap();
-    storage.put(&label(), large(), &quiet()).await.unwrap();
+    let Ok(task) = std::env::var(TASK_VARIABLE) else { return };
+    let (journal_dir, reference): (PathBuf, RepositoryRef) = serde_json::from_str(&task).unwrap();
+    let storage = storages(&journal_dir).open(&reference, true).await.unwrap();
+    storage.put(&label(), large_source(), &no_progress()).await.unwrap();
 }
 
-fn start(notes: &Path, reference: &RepositoryRef) -> Child {
+fn spawn_uploader(journal_dir: &Path, reference: &RepositoryRef) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap());
     child
         .args(["uploads_until_it_is_killed", "--exact", "--nocapture"])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    child.env(TASK, serde_json::to_string(&(notes, reference)).unwrap()).spawn().unwrap()
+    child
+        .env(TASK_VARIABLE, serde_json::to_string(&(journal_dir, reference)).unwrap())
+        .spawn()
+        .unwrap()
 }
 
-/// Keys and ids of the uploads that were begun and have not ended.
-fn unfinished(server: &Moto) -> Vec<(String, String)> {
-    let said = server.ask("GET", "parts?uploads");
-    let inside = |text: &str, tag: &str| {
+/// Returns the key and the ID of each unfinished multipart upload.
+fn unfinished_uploads(server: &Moto) -> Vec<(String, String)> {
+    let response = server.ask("GET", "parts?uploads");
+    let element_text = |text: &str, tag: &str| {
         text.split_once(&format!("<{tag}>")).unwrap().1.split_once('<').unwrap().0.to_owned()
     };
-    said.split("<Upload>").skip(1).map(|u| (inside(u, "Key"), inside(u, "UploadId"))).collect()
+    response
+        .split("<Upload>")
+        .skip(1)
+        .map(|upload| (element_text(upload, "Key"), element_text(upload, "UploadId")))
+        .collect()
 }
 
-/// Until a part of an upload lies there and the upload has not ended.
-async fn in_the_middle(server: &Moto, child: &mut Child) {
+/// Waits until an unfinished upload has a part.
+async fn wait_for_first_part(server: &Moto, child: &mut Child) {
     for _ in 0..3000 {
         assert!(child.try_wait().unwrap().is_none(), "it came to its end");
-        for (key, id) in unfinished(server) {
+        for (key, id) in unfinished_uploads(server) {
             let parts = server.ask("GET", &format!("parts/{key}?uploadId={id}"));
             if parts.contains("<PartNumber>") {
                 return;
@@ -70,53 +77,57 @@ async fn in_the_middle(server: &Moto, child: &mut Child) {
     panic!("no part was ever uploaded");
 }
 
-struct Stand {
+struct Fixture {
     server: Moto,
-    notes: tempfile::TempDir,
+    journal_dir: tempfile::TempDir,
     reference: RepositoryRef,
 }
 
-/// A process was killed in the middle, and parts of its upload are left.
-async fn killed() -> Option<Stand> {
+/// Kills a child process during its upload, so that parts are left on the server.
+async fn kill_during_upload() -> Option<Fixture> {
     let server = Moto::start()?;
     server.bucket("parts", false);
-    let notes = tempfile::tempdir().unwrap();
+    let journal_dir = tempfile::tempdir().unwrap();
     let reference = server.reference("parts");
-    // Slowly, so that there is a middle.
+    // Upload slowly, so that there is time to kill the process.
     let limits = StorageLimits { bandwidth: Some(6_000_000), ..StorageLimits::default() };
     let slow = RepositoryRef {
         storage: StorageSpec { limits, ..reference.storage.clone() },
         ..reference.clone()
     };
-    let mut child = start(notes.path(), &slow);
-    in_the_middle(&server, &mut child).await;
+    let mut child = spawn_uploader(journal_dir.path(), &slow);
+    wait_for_first_part(&server, &mut child).await;
     child.kill().unwrap();
     child.wait().unwrap();
-    assert!(!unfinished(&server).is_empty(), "nothing was left to be taken back");
-    Some(Stand { server, notes, reference })
+    assert!(!unfinished_uploads(&server).is_empty(), "nothing was left to be taken back");
+    Some(Fixture { server, journal_dir, reference })
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_process_takes_it_back_and_makes_the_backup() {
-    let Some(s) = killed().await else { return };
-    let storage = storages(s.notes.path()).open(&s.reference, true).await.unwrap();
-    assert_eq!(unfinished(&s.server), []);
+    let Some(fixture) = kill_during_upload().await else { return };
+    let storage =
+        storages(fixture.journal_dir.path()).open(&fixture.reference, true).await.unwrap();
+    assert_eq!(unfinished_uploads(&fixture.server), []);
     assert!(storage.list().await.unwrap().is_empty(), "half a backup is none");
-    let stored = storage.put(&label(), large(), &quiet()).await.unwrap();
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-    assert_eq!(unfinished(&s.server), []);
-    // Whose locks are its own is noted for good.
-    let left: Vec<_> =
-        walk(s.notes.path()).into_iter().filter(|file| !file.ends_with("owner")).collect();
+    let stored = storage.put(&label(), large_source(), &no_progress()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+    assert_eq!(unfinished_uploads(&fixture.server), []);
+    // The installation's ID for locks stays.
+    let left: Vec<_> = walk(fixture.journal_dir.path())
+        .into_iter()
+        .filter(|file| !file.ends_with("owner"))
+        .collect();
     assert!(left.is_empty(), "{left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn so_does_a_look_at_the_storage() {
-    let Some(s) = killed().await else { return };
-    let report = storages(s.notes.path()).check(&s.reference.storage).await.unwrap();
+    let Some(fixture) = kill_during_upload().await else { return };
+    let report =
+        storages(fixture.journal_dir.path()).check(&fixture.reference.storage).await.unwrap();
     assert!(!report.rows.iter().any(|r| r.failed()), "{report:#?}");
-    assert_eq!(unfinished(&s.server), []);
+    assert_eq!(unfinished_uploads(&fixture.server), []);
 }
 
 fn walk(dir: &Path) -> Vec<PathBuf> {

@@ -15,7 +15,7 @@ async fn concurrent_callers_share_one_listing() {
     for opened in futures::future::join_all(openings).await {
         assert_eq!(opened.err().map(|e| e.kind), Some(ErrorKind::NotFound));
     }
-    let seen = server.seen();
-    let listings = seen.iter().filter(|request| request.what.contains("mainstay-claims"));
+    let seen = server.take_requests();
+    let listings = seen.iter().filter(|request| request.path_and_query.contains("mainstay-claims"));
     assert_eq!(listings.count(), 1, "{seen:#?}");
 }

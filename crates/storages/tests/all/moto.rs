@@ -1,5 +1,4 @@
-//! Buckets of another server: a repository there, and object lock, which the access key cannot
-//! remove.
+//! Repositories on moto's S3 server, and object lock, which the access key cannot remove.
 
 mod deleted;
 
@@ -12,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 const DAY: Duration = Duration::from_secs(86_400);
 
 fn source(seed: u64) -> Box<dyn SnapshotSource> {
-    list([file("a", noise(seed, 400_000)), file("b", noise(seed + 1, 1000))])
+    source_from([file("a", noise(seed, 400_000)), file("b", noise(seed + 1, 1000))])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,11 +25,11 @@ async fn the_ordinary_life_of_a_repository() {
     let large = noise(11, 24 << 20);
     steps.push(file("zz-large", large.clone()));
     files.insert("zz-large".into(), large);
-    let stored = storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    let sink = Collect::default();
-    storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
+    let sink = CollectSink::default();
+    storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     assert_eq!(
         storages.discover(&reference.storage).await.unwrap(),
         [(reference.project.clone(), reference.cluster.clone(), 1)]
@@ -40,11 +39,11 @@ async fn the_ordinary_life_of_a_repository() {
         None,
         "a bucket without object lock locks nothing"
     );
-    let kept = storage.put(&label(), source(3), &quiet()).await.unwrap();
+    let kept = storage.put(&label(), source(3), &no_progress()).await.unwrap();
     storage.delete(std::slice::from_ref(&stored.snapshot)).await.unwrap();
     storage.prune().await.unwrap();
     storage.prune().await.unwrap();
-    storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    storage.verify(&kept.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     storages.remove(&reference).await.unwrap();
     assert_eq!(server.versions("plain"), []);
 
@@ -66,7 +65,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     }
     let probes = server.versions("vault").len();
     let storage = storages.open(&reference, true).await.unwrap();
-    let first = storage.put(&label(), source(1), &quiet()).await.unwrap();
+    let first = storage.put(&label(), source(1), &no_progress()).await.unwrap();
     let until = storage
         .locks()
         .unwrap()
@@ -77,7 +76,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     let wanted = Timestamp::now().as_second() + 3 * 86_400;
     assert!((until.micros() / 1_000_000 - wanted).abs() < 60, "{until}");
 
-    // Every object of the repository: none can be removed for good, though the key may remove.
+    // No object of the repository can be deleted permanently, although the key may delete.
     let all: Vec<_> = server
         .versions("vault")
         .into_iter()
@@ -89,7 +88,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
         let answer = server.ask("DELETE", &format!("vault/{key}?versionId={version}"));
         assert!(answer.starts_with("HTTP/1.1 403"), "{key}: {answer}");
     }
-    // Longer, never shorter; and a younger backup locks the older packs that it builds on.
+    // A lock is only ever extended, and a newer backup locks the older packs that it reuses.
     assert_eq!(
         storage.locks().unwrap().lock(&first.snapshot, DAY).await.unwrap().map(|t| t < until),
         Some(true)
@@ -106,7 +105,7 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     for pack in &packs {
         assert!(held(pack) >= until.micros() / 1_000_000);
     }
-    let second = storage.put(&label(), source(1), &quiet()).await.unwrap();
+    let second = storage.put(&label(), source(1), &no_progress()).await.unwrap();
     let later =
         storage.locks().unwrap().lock(&second.snapshot, 9 * DAY).await.unwrap().unwrap().micros()
             / 1_000_000;
@@ -116,14 +115,14 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     }
     assert!(longer > 0, "the pack with the content is one of the younger backup too");
 
-    // Retention and pruning go on; the bytes stay behind the marks.
+    // Retention and pruning still work, and the data stays behind delete markers.
     storage.delete(&[first.snapshot, second.snapshot]).await.unwrap();
     storage.prune().await.unwrap();
     storage.prune().await.unwrap();
     let left = server.versions("vault");
     assert!(all.iter().all(|object| left.contains(object)), "{left:?}");
-    let third = storage.put(&label(), source(5), &quiet()).await.unwrap();
-    storage.verify(&third.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    let third = storage.put(&label(), source(5), &no_progress()).await.unwrap();
+    storage.verify(&third.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,7 +130,7 @@ async fn a_longer_lock_keeps_the_mode_of_its_object() {
     let Some(server) = Moto::start() else { return };
     server.bucket("vault", true);
     let storage = OpenStorages::new().open(&server.reference("vault"), true).await.unwrap();
-    let stored = storage.put(&label(), source(1), &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source(1), &no_progress()).await.unwrap();
     let keys: Vec<String> =
         server.versions("vault").into_iter().map(|(key, _)| format!("vault/{key}")).collect();
     let find = |part: &str| keys.iter().find(|key| key.contains(part)).unwrap();

@@ -18,38 +18,42 @@ use std::{
 const KINDS: [&str; 2] = ["btrfs", "xfs"];
 const LARGE: usize = 48 << 20;
 
-fn at(path: &Path) -> RepositoryRef {
-    let mut r = reference(path, Chunking::ContentDefined);
-    r.storage.place = StorageLocation::Reflink { path: path.into() };
-    r
+fn reflink_reference(path: &Path) -> RepositoryRef {
+    let mut reference = reference(path, Chunking::ContentDefined);
+    reference.storage.place = StorageLocation::Reflink { path: path.into() };
+    reference
 }
 
-/// Plain files of a directory, each changed as soon as it was passed to the keeper: whoever reads
-/// it after that must not see the change.
-struct Live {
+/// A source of plain files, each of which is changed right after it was cloned. The backup must not
+/// see the change.
+struct ChangingSource {
     dir: PathBuf,
     names: VecDeque<&'static str>,
-    keeper: Option<Arc<dyn Reflinker>>,
+    reflinker: Option<Arc<dyn Reflinker>>,
 }
 
-impl Live {
-    fn new(dir: &Path, names: &[&'static str]) -> Box<Live> {
-        Box::new(Live { dir: dir.into(), names: names.iter().copied().collect(), keeper: None })
+impl ChangingSource {
+    fn new(dir: &Path, names: &[&'static str]) -> Box<ChangingSource> {
+        Box::new(ChangingSource {
+            dir: dir.into(),
+            names: names.iter().copied().collect(),
+            reflinker: None,
+        })
     }
 }
 
-impl SnapshotSource for Live {
+impl SnapshotSource for ChangingSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let name = self.names.pop_front()?;
         let path = self.dir.join(name);
-        let keeper = self.keeper.clone();
+        let reflinker = self.reflinker.clone();
         let size = fs::metadata(&path).unwrap().len();
         let open: FileOpener = Box::new(move || {
             let file = File::open(&path)?;
-            let Some(keeper) = keeper else { return Ok(Box::new(file)) };
-            let kept = keeper.reflink(Path::new(name), file, size);
+            let Some(reflinker) = reflinker else { return Ok(Box::new(file)) };
+            let clone = reflinker.reflink(Path::new(name), file, size);
             fs::OpenOptions::new().write(true).open(&path)?.write_all(b"changed since")?;
-            Ok(Box::new(io::Read::take(kept, size)))
+            Ok(Box::new(io::Read::take(clone, size)))
         });
         Some(Ok(SourceEntry {
             path: name.into(),
@@ -64,20 +68,20 @@ impl SnapshotSource for Live {
         }))
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
-        Ok(facts())
+        Ok(metadata())
     }
     fn expected_bytes(&self) -> Option<u64> {
         None
     }
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.keeper = Some(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.reflinker = Some(reflinker);
     }
 }
 
-/// Writes below a directory, sharing where it can.
-struct Back(PathBuf);
+/// A sink that restores files into a directory, only by cloning.
+struct CloneSink(PathBuf);
 
-impl SnapshotSink for Back {
+impl SnapshotSink for CloneSink {
     fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
@@ -90,13 +94,13 @@ impl SnapshotSink for Back {
             .write(true)
             .create_new(true)
             .open(self.0.join(&entry.path))?;
-        Ok(Box::new(BackFile(open)))
+        Ok(Box::new(ClonedFile(open)))
     }
 }
 
-struct BackFile(File);
+struct ClonedFile(File);
 
-impl FileSink for BackFile {
+impl FileSink for ClonedFile {
     fn write(&mut self, _: &[u8]) -> io::Result<()> {
         panic!("this file system shares")
     }
@@ -109,15 +113,15 @@ impl FileSink for BackFile {
     }
 }
 
-/// What lies in the place beside the snapshots that have a name.
-fn remnants(place: &Path) -> Vec<PathBuf> {
-    let down = |dir: &Path| {
+/// Returns the unfinished snapshots in the storage.
+fn leftovers(storage_dir: &Path) -> Vec<PathBuf> {
+    let children = |dir: &Path| {
         fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect::<Vec<_>>()
     };
-    down(place)
+    children(storage_dir)
         .iter()
-        .flat_map(|project| down(project))
-        .flat_map(|cluster| down(&cluster.join("tmp")))
+        .flat_map(|project| children(project))
+        .flat_map(|cluster| children(&cluster.join("tmp")))
         .collect()
 }
 
@@ -126,20 +130,22 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
     for kind in KINDS {
         let Some(disk) = Disk::mount(kind, 400) else { continue };
         let live = disk.path().join("live");
-        let place = disk.path().join("place");
-        let back = disk.path().join("back");
+        let storage_dir = disk.path().join("place");
+        let restored = disk.path().join("back");
         fs::create_dir(&live).unwrap();
-        fs::create_dir(&back).unwrap();
+        fs::create_dir(&restored).unwrap();
         let large = noise(1, LARGE + 777);
         let small = noise(2, 10);
         fs::write(live.join("large"), &large).unwrap();
         fs::write(live.join("small"), &small).unwrap();
         let before = disk.free();
         let storages = OpenStorages::new().with_nodes(live.clone());
-        let storage = storages.open(&at(&place), true).await.unwrap();
+        let storage = storages.open(&reflink_reference(&storage_dir), true).await.unwrap();
         assert!(storage.uses_reflinks());
-        let stored =
-            storage.put(&label(), Live::new(&live, &["large", "small"]), &quiet()).await.unwrap();
+        let stored = storage
+            .put(&label(), ChangingSource::new(&live, &["large", "small"]), &no_progress())
+            .await
+            .unwrap();
         assert_eq!(stored.data_bytes, (large.len() + small.len()) as u64);
         assert!(stored.added_bytes < 10_000, "{kind}: {}", stored.added_bytes);
         assert!(
@@ -152,18 +158,21 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
             "the live file went on"
         );
 
-        storage.get(&stored.snapshot, Arc::new(Back(back.clone())), &quiet()).await.unwrap();
-        assert!(fs::read(back.join("large")).unwrap() == large, "{kind}: not the moment");
-        assert!(fs::read(back.join("small")).unwrap() == small, "{kind}: not the moment");
+        storage
+            .get(&stored.snapshot, Arc::new(CloneSink(restored.clone())), &no_progress())
+            .await
+            .unwrap();
+        assert!(fs::read(restored.join("large")).unwrap() == large, "{kind}: not the moment");
+        assert!(fs::read(restored.join("small")).unwrap() == small, "{kind}: not the moment");
         let used = before.saturating_sub(disk.free());
         assert!(used < 16 << 20, "{kind}: a snapshot and a restore of {LARGE} bytes took {used}");
-        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 
         storage.delete(std::slice::from_ref(&stored.snapshot)).await.unwrap();
         assert!(storage.list().await.unwrap().is_empty());
-        assert!(remnants(&place).is_empty());
+        assert!(leftovers(&storage_dir).is_empty());
         assert!(
-            fs::read(back.join("large")).unwrap() == large,
+            fs::read(restored.join("large")).unwrap() == large,
             "what was restored does not hang on it"
         );
     }
@@ -174,15 +183,21 @@ async fn damage_is_found_and_never_restored() {
     for kind in KINDS {
         let Some(disk) = Disk::mount(kind, 400) else { continue };
         let live = disk.path().join("live");
-        let place = disk.path().join("place");
+        let storage_dir = disk.path().join("place");
         fs::create_dir(&live).unwrap();
         for name in ["a", "b"] {
             fs::write(live.join(name), noise(7, 300_000)).unwrap();
         }
-        let reference = at(&place);
+        let reference = reflink_reference(&storage_dir);
         let storage = OpenStorages::new().open(&reference, true).await.unwrap();
-        let stored = storage.put(&label(), Live::new(&live, &["a", "b"]), &quiet()).await.unwrap();
-        let good = storage.put(&label(), Live::new(&live, &["a", "b"]), &quiet()).await.unwrap();
+        let stored = storage
+            .put(&label(), ChangingSource::new(&live, &["a", "b"]), &no_progress())
+            .await
+            .unwrap();
+        let good = storage
+            .put(&label(), ChangingSource::new(&live, &["a", "b"]), &no_progress())
+            .await
+            .unwrap();
         let here = PathBuf::from(
             storage.manual_commands(&stored.snapshot, "", "out")[1].split(' ').nth(3).unwrap(),
         );
@@ -190,12 +205,13 @@ async fn damage_is_found_and_never_restored() {
         let mut file = File::options().write(true).open(&damaged).unwrap();
         file.write_all(b"rot").unwrap();
         drop(file);
-        storage.verify(&stored.snapshot, ScrubDepth::Structure, &quiet()).await.unwrap();
-        let error = storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err();
+        storage.verify(&stored.snapshot, ScrubDepth::Structure, &no_progress()).await.unwrap();
+        let error =
+            storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap_err();
         assert!(error.kind == ErrorKind::Integrity, "{error:?}");
         assert!(error.message.contains("/b is damaged"), "{error:?}");
         let error = storage
-            .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
+            .get(&stored.snapshot, Arc::new(CollectSink::default()), &no_progress())
             .await
             .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
@@ -206,19 +222,19 @@ async fn damage_is_found_and_never_restored() {
             let newer = restarted
                 .put(
                     &SnapshotLabel { kind: kind.into(), ..label() },
-                    Live::new(&live, &["b"]),
-                    &quiet(),
+                    ChangingSource::new(&live, &["b"]),
+                    &no_progress(),
                 )
                 .await
                 .unwrap();
-            let sink = Collect::default();
-            restarted.get(&newer.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+            let sink = CollectSink::default();
+            restarted.get(&newer.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
             assert!(sink.0.lock().unwrap().files["b"] == expected);
         }
         File::options().write(true).open(&damaged).unwrap().set_len(5).unwrap();
         assert_eq!(
             storage
-                .verify(&stored.snapshot, ScrubDepth::Structure, &quiet())
+                .verify(&stored.snapshot, ScrubDepth::Structure, &no_progress())
                 .await
                 .unwrap_err()
                 .kind,
@@ -229,7 +245,7 @@ async fn damage_is_found_and_never_restored() {
         fs::write(&record, fs::read_to_string(&record).unwrap().replace("\"a\"", "\"../../a\""))
             .unwrap();
         assert_eq!(storage.entries(&stored.snapshot).await.unwrap_err().kind, ErrorKind::Integrity);
-        storage.verify(&good.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        storage.verify(&good.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     }
 }
 
@@ -237,55 +253,66 @@ async fn damage_is_found_and_never_restored() {
 async fn nothing_is_left_of_what_could_not_be_kept() {
     for kind in KINDS {
         let Some(disk) = Disk::mount(kind, 400) else { continue };
-        let place = disk.path().join("place");
+        let storage_dir = disk.path().join("place");
         let elsewhere = tempfile::tempdir().unwrap();
         fs::write(elsewhere.path().join("a"), noise(1, 1000)).unwrap();
-        let storage = OpenStorages::new().open(&at(&place), true).await.unwrap();
-        let error =
-            storage.put(&label(), Live::new(elsewhere.path(), &["a"]), &quiet()).await.unwrap_err();
+        let storage =
+            OpenStorages::new().open(&reflink_reference(&storage_dir), true).await.unwrap();
+        let error = storage
+            .put(&label(), ChangingSource::new(elsewhere.path(), &["a"]), &no_progress())
+            .await
+            .unwrap_err();
         assert!(error.code == "not_shared", "{kind}: {error:?}");
         assert!(error.message.contains("another file system"), "{kind}: {error:?}");
 
-        let older =
-            storage.put(&label(), list([file("a", noise(3, 1000))]), &quiet()).await.unwrap();
+        let older = storage
+            .put(&label(), source_from([file("a", noise(3, 1000))]), &no_progress())
+            .await
+            .unwrap();
         let endless = file_with(
             "z",
             None,
             false,
-            Box::new(|| Ok(Box::new(Noise { state: 5, left: 1 << 40 }))),
+            Box::new(|| Ok(Box::new(Noise { state: 5, remaining: 1 << 40 }))),
         );
-        let error = storage.put(&label(), list([endless]), &quiet()).await.unwrap_err();
+        let error =
+            storage.put(&label(), source_from([endless]), &no_progress()).await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::NoSpace, "{kind}: {error:?}");
         assert_eq!(storage.list().await.unwrap().len(), 1);
-        storage.verify(&older.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-        assert_eq!(remnants(&place), Vec::<PathBuf>::new());
+        storage.verify(&older.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+        assert_eq!(leftovers(&storage_dir), Vec::<PathBuf>::new());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_killed_process_left_is_swept_and_what_is_filled_is_not() {
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("place");
+    let storage_dir = dir.path().join("place");
     let storages = OpenStorages::new();
-    let reference = at(&place);
+    let reference = reflink_reference(&storage_dir);
     let storage = storages.open(&reference, true).await.unwrap();
-    storage.put(&label(), list([file("a", noise(3, 1000))]), &quiet()).await.unwrap();
-    let tmp = place.join(reference.project.as_str()).join(reference.cluster.as_str()).join("tmp");
+    storage.put(&label(), source_from([file("a", noise(3, 1000))]), &no_progress()).await.unwrap();
+    let tmp =
+        storage_dir.join(reference.project.as_str()).join(reference.cluster.as_str()).join("tmp");
     fs::create_dir_all(tmp.join("0123/files")).unwrap();
     fs::write(tmp.join("0123/files/half"), "half").unwrap();
     // Another process reads while a snapshot is being written.
     let other = OpenStorages::new();
     let again = reference.clone();
     let swept = tokio::runtime::Handle::current();
-    let step = Step::Wait(Box::new(move || {
+    let step = Step::Run(Box::new(move || {
         swept.block_on(async { other.open(&again, false).await.unwrap().prune().await.unwrap() });
     }));
     let stored = storage
-        .put(&label(), list([file("a", noise(4, 1000)), step, file("b", noise(5, 1000))]), &quiet())
+        .put(
+            &label(),
+            source_from([file("a", noise(4, 1000)), step, file("b", noise(5, 1000))]),
+            &no_progress(),
+        )
         .await
         .unwrap();
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-    assert_eq!(remnants(&place), Vec::<PathBuf>::new());
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+    assert_eq!(leftovers(&storage_dir), Vec::<PathBuf>::new());
     assert_eq!(storage.list().await.unwrap().len(), 2);
 }
 
@@ -296,15 +323,15 @@ fn row<'a>(report: &'a StorageReport, name: &str) -> &'a mainstay_model::backup:
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_tries_it_between_the_databases_and_the_place() {
     let here = tempfile::tempdir().unwrap();
-    for (kind, can) in [("btrfs", true), ("xfs", true), ("ext4", false)] {
+    for (kind, supports_reflinks) in [("btrfs", true), ("xfs", true), ("ext4", false)] {
         let Some(disk) = Disk::mount(kind, 2048) else { continue };
         let nodes = disk.path().join("nodes");
         fs::create_dir(&nodes).unwrap();
-        let spec = at(&disk.path().join("place")).storage;
+        let spec = reflink_reference(&disk.path().join("place")).storage;
         let report = OpenStorages::new().with_nodes(nodes.clone()).check(&spec).await.unwrap();
         let reflink = row(&report, "reflink");
-        assert_eq!(reflink.ok, can, "{reflink:?}");
-        if !can {
+        assert_eq!(reflink.ok, supports_reflinks, "{reflink:?}");
+        if !supports_reflinks {
             assert!(reflink.failed(), "{reflink:?}");
             assert!(reflink.detail.contains("ext4 cannot share disk blocks"), "{reflink:?}");
             assert!(reflink.detail.contains("Btrfs"), "{reflink:?}");
@@ -329,13 +356,14 @@ async fn the_doctor_tries_it_between_the_databases_and_the_place() {
 async fn a_cancelled_one_is_gone() {
     let Some(disk) = Disk::mount("xfs", 400) else { return };
     let live = disk.path().join("live");
-    let place = disk.path().join("place");
+    let storage_dir = disk.path().join("place");
     fs::create_dir(&live).unwrap();
     fs::write(live.join("a"), noise(1, 1 << 20)).unwrap();
-    let storage = OpenStorages::new().open(&at(&place), true).await.unwrap();
+    let storage = OpenStorages::new().open(&reflink_reference(&storage_dir), true).await.unwrap();
     let progress = Progress::default();
     progress.cancel();
-    let error = storage.put(&label(), Live::new(&live, &["a"]), &progress).await.unwrap_err();
+    let error =
+        storage.put(&label(), ChangingSource::new(&live, &["a"]), &progress).await.unwrap_err();
     assert_eq!(error.code, "cancelled");
-    assert_eq!(remnants(&place), Vec::<PathBuf>::new());
+    assert_eq!(leftovers(&storage_dir), Vec::<PathBuf>::new());
 }

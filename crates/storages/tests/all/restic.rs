@@ -24,16 +24,16 @@ use std::{
 
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
-/// Runs restic with the recovery key; `None` where it is not installed.
+/// Runs restic with this password. Returns `None` if restic is not installed.
 #[expect(
     clippy::disallowed_methods,
     reason = "the test is about what the real restic makes of our repository"
 )]
-fn restic(place: &Place1, password: &str, args: &[&str]) -> Option<Output> {
-    let key = place.dir.path().join("key");
+fn restic(repo: &LocalRepo, password: &str, args: &[&str]) -> Option<Output> {
+    let key = repo.dir.path().join("key");
     fs::write(&key, password).unwrap();
     let run = std::process::Command::new("restic")
-        .args(["-r", place.repository().to_str().unwrap(), "--no-cache", "--password-file"])
+        .args(["-r", repo.repository().to_str().unwrap(), "--no-cache", "--password-file"])
         .arg(&key)
         .args(args)
         .output();
@@ -47,35 +47,35 @@ fn restic(place: &Place1, password: &str, args: &[&str]) -> Option<Output> {
     }
 }
 
-fn assert_restic_finds_no_fault(place: &Place1) {
-    let Some(check) = restic(place, RECOVERY, &["check", "--read-data"]) else { return };
-    assert!(check.status.success(), "{}", text(&check));
-    assert!(!text(&check).contains("several indexes"), "{}", text(&check));
+fn assert_restic_finds_no_fault(repo: &LocalRepo) {
+    let Some(check) = restic(repo, RECOVERY_PASSWORD, &["check", "--read-data"]) else { return };
+    assert!(check.status.success(), "{}", output_text(&check));
+    assert!(!output_text(&check).contains("several indexes"), "{}", output_text(&check));
 }
 
-/// The repository as a process sees it that knows nothing of it.
-async fn restarted(place: &Place1) -> Arc<dyn Storage> {
-    OpenStorages::with_keep_delete(Duration::ZERO).open(&place.reference, false).await.unwrap()
+/// Opens the repository as a newly started process would.
+async fn reopen(repo: &LocalRepo) -> Arc<dyn Storage> {
+    OpenStorages::with_keep_delete(Duration::ZERO).open(&repo.reference, false).await.unwrap()
 }
 
-async fn restored(storage: &Arc<dyn Storage>, snapshot: &str, path: &str) -> Vec<u8> {
-    let sink = Collect::default();
-    storage.get(snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+async fn restore_file(storage: &Arc<dyn Storage>, snapshot: &str, path: &str) -> Vec<u8> {
+    let sink = CollectSink::default();
+    storage.get(snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     sink.0.lock().unwrap().files.remove(path).unwrap()
 }
 
-/// A second call repairs the file.
-fn flip(path: &Path, at: usize) {
+/// Flips one bit of a file. A second call repairs the file.
+fn flip_bit(path: &Path, at: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[at] ^= 1;
     fs::write(path, bytes).unwrap();
 }
 
-fn files_in(place: &Place1, dir: &str) -> Vec<std::path::PathBuf> {
-    fs::read_dir(place.repository().join(dir)).unwrap().map(|entry| entry.unwrap().path()).collect()
+fn files_in(repo: &LocalRepo, dir: &str) -> Vec<std::path::PathBuf> {
+    fs::read_dir(repo.repository().join(dir)).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
-fn text(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -86,16 +86,18 @@ fn text(output: &Output) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn restic_reads_everything_with_the_recovery_key() {
     for chunking in [PAGES, Chunking::ContentDefined] {
-        let place = local(chunking).await;
+        let repo = local_repo(chunking).await;
         let (steps, files) = sample();
         let label = label();
-        let stored = place.storage.put(&label, list(steps), &quiet()).await.unwrap();
-        let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) else { return };
-        assert!(check.status.success(), "{}", text(&check));
-        assert!(text(&check).contains("no errors were found"), "{}", text(&check));
+        let stored = repo.storage.put(&label, source_from(steps), &no_progress()).await.unwrap();
+        let Some(check) = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]) else {
+            return;
+        };
+        assert!(check.status.success(), "{}", output_text(&check));
+        assert!(output_text(&check).contains("no errors were found"), "{}", output_text(&check));
 
-        let listed = restic(&place, RECOVERY, &["snapshots", "--json"]).unwrap();
-        let listed = text(&listed);
+        let listed = restic(&repo, RECOVERY_PASSWORD, &["snapshots", "--json"]).unwrap();
+        let listed = output_text(&listed);
         for part in [
             &stored.snapshot,
             label.backup.as_str(),
@@ -106,12 +108,15 @@ async fn restic_reads_everything_with_the_recovery_key() {
             assert!(listed.contains(part), "{part} in {listed}");
         }
 
-        let target = place.dir.path().join("out");
+        let target = repo.dir.path().join("out");
         let out = target.to_str().unwrap();
-        let restored =
-            restic(&place, RECOVERY, &["restore", &stored.snapshot, "--target", out, "--verify"])
-                .unwrap();
-        assert!(restored.status.success(), "{}", text(&restored));
+        let restored = restic(
+            &repo,
+            RECOVERY_PASSWORD,
+            &["restore", &stored.snapshot, "--target", out, "--verify"],
+        )
+        .unwrap();
+        assert!(restored.status.success(), "{}", output_text(&restored));
         for (path, bytes) in &files {
             assert!(&fs::read(target.join(path)).unwrap() == bytes, "{path} differs");
         }
@@ -125,39 +130,45 @@ async fn restic_reads_everything_with_the_recovery_key() {
         let record =
             mainstay_storages::Record::from_json(&fs::read(target.join("mainstay.json")).unwrap())
                 .unwrap();
-        assert_eq!((record.label, record.facts), (label, facts()));
+        assert_eq!((record.label, record.facts), (label, metadata()));
 
         // By name, which needs directories that are sorted.
         for path in ["/mainstay.json", "/z/last", "/big"] {
-            let dump = restic(&place, OWN, &["dump", &stored.snapshot, path]).unwrap();
-            assert!(dump.status.success(), "{path}: {}", text(&dump));
-            assert!(!dump.stdout.is_empty(), "{path}: {}", text(&dump));
+            let dump = restic(&repo, OWN_PASSWORD, &["dump", &stored.snapshot, path]).unwrap();
+            assert!(dump.status.success(), "{path}: {}", output_text(&dump));
+            assert!(!dump.stdout.is_empty(), "{path}: {}", output_text(&dump));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_printed_commands_work() {
-    let place = local(PAGES).await;
-    let stored =
-        place.storage.put(&label(), list([file("a", vec![1; 5000])]), &quiet()).await.unwrap();
-    let target = place.dir.path().join("out");
-    let key = place.dir.path().join("key");
-    fs::write(&key, RECOVERY).unwrap();
-    let commands = place.storage.manual_commands(
+    let repo = local_repo(PAGES).await;
+    let stored = repo
+        .storage
+        .put(&label(), source_from([file("a", vec![1; 5000])]), &no_progress())
+        .await
+        .unwrap();
+    let target = repo.dir.path().join("out");
+    let key = repo.dir.path().join("key");
+    fs::write(&key, RECOVERY_PASSWORD).unwrap();
+    let commands = repo.storage.manual_commands(
         &stored.snapshot,
         key.to_str().unwrap(),
         target.to_str().unwrap(),
     );
     assert_eq!(commands.len(), 3);
     // The lock of a host that died during a backup.
-    let locks = place.repository().join("locks");
+    let locks = repo.repository().join("locks");
     let left = mpsc::channel();
     let copy_lock = move || {
         let lock = fs::read_dir(locks).unwrap().next().unwrap().unwrap().path();
         left.0.send((fs::read(&lock).unwrap(), lock)).unwrap();
     };
-    place.storage.put(&label(), list([Step::Wait(Box::new(copy_lock))]), &quiet()).await.unwrap();
+    repo.storage
+        .put(&label(), source_from([Step::Run(Box::new(copy_lock))]), &no_progress())
+        .await
+        .unwrap();
     let (content, lock) = left.1.recv().unwrap();
     fs::write(lock, content).unwrap();
     for command in commands {
@@ -165,8 +176,8 @@ async fn the_printed_commands_work() {
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         assert!(command.starts_with("restic -r /"));
         assert!(command.contains(" --password-file "));
-        let Some(output) = restic(&place, RECOVERY, &words) else { return };
-        assert!(output.status.success(), "{command}: {}", text(&output));
+        let Some(output) = restic(&repo, RECOVERY_PASSWORD, &words) else { return };
+        assert!(output.status.success(), "{command}: {}", output_text(&output));
     }
     assert_eq!(fs::read(target.join("a")).unwrap(), vec![1; 5000]);
 }
@@ -175,204 +186,223 @@ async fn the_printed_commands_work() {
 /// was read.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_whose_size_changed_are_stored_as_they_were_read() {
-    let place = local(PAGES).await;
-    let lies = |path: &str, said: u64, len: usize| {
+    let repo = local_repo(PAGES).await;
+    let resized = |path: &str, listed_size: u64, len: usize| {
         let bytes = noise(11, len);
         file_with(
             path,
-            Some(said),
+            Some(listed_size),
             false,
             Box::new(move || Ok(Box::new(std::io::Cursor::new(bytes)))),
         )
     };
     let steps = [
         dir("d"),
-        lies("d/grew", 8192, 200_000),
-        lies("d/new", 0, 70_000),
-        lies("d/shrank", 1 << 20, 100),
-        lies("d/void", 4096, 0),
+        resized("d/grew", 8192, 200_000),
+        resized("d/new", 0, 70_000),
+        resized("d/shrank", 1 << 20, 100),
+        resized("d/void", 4096, 0),
     ];
-    let stored = place.storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    let sizes: Vec<_> = place
-        .storage
-        .entries(&stored.snapshot)
-        .await
-        .unwrap()
-        .into_iter()
-        .map(|e| e.kind)
-        .collect();
+    let stored = repo.storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
+    let sizes: Vec<_> =
+        repo.storage.entries(&stored.snapshot).await.unwrap().into_iter().map(|e| e.kind).collect();
     let file = |size| SnapshotEntryKind::File { size };
     assert_eq!(sizes, [SnapshotEntryKind::Dir, file(200_000), file(70_000), file(100), file(0)]);
-    let target = place.dir.path().join("out");
-    let Some(out) =
-        restic(&place, RECOVERY, &["restore", "latest", "--target", target.to_str().unwrap()])
-    else {
+    let target = repo.dir.path().join("out");
+    let Some(out) = restic(
+        &repo,
+        RECOVERY_PASSWORD,
+        &["restore", "latest", "--target", target.to_str().unwrap()],
+    ) else {
         return;
     };
-    assert!(out.status.success(), "{}", text(&out));
+    assert!(out.status.success(), "{}", output_text(&out));
     for (name, len) in [("grew", 200_000), ("new", 70_000), ("shrank", 100), ("void", 0)] {
         assert_eq!(fs::read(target.join("d").join(name)).unwrap(), noise(11, len), "{name}");
     }
-    let check = restic(&place, RECOVERY, &["check", "--read-data"]).unwrap();
-    assert!(check.status.success(), "{}", text(&check));
+    let check = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]).unwrap();
+    assert!(check.status.success(), "{}", output_text(&check));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_backup_leaves_nothing_behind() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let breaks = file_with(
         "b",
         None,
         false,
-        Box::new(|| Ok(Box::new(Breaks(Noise { state: 5, left: 40 << 20 })))),
+        Box::new(|| Ok(Box::new(FailingReader(Noise { state: 5, remaining: 40 << 20 })))),
     );
-    place
-        .storage
-        .put(&label(), list([file("a", noise(1, 100_000)), breaks]), &quiet())
+    repo.storage
+        .put(&label(), source_from([file("a", noise(1, 100_000)), breaks]), &no_progress())
         .await
         .unwrap_err();
     assert_eq!(
-        (place.packs().len(), place.count("snapshots"), place.count("index"), place.count("tmp")),
+        (
+            repo.packs().len(),
+            repo.count_files("snapshots"),
+            repo.count_files("index"),
+            repo.count_files("tmp")
+        ),
         (0, 0, 0, 0)
     );
-    if let Some(out) = restic(&place, RECOVERY, &["snapshots", "--json"]) {
-        assert!(matches!(text(&out).trim(), "[]" | "null"), "{}", text(&out));
+    if let Some(out) = restic(&repo, RECOVERY_PASSWORD, &["snapshots", "--json"]) {
+        assert!(matches!(output_text(&out).trim(), "[]" | "null"), "{}", output_text(&out));
     }
 }
 
 /// The caller goes away in the middle; the same backup is taken again later.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandoned_backup_is_invisible_and_can_be_taken_again() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let label = label();
     let (reached, wait) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();
-    let step = Step::Wait(Box::new(move || {
+    let step = Step::Run(Box::new(move || {
         reached.send(()).unwrap();
         let _ = released.recv_timeout(Duration::from_secs(20));
     }));
-    let source = list([file("a", noise(1, 20 << 20)), step, file("b", noise(2, 1000))]);
-    let storage = place.storage.clone();
+    let source = source_from([file("a", noise(1, 20 << 20)), step, file("b", noise(2, 1000))]);
+    let storage = repo.storage.clone();
     let taken = label.clone();
     let task = tokio::spawn(async move { storage.put(&taken, source, &Progress::default()).await });
     tokio::task::spawn_blocking(move || wait.recv().unwrap()).await.unwrap();
     task.abort();
     assert!(task.await.unwrap_err().is_cancelled());
     drop(release);
-    // It waits until the abandoned work is really over.
-    place.storage.repair(&quiet()).await.unwrap();
-    assert!(place.storage.list().await.unwrap().is_empty());
-    assert_eq!(place.count("snapshots"), 0);
-    let stored =
-        place.storage.put(&label, list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
-    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    // `repair` waits until the abandoned backup has ended.
+    repo.storage.repair(&no_progress()).await.unwrap();
+    assert!(repo.storage.list().await.unwrap().is_empty());
+    assert_eq!(repo.count_files("snapshots"), 0);
+    let stored = repo
+        .storage
+        .put(&label, source_from([file("a", noise(1, 20 << 20))]), &no_progress())
+        .await
+        .unwrap();
+    repo.storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
-/// What a killed process leaves: packs without an index, packs in an index without a record, and
-/// half-written files.
+/// A killed process leaves unindexed packs, indexed packs without a snapshot, and half-written
+/// files.
 #[tokio::test(flavor = "multi_thread")]
 async fn remnants_of_a_crash_are_collected() {
-    let place = local_keeping(PAGES, Duration::ZERO).await;
-    let kept = place
+    let repo = local_repo_with_keep_delete(PAGES, Duration::ZERO).await;
+    let kept = repo
         .storage
-        .put(&label(), list([file("keep", noise(1, 2 << 20))]), &quiet())
+        .put(&label(), source_from([file("keep", noise(1, 2 << 20))]), &no_progress())
         .await
         .unwrap();
-    let before = place.storage.usage().await.unwrap().repository_bytes;
-    let lost = place
+    let before = repo.storage.usage().await.unwrap().repository_bytes;
+    let lost = repo
         .storage
-        .put(&label(), list([file("lost", noise(2, 8 << 20))]), &quiet())
+        .put(&label(), source_from([file("lost", noise(2, 8 << 20))]), &no_progress())
         .await
         .unwrap();
-    fs::remove_file(place.repository().join("snapshots").join(&lost.snapshot)).unwrap();
-    let stray = place.repository().join("data/ab").join("ab".repeat(32));
+    fs::remove_file(repo.repository().join("snapshots").join(&lost.snapshot)).unwrap();
+    let stray = repo.repository().join("data/ab").join("ab".repeat(32));
     fs::write(&stray, noise(3, 1000)).unwrap();
 
     let mut freed = 0;
     for _ in 0..3 {
-        freed += place.storage.prune().await.unwrap();
+        freed += repo.storage.prune().await.unwrap();
     }
     assert!(freed >= 8 << 20, "{freed}");
     assert!(!stray.exists());
-    assert!(place.storage.usage().await.unwrap().repository_bytes < before + 20_000);
-    place.storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-    if let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) {
-        assert!(check.status.success(), "{}", text(&check));
+    assert!(repo.storage.usage().await.unwrap().repository_bytes < before + 20_000);
+    repo.storage.verify(&kept.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+    if let Some(check) = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]) {
+        assert!(check.status.success(), "{}", output_text(&check));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn space_that_may_be_in_use_is_not_freed_at_once() {
-    let place = local(PAGES).await;
-    place.storage.put(&label(), list([file("keep", noise(1, 1 << 20))]), &quiet()).await.unwrap();
-    let stored =
-        place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
-    place.storage.delete(&[stored.snapshot]).await.unwrap();
+    let repo = local_repo(PAGES).await;
+    repo.storage
+        .put(&label(), source_from([file("keep", noise(1, 1 << 20))]), &no_progress())
+        .await
+        .unwrap();
+    let stored = repo
+        .storage
+        .put(&label(), source_from([file("a", noise(2, 8 << 20))]), &no_progress())
+        .await
+        .unwrap();
+    repo.storage.delete(&[stored.snapshot]).await.unwrap();
     for _ in 0..3 {
-        place.storage.prune().await.unwrap();
+        repo.storage.prune().await.unwrap();
     }
-    assert!(place.storage.usage().await.unwrap().repository_bytes > 9 << 20);
+    assert!(repo.storage.usage().await.unwrap().repository_bytes > 9 << 20);
     // And a backup that needs it finds it.
-    let again =
-        place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
-    place.storage.prune().await.unwrap();
-    place.storage.verify(&again.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    let again = repo
+        .storage
+        .put(&label(), source_from([file("a", noise(2, 8 << 20))]), &no_progress())
+        .await
+        .unwrap();
+    repo.storage.prune().await.unwrap();
+    repo.storage.verify(&again.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_known_is_not_stored_again() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let mut data = noise(1, 16 << 20);
-    let first =
-        place.storage.put(&label(), list([file("a", data.clone())]), &quiet()).await.unwrap();
+    let first = repo
+        .storage
+        .put(&label(), source_from([file("a", data.clone())]), &no_progress())
+        .await
+        .unwrap();
     assert!(first.added_bytes > 16 << 20);
     data[5 << 20] ^= 1;
-    let second = place.storage.put(&label(), list([file("a", data)]), &quiet()).await.unwrap();
+    let second =
+        repo.storage.put(&label(), source_from([file("a", data)]), &no_progress()).await.unwrap();
     assert!(second.added_bytes < 200_000, "{}", second.added_bytes);
     assert_eq!(second.data_bytes, 16 << 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_backups_at_once() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let put = |seed| {
-        let storage = place.storage.clone();
+        let storage = repo.storage.clone();
         async move {
             storage
                 .put(
                     &label(),
-                    list([file("a", noise(seed, 10 << 20)), file("b", noise(0, 5 << 20))]),
-                    &quiet(),
+                    source_from([file("a", noise(seed, 10 << 20)), file("b", noise(0, 5 << 20))]),
+                    &no_progress(),
                 )
                 .await
         }
     };
     let (a, b) = tokio::join!(put(1), put(2));
     for stored in [a.unwrap(), b.unwrap()] {
-        place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        repo.storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     }
     // The same backup twice at once is one backup.
     let twice = label();
     let put = || async {
-        place.storage.put(&twice, list([file("c", noise(7, 1 << 20))]), &quiet()).await
+        repo.storage.put(&twice, source_from([file("c", noise(7, 1 << 20))]), &no_progress()).await
     };
     let (a, b) = tokio::join!(put(), put());
     assert_eq!(a.unwrap().snapshot, b.unwrap().snapshot);
-    assert_eq!(place.storage.list().await.unwrap().len(), 3);
-    if let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) {
-        assert!(check.status.success(), "{}", text(&check));
+    assert_eq!(repo.storage.list().await.unwrap().len(), 3);
+    if let Some(check) = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]) {
+        assert!(check.status.success(), "{}", output_text(&check));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_come_and_go() {
-    let place = local(PAGES).await;
-    let stored =
-        place.storage.put(&label(), list([file("a", vec![1; 100])]), &quiet()).await.unwrap();
+    let repo = local_repo(PAGES).await;
+    let stored = repo
+        .storage
+        .put(&label(), source_from([file("a", vec![1; 100])]), &no_progress())
+        .await
+        .unwrap();
     let opens = |key: &str| {
         let reference = RepositoryRef {
             keys: RepositoryKeys { own: Secret::new(key), recovery: vec![] },
-            ..place.reference.clone()
+            ..repo.reference.clone()
         };
         // A new process: nothing is remembered.
         async move { OpenStorages::new().open(&reference, false).await }
@@ -380,60 +410,60 @@ async fn keys_come_and_go() {
     let wrong = opens("another").await.err().unwrap();
     assert_eq!((wrong.kind, wrong.code.as_str()), (ErrorKind::Forbidden, "wrong_key"));
     assert!(!format!("{wrong:?}").contains("another\""));
-    opens(RECOVERY).await.unwrap().metadata(&stored.snapshot).await.unwrap();
+    opens(RECOVERY_PASSWORD).await.unwrap().metadata(&stored.snapshot).await.unwrap();
 
     let keys = |own: &str, recovery: &[&str]| RepositoryKeys {
         own: Secret::new(own),
         recovery: recovery.iter().map(|k| Secret::new(*k)).collect(),
     };
-    place.storage.keys().unwrap().ensure_keys(&keys(OWN, &["second"])).await.unwrap();
-    place.storage.keys().unwrap().ensure_keys(&keys(OWN, &["second"])).await.unwrap();
-    assert_eq!(place.count("keys"), 2);
-    assert!(opens(RECOVERY).await.is_err());
+    repo.storage.keys().unwrap().ensure_keys(&keys(OWN_PASSWORD, &["second"])).await.unwrap();
+    repo.storage.keys().unwrap().ensure_keys(&keys(OWN_PASSWORD, &["second"])).await.unwrap();
+    assert_eq!(repo.count_files("keys"), 2);
+    assert!(opens(RECOVERY_PASSWORD).await.is_err());
     opens("second").await.unwrap();
 
     // Own key changed: the open handle goes on, the old key opens nothing any more.
-    place.storage.keys().unwrap().ensure_keys(&keys("own-2", &[])).await.unwrap();
-    assert_eq!(place.count("keys"), 1);
-    place.storage.list().await.unwrap();
-    assert!(opens(OWN).await.is_err());
+    repo.storage.keys().unwrap().ensure_keys(&keys("own-2", &[])).await.unwrap();
+    assert_eq!(repo.count_files("keys"), 1);
+    repo.storage.list().await.unwrap();
+    assert!(opens(OWN_PASSWORD).await.is_err());
     opens("own-2")
         .await
         .unwrap()
-        .verify(&stored.snapshot, ScrubDepth::Data, &quiet())
+        .verify(&stored.snapshot, ScrubDepth::Data, &no_progress())
         .await
         .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_creation_is_done_again() {
-    let place = local(PAGES).await;
-    fs::remove_file(place.repository().join("config")).unwrap();
+    let repo = local_repo(PAGES).await;
+    fs::remove_file(repo.repository().join("config")).unwrap();
     assert_eq!(
-        place.storages.open(&place.reference, false).await.err().unwrap().kind,
+        repo.storages.open(&repo.reference, false).await.err().unwrap().kind,
         ErrorKind::NotFound
     );
-    let storage = place.storages.open(&place.reference, true).await.unwrap();
-    assert_eq!(place.count("keys"), 2);
-    storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap();
-    if let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) {
-        assert!(check.status.success(), "{}", text(&check));
+    let storage = repo.storages.open(&repo.reference, true).await.unwrap();
+    assert_eq!(repo.count_files("keys"), 2);
+    storage.put(&label(), source_from([file("a", vec![1])]), &no_progress()).await.unwrap();
+    if let Some(check) = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]) {
+        assert!(check.status.success(), "{}", output_text(&check));
     }
     // With data in it, a repository without its config is not made anew.
-    fs::remove_file(place.repository().join("config")).unwrap();
+    fs::remove_file(repo.repository().join("config")).unwrap();
     assert_eq!(
-        place.storages.open(&place.reference, true).await.err().unwrap().kind,
+        repo.storages.open(&repo.reference, true).await.err().unwrap().kind,
         ErrorKind::Integrity
     );
-    assert_eq!(place.count("keys"), 2);
+    assert_eq!(repo.count_files("keys"), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_owner_can_look() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let (steps, _) = sample();
-    place.storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    let mut open = vec![place.dir.path().join("place")];
+    repo.storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
+    let mut open = vec![repo.dir.path().join("place")];
     let mut seen = 0;
     while let Some(path) = open.pop() {
         let meta = fs::symlink_metadata(&path).unwrap();
@@ -445,47 +475,44 @@ async fn only_the_owner_can_look() {
         }
     }
     assert!(seen > 260);
-    assert_eq!(place.count("tmp"), 0);
+    assert_eq!(repo.count_files("tmp"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_followed_out_of_the_place() {
-    let place = local(PAGES).await;
-    let elsewhere = place.dir.path().join("precious");
+    let repo = local_repo(PAGES).await;
+    let elsewhere = repo.dir.path().join("precious");
     fs::create_dir(&elsewhere).unwrap();
     fs::write(elsewhere.join("file"), "x").unwrap();
-    let repository = place.repository();
+    let repository = repo.repository();
     fs::remove_dir_all(&repository).unwrap();
     std::os::unix::fs::symlink(&elsewhere, &repository).unwrap();
     assert_eq!(
-        place.storages.open(&place.reference, true).await.err().unwrap().kind,
+        repo.storages.open(&repo.reference, true).await.err().unwrap().kind,
         ErrorKind::Forbidden
     );
-    assert_eq!(
-        place.storages.remove(&place.reference).await.unwrap_err().kind,
-        ErrorKind::Forbidden
-    );
+    assert_eq!(repo.storages.remove(&repo.reference).await.unwrap_err().kind, ErrorKind::Forbidden);
     assert!(elsewhere.join("file").exists());
     fs::remove_file(&repository).unwrap();
-    place.storages.open(&place.reference, true).await.unwrap();
+    repo.storages.open(&repo.reference, true).await.unwrap();
     std::os::unix::fs::symlink(&elsewhere, repository.join("data/link")).unwrap();
-    place.storages.remove(&place.reference).await.unwrap();
+    repo.storages.remove(&repo.reference).await.unwrap();
     assert!(elsewhere.join("file").exists());
     assert!(!repository.exists());
     assert!(!repository.parent().unwrap().exists());
 }
 
-/// A disk that is not mounted is no empty one, and another that is mounted in its place is not
-/// taken for it.
+/// An unmounted disk does not count as an empty storage, and another disk at its mount point is not
+/// mistaken for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_went_away_is_missed_and_known_again() {
-    let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list(sample().0), &quiet()).await.unwrap();
-    let mounted = place.dir.path().join("place");
-    let away = place.dir.path().join("away");
+    let repo = local_repo(PAGES).await;
+    let stored = repo.storage.put(&label(), source_from(sample().0), &no_progress()).await.unwrap();
+    let mounted = repo.dir.path().join("place");
+    let away = repo.dir.path().join("away");
     let known = RepositoryRef {
-        storage: StorageSpec { holds_backups: true, ..place.reference.storage.clone() },
-        ..place.reference.clone()
+        storage: StorageSpec { holds_backups: true, ..repo.reference.storage.clone() },
+        ..repo.reference.clone()
     };
     fs::rename(&mounted, &away).unwrap();
     for is_mount_point in [false, true] {
@@ -493,10 +520,10 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
             fs::create_dir(&mounted).unwrap();
         }
         for create in [true, false] {
-            let e = place.storages.open(&known, create).await.err().unwrap();
+            let e = repo.storages.open(&known, create).await.err().unwrap();
             assert_eq!((e.kind, e.code.clone()), (ErrorKind::Unavailable, STORAGE_EMPTY), "{e}");
         }
-        let rows = place.storages.check(&known.storage).await.unwrap().rows;
+        let rows = repo.storages.check(&known.storage).await.unwrap().rows;
         assert!(rows.len() == 1, "{rows:?}");
         assert!(rows[0].failed(), "{rows:?}");
         assert!(rows[0].detail.contains("Mount its disk again"), "{rows:?}");
@@ -508,25 +535,25 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
     }
     // Another installation, which does not know of them, starts there with the same name and other
     // keys.
-    let other = place.storages.open(&place.reference, true).await.unwrap();
-    other.put(&label(), list(sample().0), &quiet()).await.unwrap();
-    fs::rename(&mounted, place.dir.path().join("other")).unwrap();
+    let other = repo.storages.open(&repo.reference, true).await.unwrap();
+    other.put(&label(), source_from(sample().0), &no_progress()).await.unwrap();
+    fs::rename(&mounted, repo.dir.path().join("other")).unwrap();
     fs::rename(&away, &mounted).unwrap();
-    let back = place.storages.open(&known, true).await.unwrap();
-    back.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    let back = repo.storages.open(&known, true).await.unwrap();
+    back.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_half_written_files_are_swept() {
-    let place = local(PAGES).await;
-    let old = place.repository().join("tmp/old");
-    let young = place.repository().join("tmp/young");
+    let repo = local_repo(PAGES).await;
+    let old = repo.repository().join("tmp/old");
+    let young = repo.repository().join("tmp/young");
     for path in [&old, &young] {
         fs::write(path, "x").unwrap();
     }
     let past = std::time::SystemTime::now() - Duration::from_secs(48 * 3600);
     fs::File::options().write(true).open(&old).unwrap().set_modified(past).unwrap();
-    OpenStorages::new().open(&place.reference, false).await.unwrap();
+    OpenStorages::new().open(&repo.reference, false).await.unwrap();
     assert!(!old.exists());
     assert!(young.exists());
 }
@@ -534,7 +561,7 @@ async fn old_half_written_files_are_swept() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_place_is_looked_at_before_it_is_used() {
     let dir = tempfile::tempdir().unwrap();
-    let look = |path: &Path| {
+    let check = |path: &Path| {
         let spec = StorageSpec {
             place: StorageLocation::Local { path: path.into() },
             ..reference(path, PAGES).storage
@@ -545,7 +572,7 @@ async fn a_place_is_looked_at_before_it_is_used() {
         report.rows.iter().filter(|r| !r.ok).map(|r| r.name.clone()).collect::<Vec<_>>()
     };
 
-    let good = look(&dir.path().join("new/place")).await;
+    let good = check(&dir.path().join("new/place")).await;
     assert_eq!(failed(&good), Vec::<String>::new(), "{good:?}");
     assert!(good.free_bytes.unwrap() > 0);
     assert!(good.total_bytes.unwrap() >= good.free_bytes.unwrap());
@@ -554,46 +581,51 @@ async fn a_place_is_looked_at_before_it_is_used() {
     let open = dir.path().join("open");
     fs::create_dir(&open).unwrap();
     fs::set_permissions(&open, fs::Permissions::from_mode(0o755)).unwrap();
-    let report = look(&open).await;
+    let report = check(&open).await;
     assert_eq!(failed(&report), ["permissions"]);
     assert!(report.rows.iter().any(|r| r.detail.contains("chmod 700")), "{report:?}");
 
     let node = dir.path().join("nodes/nd_1");
     fs::create_dir_all(&node).unwrap();
     fs::write(node.join("identity.json"), "{}").unwrap();
-    assert_eq!(failed(&look(&node.join("backups")).await), ["placement"]);
-    assert_eq!(failed(&look(Path::new("relative/path")).await), ["path"]);
+    assert_eq!(failed(&check(&node.join("backups")).await), ["placement"]);
+    assert_eq!(failed(&check(Path::new("relative/path")).await), ["path"]);
 
     let file = dir.path().join("file");
     fs::write(&file, "x").unwrap();
-    assert!(failed(&look(&file).await).contains(&"writable".to_owned()));
+    assert!(failed(&check(&file).await).contains(&"writable".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_read_and_emptied() {
     let dir = tempfile::tempdir().unwrap();
     let mount = dir.path().join("small");
-    let Some(_mounted) = Mounted::new(&mount, "size=100m,mode=0700") else { return };
+    let Some(_mounted) = Tmpfs::new(&mount, "size=100m,mode=0700") else { return };
     let reference = reference(&mount, PAGES);
-    full::is_read_and_emptied(&OpenStorages::new(), &reference, &mount).await;
+    full::assert_readable_and_prunable(&OpenStorages::new(), &reference, &mount).await;
     let at = repository_path(&reference);
-    let place = Place1 {
+    let repo = LocalRepo {
         dir,
         storages: OpenStorages::new(),
         storage: OpenStorages::new().open(&reference, false).await.unwrap(),
         reference,
     };
-    let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) else { return };
-    assert!(check.status.success(), "{}: {}", at.display(), text(&check));
-    assert!(text(&check).contains("no errors were found"), "{}: {}", at.display(), text(&check));
+    let Some(check) = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]) else { return };
+    assert!(check.status.success(), "{}: {}", at.display(), output_text(&check));
+    assert!(
+        output_text(&check).contains("no errors were found"),
+        "{}: {}",
+        at.display(),
+        output_text(&check)
+    );
 }
 
-/// On a small file system of its own.
+/// Uses a small tmpfs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_an_error_that_says_so() {
     let dir = tempfile::tempdir().unwrap();
     let mount = dir.path().join("small");
-    let Some(_mounted) = Mounted::new(&mount, "size=24m,mode=0700") else { return };
+    let Some(_mounted) = Tmpfs::new(&mount, "size=24m,mode=0700") else { return };
     let reference = reference(&mount, PAGES);
     let storage = OpenStorages::new().open(&reference, true).await.unwrap();
     assert!(
@@ -603,13 +635,15 @@ async fn a_full_disk_is_an_error_that_says_so() {
             .unwrap()
             .is_some_and(|free| (16 << 20..=24 << 20).contains(&free))
     );
-    let small =
-        storage.put(&label(), list([file("a", noise(1, 1 << 20))]), &quiet()).await.unwrap();
+    let small = storage
+        .put(&label(), source_from([file("a", noise(1, 1 << 20))]), &no_progress())
+        .await
+        .unwrap();
     let error = storage
         .put(
             &label(),
-            list([file("b", noise(2, 60 << 20)), file("c", noise(3, 1 << 20))]),
-            &quiet(),
+            source_from([file("b", noise(2, 60 << 20)), file("c", noise(3, 1 << 20))]),
+            &no_progress(),
         )
         .await
         .unwrap_err();
@@ -617,60 +651,68 @@ async fn a_full_disk_is_an_error_that_says_so() {
     assert!(error.message.contains(mount.to_str().unwrap()), "{error:?}");
     let repository = repository_path(&reference);
     assert_eq!(fs::read_dir(repository.join("tmp")).unwrap().count(), 0);
-    // What the failed one wrote is given back, and the place goes on working.
+    // The failed backup's data is deleted, and the storage still works.
     assert!(storage.usage().await.unwrap().repository_bytes < 2 << 20);
-    storage.put(&label(), list([file("c", noise(3, 1 << 20))]), &quiet()).await.unwrap();
-    storage.verify(&small.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    storage
+        .put(&label(), source_from([file("c", noise(3, 1 << 20))]), &no_progress())
+        .await
+        .unwrap();
+    storage.verify(&small.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
-/// Two repositories of one cluster beside each other: what opens one says nothing of the other's
-/// master key.
+/// Two editions of one cluster's repository have different master keys.
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::disallowed_methods, reason = "the test asks the real restic for the master keys")]
 async fn another_edition_is_another_repository_with_another_master_key() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let next = RepositoryRef {
-        storage: StorageSpec { edition: 2, ..place.reference.storage.clone() },
-        ..place.reference.clone()
+        storage: StorageSpec { edition: 2, ..repo.reference.storage.clone() },
+        ..repo.reference.clone()
     };
-    assert!(place.storages.open(&next, false).await.is_err(), "it is not there before it is made");
-    let beside = place.storages.open(&next, true).await.unwrap();
-    let one =
-        place.storage.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
-    let two = beside.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
+    assert!(repo.storages.open(&next, false).await.is_err(), "it is not there before it is made");
+    let beside = repo.storages.open(&next, true).await.unwrap();
+    let one = repo
+        .storage
+        .put(&label(), source_from([file("a", noise(1, 300_000))]), &no_progress())
+        .await
+        .unwrap();
+    let two = beside
+        .put(&label(), source_from([file("a", noise(1, 300_000))]), &no_progress())
+        .await
+        .unwrap();
     assert!(two.added_bytes > 300_000, "nothing is shared: {}", two.added_bytes);
     let project = next.project.clone();
     let cluster = next.cluster.clone();
-    let found = place.storages.discover(&next.storage).await.unwrap();
+    let found = repo.storages.discover(&next.storage).await.unwrap();
     assert_eq!(found, [(project.clone(), cluster.clone(), 1), (project, cluster, 2)]);
     for (storage, snapshot, other) in
-        [(&place.storage, &one.snapshot, &two.snapshot), (&beside, &two.snapshot, &one.snapshot)]
+        [(&repo.storage, &one.snapshot, &two.snapshot), (&beside, &two.snapshot, &one.snapshot)]
     {
-        storage.verify(snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-        assert!(storage.verify(other, ScrubDepth::Data, &quiet()).await.is_err());
+        storage.verify(snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+        assert!(storage.verify(other, ScrubDepth::Data, &no_progress()).await.is_err());
     }
     let commands = beside.manual_commands(&two.snapshot, "key", "out").join(" ");
     assert!(commands.contains(&format!("{}.2", next.cluster)), "{commands}");
 
-    let key = place.dir.path().join("key");
-    std::fs::write(&key, RECOVERY).unwrap();
+    let key = repo.dir.path().join("key");
+    std::fs::write(&key, RECOVERY_PASSWORD).unwrap();
     let mut masters = vec![];
     for directory in
-        [place.repository(), place.repository().with_file_name(format!("{}.2", next.cluster))]
+        [repo.repository(), repo.repository().with_file_name(format!("{}.2", next.cluster))]
     {
         let mut run = std::process::Command::new("restic");
         run.args(["--no-cache", "cat", "masterkey", "--password-file"])
             .arg(&key)
             .arg("-r")
             .arg(&directory);
-        let Ok(said) = run.output() else {
+        let Ok(output) = run.output() else {
             return mainstay_testkit::missing("the look by restic: it is not installed");
         };
-        assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
-        masters.push(said.stdout);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        masters.push(output.stdout);
     }
     assert!(masters[0] != masters[1]);
     assert!(masters.iter().all(|m| !m.is_empty()));
-    place.storages.remove(&place.reference).await.unwrap();
-    beside.verify(&two.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    repo.storages.remove(&repo.reference).await.unwrap();
+    beside.verify(&two.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }

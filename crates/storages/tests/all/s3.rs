@@ -4,7 +4,7 @@
 mod answers;
 
 use crate::common::{
-    s3::{ACCESS, BUCKET, Fault, S3Server, SECRET, Seen},
+    s3::{ACCESS_KEY, BUCKET, Fault, RecordedRequest, S3Server, SECRET_KEY},
     *,
 };
 use mainstay_drivers::{engine::Chunking, storage::*};
@@ -23,17 +23,17 @@ use std::{
 
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
-/// Runs restic as `manual_commands` says; `None` where it is not installed.
+/// Runs restic as `manual_commands` says. Returns `None` if restic is not installed.
 #[expect(
     clippy::disallowed_methods,
     reason = "the test is about what the real restic makes of our repository"
 )]
 async fn restic(dir: &Path, location: &str, args: &[&str]) -> Option<Output> {
     let key = dir.join("key");
-    fs::write(&key, RECOVERY).unwrap();
+    fs::write(&key, RECOVERY_PASSWORD).unwrap();
     let mut run = std::process::Command::new("restic");
     run.args(["-r", location, "--no-cache", "--password-file"]).arg(&key).args(args);
-    run.env("AWS_ACCESS_KEY_ID", ACCESS).env("AWS_SECRET_ACCESS_KEY", SECRET);
+    run.env("AWS_ACCESS_KEY_ID", ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", SECRET_KEY);
     match tokio::task::spawn_blocking(move || run.output()).await.unwrap() {
         Ok(output) => Some(output),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
@@ -44,7 +44,7 @@ async fn restic(dir: &Path, location: &str, args: &[&str]) -> Option<Output> {
     }
 }
 
-fn text(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -52,8 +52,8 @@ fn text(output: &Output) -> String {
     )
 }
 
-fn location(server: &S3Server, r: &RepositoryRef) -> String {
-    format!("s3:http://{}/{BUCKET}/{}/{}", server.address, r.project, r.cluster)
+fn location(server: &S3Server, reference: &RepositoryRef) -> String {
+    format!("s3:http://{}/{BUCKET}/{}/{}", server.address, reference.project, reference.cluster)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,38 +67,38 @@ async fn restic_reads_everything_in_the_bucket() {
     let large = noise(11, 40 << 20);
     steps.push(file("zz-large", large.clone()));
     files.insert("zz-large".into(), large);
-    let stored = storage.put(&label(), list(steps), &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
     assert!(
-        server.seen().iter().any(|s| s.is("PUT", "partNumber=2")),
+        server.take_requests().iter().any(|request| request.matches("PUT", "partNumber=2")),
         "a large pack goes up in parts"
     );
-    let sink = Collect::default();
-    storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    let sink = CollectSink::default();
+    storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
     assert_eq!(
         storages.discover(&reference.storage).await.unwrap(),
         [(reference.project.clone(), reference.cluster.clone(), 1)]
     );
 
-    let at = location(&server, &reference);
+    let url = location(&server, &reference);
     let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
-    assert!(commands.contains(&at), "{commands}");
+    assert!(commands.contains(&url), "{commands}");
     assert!(commands.contains("AWS_SECRET_ACCESS_KEY"), "{commands}");
-    assert!(!commands.contains(SECRET), "{commands}");
+    assert!(!commands.contains(SECRET_KEY), "{commands}");
 
     let dir = tempfile::tempdir().unwrap();
-    let Some(check) = restic(dir.path(), &at, &["check", "--read-data"]).await else { return };
-    assert!(check.status.success(), "{}", text(&check));
-    assert!(text(&check).contains("no errors were found"), "{}", text(&check));
+    let Some(check) = restic(dir.path(), &url, &["check", "--read-data"]).await else { return };
+    assert!(check.status.success(), "{}", output_text(&check));
+    assert!(output_text(&check).contains("no errors were found"), "{}", output_text(&check));
     let out = dir.path().join("out");
     let restored = restic(
         dir.path(),
-        &at,
+        &url,
         &["restore", &stored.snapshot, "--target", out.to_str().unwrap(), "--verify"],
     )
     .await
     .unwrap();
-    assert!(restored.status.success(), "{}", text(&restored));
+    assert!(restored.status.success(), "{}", output_text(&restored));
     for (path, bytes) in &files {
         assert!(&fs::read(out.join(path)).unwrap() == bytes, "{path} differs");
     }
@@ -110,18 +110,20 @@ async fn small_files_are_read_by_the_pack() {
     let server = S3Server::start().await;
     let storage = OpenStorages::new().open(&server.reference("", PAGES), true).await.unwrap();
     let steps = (0..1500).map(|n| file(&format!("f{n:04}"), noise(n, 3000)));
-    let stored = storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    server.seen();
-    let sink = Collect::default();
-    storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
+    server.take_requests();
+    let sink = CollectSink::default();
+    storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert_eq!(sink.0.lock().unwrap().files.len(), 1500);
     assert!((0..1500).all(|n| sink.0.lock().unwrap().files[&format!("f{n:04}")] == noise(n, 3000)));
-    let requests = server.seen().len();
+    let requests = server.take_requests().len();
     assert!(requests < 60, "{requests} requests for {} bytes", 1500 * 3000);
 }
 
-/// A repository that is there, with a way in that is given up after two seconds.
-async fn impatient(server: &S3Server) -> (OpenStorages, RepositoryRef, Arc<dyn Storage>) {
+/// Creates a repository with a timeout of three seconds.
+async fn open_with_short_timeout(
+    server: &S3Server,
+) -> (OpenStorages, RepositoryRef, Arc<dyn Storage>) {
     let storages = OpenStorages::new().with_timeout(Duration::from_secs(3));
     let reference = server.reference("", PAGES);
     let storage = storages.open(&reference, true).await.unwrap();
@@ -129,42 +131,44 @@ async fn impatient(server: &S3Server) -> (OpenStorages, RepositoryRef, Arc<dyn S
 }
 
 fn source() -> Box<dyn SnapshotSource> {
-    list([file("a", noise(21, 900_000)), file("b", noise(22, 1000))])
+    source_from([file("a", noise(21, 900_000)), file("b", noise(22, 1000))])
 }
 
-/// Every third request is refused or lost; the backup comes to a good end.
+/// Every second request is refused or lost, and the backup still succeeds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_day_of_the_server_is_sat_out() {
     let server = S3Server::start().await;
     let storages = OpenStorages::new().with_timeout(Duration::from_secs(30));
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
     let count = AtomicUsize::new(0);
-    server.script(move |_| match count.fetch_add(1, Ordering::SeqCst) % 6 {
-        1 => Fault::Answer(503, "<Error><Code>SlowDown</Code></Error>"),
+    server.set_faults(move |_| match count.fetch_add(1, Ordering::SeqCst) % 6 {
+        1 => Fault::Reply(503, "<Error><Code>SlowDown</Code></Error>"),
         3 => Fault::LoseReply,
-        5 => Fault::Answer(500, ""),
+        5 => Fault::Reply(500, ""),
         _ => Fault::None,
     });
-    let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source(), &no_progress()).await.unwrap();
     assert_eq!(storage.list().await.unwrap().len(), 1);
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storage_that_does_not_answer_is_given_up_in_time() {
-    for fault in [Fault::Answer(503, ""), Fault::Hang, Fault::LoseReply] {
+    for fault in [Fault::Reply(503, ""), Fault::Hang, Fault::LoseReply] {
         let server = S3Server::start().await;
-        let (_storages, _, storage) = impatient(&server).await;
+        let (_storages, _, storage) = open_with_short_timeout(&server).await;
         let bad = fault.clone();
-        server.script(move |s| if s.is("PUT", "") { bad.clone() } else { Fault::None });
+        server.set_faults(
+            move |request| if request.matches("PUT", "") { bad.clone() } else { Fault::None },
+        );
         let start = Instant::now();
-        let error = storage.put(&label(), source(), &quiet()).await.unwrap_err();
+        let error = storage.put(&label(), source(), &no_progress()).await.unwrap_err();
         assert!(error.is_transient(), "{fault:?}: {error:?}");
         assert!(error.message.contains("storage cloud"), "{fault:?}: {error:?}");
         assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
-        server.script(|_| Fault::None);
+        server.set_faults(|_| Fault::None);
         assert!(storage.list().await.unwrap().is_empty(), "{fault:?}: nothing is published");
-        storage.put(&label(), source(), &quiet()).await.unwrap();
+        storage.put(&label(), source(), &no_progress()).await.unwrap();
     }
 }
 
@@ -172,20 +176,30 @@ async fn a_storage_that_does_not_answer_is_given_up_in_time() {
 async fn damage_on_the_way_back_is_never_taken_for_data() {
     for fault in [Fault::WrongByte, Fault::Shortened] {
         let server = S3Server::start().await;
-        let (storages, reference, storage) = impatient(&server).await;
-        let good = storage.put(&label(), source(), &quiet()).await.unwrap();
+        let (storages, reference, storage) = open_with_short_timeout(&server).await;
+        let good = storage.put(&label(), source(), &no_progress()).await.unwrap();
         let bad = fault.clone();
-        server.script(move |s| if s.is("GET", "/data/") { bad.clone() } else { Fault::None });
-        let error =
-            storage.put(&label(), list([file("c", noise(5, 70_000))]), &quiet()).await.unwrap_err();
+        server.set_faults(
+            move |request| if request.matches("GET", "/data/") { bad.clone() } else { Fault::None },
+        );
+        let error = storage
+            .put(&label(), source_from([file("c", noise(5, 70_000))]), &no_progress())
+            .await
+            .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
         let storage = storages.open(&reference, false).await.unwrap();
         assert_eq!(storage.list().await.unwrap().len(), 1, "only the good one is there");
-        let error =
-            storage.get(&good.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
+        let error = storage
+            .get(&good.snapshot, Arc::new(CollectSink::default()), &no_progress())
+            .await
+            .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
         assert_eq!(
-            storage.verify(&good.snapshot, ScrubDepth::Data, &quiet()).await.unwrap_err().kind,
+            storage
+                .verify(&good.snapshot, ScrubDepth::Data, &no_progress())
+                .await
+                .unwrap_err()
+                .kind,
             ErrorKind::Integrity
         );
     }
@@ -195,31 +209,33 @@ async fn damage_on_the_way_back_is_never_taken_for_data() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_lists_publish_nothing() {
     let server = S3Server::start().await;
-    let (_storages, _, storage) = impatient(&server).await;
+    let (_storages, _, storage) = open_with_short_timeout(&server).await;
     const NOTHING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
-    server.script(|s| {
-        if s.is("GET", "list-type=2") && s.what.contains("data") {
-            Fault::Answer(200, NOTHING)
+    server.set_faults(|request| {
+        if request.matches("GET", "list-type=2") && request.path_and_query.contains("data") {
+            Fault::Reply(200, NOTHING)
         } else {
             Fault::None
         }
     });
-    storage.put(&label(), source(), &quiet()).await.unwrap_err();
-    server.script(|_| Fault::None);
+    storage.put(&label(), source(), &no_progress()).await.unwrap_err();
+    server.set_faults(|_| Fault::None);
     assert!(storage.list().await.unwrap().is_empty());
 }
 
-/// The reply to the record's write is lost for good: the backup failed, so none may be seen, unless
-/// the very same backup is asked for again.
+/// The reply to the write of the snapshot file is always lost. If the backup fails, no snapshot may
+/// be visible.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_whose_write_is_in_doubt_is_taken_back() {
     let server = S3Server::start().await;
-    let (_storages, _, storage) = impatient(&server).await;
-    server.script(|s| if s.is("PUT", "/snapshots/") { Fault::LoseReply } else { Fault::None });
+    let (_storages, _, storage) = open_with_short_timeout(&server).await;
+    server.set_faults(|request| {
+        if request.matches("PUT", "/snapshots/") { Fault::LoseReply } else { Fault::None }
+    });
     let label = label();
-    let error = storage.put(&label, source(), &quiet()).await;
-    server.script(|_| Fault::None);
-    // Written by the first attempt, refused to the second as taken: then it is there, and the same.
+    let error = storage.put(&label, source(), &no_progress()).await;
+    server.set_faults(|_| Fault::None);
+    // The first attempt wrote the file and the second found it, with the same content.
     match error {
         Ok(stored) => assert_eq!(storage.list().await.unwrap()[0].id, stored.snapshot),
         Err(e) => {
@@ -234,34 +250,38 @@ async fn an_upload_that_fails_leaves_no_parts() {
     let server = S3Server::start().await;
     let storages = OpenStorages::new().with_timeout(Duration::from_secs(3)).with_parts(5 << 20);
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
-    server
-        .script(|s| if s.is("PUT", "partNumber=2") { Fault::Answer(503, "") } else { Fault::None });
-    let error =
-        storage.put(&label(), list([file("a", noise(31, 20 << 20))]), &quiet()).await.unwrap_err();
+    server.set_faults(|request| {
+        if request.matches("PUT", "partNumber=2") { Fault::Reply(503, "") } else { Fault::None }
+    });
+    let error = storage
+        .put(&label(), source_from([file("a", noise(31, 20 << 20))]), &no_progress())
+        .await
+        .unwrap_err();
     assert!(error.is_transient(), "{error:?}");
-    server.script(|_| Fault::None);
-    let parts: Vec<_> = server.left().into_iter().filter(|name| name.contains("upload")).collect();
+    server.set_faults(|_| Fault::None);
+    let parts: Vec<_> =
+        server.stored_files().into_iter().filter(|name| name.contains("upload")).collect();
     assert!(parts.is_empty(), "{parts:?}");
-    let seen = server.seen();
-    let begun = seen.iter().filter(|s| s.is("POST", "uploads")).count();
-    let aborted = seen.iter().filter(|s| s.is("DELETE", "uploadId")).count();
-    assert!(begun > 0, "{begun} begun, {aborted} aborted");
-    assert!(aborted >= begun, "{begun} begun, {aborted} aborted");
+    let seen = server.take_requests();
+    let started = seen.iter().filter(|request| request.matches("POST", "uploads")).count();
+    let aborted = seen.iter().filter(|request| request.matches("DELETE", "uploadId")).count();
+    assert!(started > 0, "{started} begun, {aborted} aborted");
+    assert!(aborted >= started, "{started} begun, {aborted} aborted");
 }
 
-/// Resets in the middle of bodies, up and down, and bodies that drip: each is sat out, what was cut
-/// is asked for again, and what is called a backup is one.
+/// Requests and replies that are reset halfway, or that stall, are retried, and the backup is
+/// intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_that_break_in_the_middle_are_taken_up_again() {
     let drip = Fault::Drip(Duration::from_millis(40));
-    for (what, method, part, fault) in [
+    for (case, method, part, fault) in [
         ("half an object on its way back", "GET", "/data/", Fault::ResetHalfway),
         ("half a list", "GET", "list-type=2", Fault::ResetHalfway),
         ("half an object on its way there", "PUT", "/data/", Fault::ResetUpload),
         ("half a record on its way there", "PUT", "/snapshots/", Fault::ResetUpload),
         ("half a part on its way there", "PUT", "partNumber=2", Fault::ResetUpload),
         ("an object that drips", "GET", "/data/", drip.clone()),
-        ("an object that stops half way", "GET", "/data/", Fault::Dry),
+        ("an object that stops half way", "GET", "/data/", Fault::StallHalfway),
     ] {
         let server = S3Server::start().await;
         let storages =
@@ -270,55 +290,57 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
         let times = Arc::new(AtomicUsize::new(0));
         let bad = fault.clone();
         let count = times.clone();
-        // Twice, then the line is good again.
-        server.script(move |s| {
-            match s.is(method, part) && count.fetch_add(1, Ordering::SeqCst) < 2 {
+        // The fault happens twice, and then the connection works again.
+        server.set_faults(move |request| {
+            match request.matches(method, part) && count.fetch_add(1, Ordering::SeqCst) < 2 {
                 true => bad.clone(),
                 false => Fault::None,
             }
         });
-        let large = || list([file("a", noise(21, 12 << 20)), file("b", noise(22, 1000))]);
+        let large = || source_from([file("a", noise(21, 12 << 20)), file("b", noise(22, 1000))]);
         let stored = storage
-            .put(&label(), large(), &quiet())
+            .put(&label(), large(), &no_progress())
             .await
-            .unwrap_or_else(|e| panic!("{what}: {e:?}"));
-        assert!(times.load(Ordering::SeqCst) >= 2, "{what}: it never happened");
-        server.script(|_| Fault::None);
-        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-        let sink = Collect::default();
-        storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
-        assert!(sink.0.lock().unwrap().files["a"] == noise(21, 12 << 20), "{what}");
-        assert_eq!(storage.list().await.unwrap().len(), 1, "{what}");
+            .unwrap_or_else(|e| panic!("{case}: {e:?}"));
+        assert!(times.load(Ordering::SeqCst) >= 2, "{case}: it never happened");
+        server.set_faults(|_| Fault::None);
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+        let sink = CollectSink::default();
+        storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
+        assert!(sink.0.lock().unwrap().files["a"] == noise(21, 12 << 20), "{case}");
+        assert_eq!(storage.list().await.unwrap().len(), 1, "{case}");
         let parts: Vec<_> =
-            server.left().into_iter().filter(|name| name.contains("upload")).collect();
-        assert!(parts.is_empty(), "{what}: {parts:?}");
+            server.stored_files().into_iter().filter(|name| name.contains("upload")).collect();
+        assert!(parts.is_empty(), "{case}: {parts:?}");
     }
 }
 
-/// A line that breaks every time: the backup fails by the storage's name, and nothing of it counts.
+/// If the connection breaks every time, the error names the storage, and nothing is published.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_line_that_always_breaks_publishes_nothing() {
     for (method, part, fault) in [
         ("GET", "/data/", Fault::ResetHalfway),
         ("PUT", "/data/", Fault::ResetUpload),
-        ("GET", "/data/", Fault::Dry),
+        ("GET", "/data/", Fault::StallHalfway),
     ] {
         let server = S3Server::start().await;
-        let (_storages, _, storage) = impatient(&server).await;
+        let (_storages, _, storage) = open_with_short_timeout(&server).await;
         let bad = fault.clone();
-        server.script(move |s| if s.is(method, part) { bad.clone() } else { Fault::None });
-        let error = storage.put(&label(), source(), &quiet()).await.unwrap_err();
+        server.set_faults(
+            move |request| if request.matches(method, part) { bad.clone() } else { Fault::None },
+        );
+        let error = storage.put(&label(), source(), &no_progress()).await.unwrap_err();
         assert!(error.is_transient(), "{fault:?}: {error:?}");
         assert!(error.message.contains("storage cloud"), "{fault:?}: {error:?}");
-        server.script(|_| Fault::None);
+        server.set_faults(|_| Fault::None);
         assert!(storage.list().await.unwrap().is_empty(), "{fault:?}: something was published");
-        let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
-        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        let stored = storage.put(&label(), source(), &no_progress()).await.unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     }
 }
 
-/// The upload was put together and the connection reset before it said so: the object is there, is
-/// held against what was sent, and is not taken for another's.
+/// The upload was completed, but its reply was lost. The existing object is compared with what was
+/// sent, and accepted.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_whose_end_was_not_heard_of_is_found() {
     for heard in [false, true] {
@@ -327,24 +349,26 @@ async fn an_upload_whose_end_was_not_heard_of_is_found() {
             OpenStorages::new().with_timeout(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
-        server.script(move |s| {
-            match s.is("POST", "uploadId=") && once.fetch_add(1, Ordering::SeqCst) == 0 {
+        server.set_faults(move |request| {
+            match request.matches("POST", "uploadId=") && once.fetch_add(1, Ordering::SeqCst) == 0 {
                 true if heard => Fault::ResetHalfway,
                 true => Fault::LoseReply,
                 false => Fault::None,
             }
         });
-        let stored =
-            storage.put(&label(), list([file("a", noise(33, 12 << 20))]), &quiet()).await.unwrap();
-        let seen = server.seen();
+        let stored = storage
+            .put(&label(), source_from([file("a", noise(33, 12 << 20))]), &no_progress())
+            .await
+            .unwrap();
+        let seen = server.take_requests();
         assert!(
-            seen.iter().filter(|s| s.is("POST", "uploadId=")).count() >= 2,
+            seen.iter().filter(|request| request.matches("POST", "uploadId=")).count() >= 2,
             "it was asked again"
         );
-        server.script(|_| Fault::None);
-        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        server.set_faults(|_| Fault::None);
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
         let parts: Vec<_> =
-            server.left().into_iter().filter(|name| name.contains("upload")).collect();
+            server.stored_files().into_iter().filter(|name| name.contains("upload")).collect();
         assert!(parts.is_empty(), "{parts:?}");
     }
 }
@@ -355,17 +379,20 @@ async fn what_a_server_cannot_do_is_done_without_it() {
     let server = S3Server::start().await;
     let storage = OpenStorages::new().open(&server.reference("", PAGES), true).await.unwrap();
     let (steps, _) = sample();
-    storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    let first: Vec<Seen> = server.seen().into_iter().filter(|s| s.method == "PUT").collect();
+    storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
+    let first: Vec<RecordedRequest> =
+        server.take_requests().into_iter().filter(|request| request.method == "PUT").collect();
     assert!(!first.is_empty());
     let once = AtomicUsize::new(0);
-    server.script(move |s| match s.method == "PUT" && once.fetch_add(1, Ordering::SeqCst) == 0 {
-        true => Fault::Answer(501, "<Error><Code>NotImplemented</Code></Error>"),
-        false => Fault::None,
+    server.set_faults(move |request| {
+        match request.method == "PUT" && once.fetch_add(1, Ordering::SeqCst) == 0 {
+            true => Fault::Reply(501, "<Error><Code>NotImplemented</Code></Error>"),
+            false => Fault::None,
+        }
     });
-    let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
-    assert!(!server.seen().iter().any(|s| s.is("HEAD", "/data/")));
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source(), &no_progress()).await.unwrap();
+    assert!(!server.take_requests().iter().any(|request| request.matches("HEAD", "/data/")));
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -390,8 +417,8 @@ async fn wrong_credentials_and_buckets_are_named() {
     assert_eq!(error.code, "no_bucket", "{error:?}");
 }
 
-/// Each wrong answer has its own: it names the storage, ends in time, leaves nothing that looks
-/// like a backup, and the next one is fine.
+/// Each wrong reply has its own error code, fails in time and publishes nothing, and the next
+/// backup succeeds.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_wrong_answer_fails_by_name_and_the_next_backup_is_fine() {
     const ROTATED: &str = "<Error><Code>InvalidAccessKeyId</Code></Error>";
@@ -402,56 +429,59 @@ async fn every_wrong_answer_fails_by_name_and_the_next_backup_is_fine() {
             "the key was rotated away",
             "PUT",
             "/data/",
-            Fault::Answer(403, ROTATED),
+            Fault::Reply(403, ROTATED),
             "destination_auth",
         ),
         (
             "the key was rotated away before the record",
             "PUT",
             "/snapshots/",
-            Fault::Answer(403, ROTATED),
+            Fault::Reply(403, ROTATED),
             "destination_auth",
         ),
-        ("the bucket is gone", "PUT", "", Fault::Answer(404, NO_BUCKET), "no_bucket"),
+        ("the bucket is gone", "PUT", "", Fault::Reply(404, NO_BUCKET), "no_bucket"),
         (
             "a list that is cut off",
             "GET",
             "list-type=2",
-            Fault::Answer(200, CUT),
+            Fault::Reply(200, CUT),
             "storage_protocol",
         ),
         (
             "a list that is no list",
             "GET",
             "list-type=2",
-            Fault::Answer(200, "<html>login</html>"),
+            Fault::Reply(200, "<html>login</html>"),
             "storage_protocol",
         ),
-        ("no room there", "PUT", "/data/", Fault::Answer(507, ""), "no_space"),
+        ("no room there", "PUT", "/data/", Fault::Reply(507, ""), "no_space"),
     ];
-    for (what, method, part, fault, code) in wrong {
+    for (case, method, part, fault, code) in wrong {
         let server = S3Server::start().await;
-        let (_storages, _, storage) = impatient(&server).await;
-        server.seen();
+        let (_storages, _, storage) = open_with_short_timeout(&server).await;
+        server.take_requests();
         let bad = fault.clone();
-        server.script(move |s| if s.is(method, part) { bad.clone() } else { Fault::None });
+        server.set_faults(
+            move |request| if request.matches(method, part) { bad.clone() } else { Fault::None },
+        );
         let start = Instant::now();
-        let error = storage.put(&label(), source(), &quiet()).await.expect_err(what);
-        assert!(start.elapsed() < Duration::from_secs(30), "{what}: {:?}", start.elapsed());
-        assert_eq!(error.code, code, "{what}: {error:?}");
-        let asked = server.seen().iter().filter(|s| s.is(method, part)).count();
-        assert!(asked < 20, "{what}: asked {asked} times");
-        server.script(|_| Fault::None);
-        assert!(storage.list().await.unwrap().is_empty(), "{what}: something was published");
+        let error = storage.put(&label(), source(), &no_progress()).await.expect_err(case);
+        assert!(start.elapsed() < Duration::from_secs(30), "{case}: {:?}", start.elapsed());
+        assert_eq!(error.code, code, "{case}: {error:?}");
+        let asked =
+            server.take_requests().iter().filter(|request| request.matches(method, part)).count();
+        assert!(asked < 20, "{case}: asked {asked} times");
+        server.set_faults(|_| Fault::None);
+        assert!(storage.list().await.unwrap().is_empty(), "{case}: something was published");
         let stored = storage
-            .put(&label(), source(), &quiet())
+            .put(&label(), source(), &no_progress())
             .await
-            .unwrap_or_else(|e| panic!("after {what}: {e:?}"));
-        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+            .unwrap_or_else(|e| panic!("after {case}: {e:?}"));
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     }
 }
 
-async fn looked_at(server: &S3Server) -> StorageReport {
+async fn health_report(server: &S3Server) -> StorageReport {
     OpenStorages::new()
         .with_timeout(Duration::from_secs(20))
         .check(&server.spec("backups"))
@@ -459,15 +489,15 @@ async fn looked_at(server: &S3Server) -> StorageReport {
         .unwrap()
 }
 
-fn failed(report: &StorageReport) -> Vec<&str> {
+fn failed_rows(report: &StorageReport) -> Vec<&str> {
     report.rows.iter().filter(|r| r.failed()).map(|r| r.name.as_str()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_tries_all_a_backup_needs_and_leaves_nothing() {
     let server = S3Server::start().await;
-    let report = looked_at(&server).await;
-    assert_eq!(failed(&report), Vec::<&str>::new(), "{report:#?}");
+    let report = health_report(&server).await;
+    assert_eq!(failed_rows(&report), Vec::<&str>::new(), "{report:#?}");
     let good: Vec<_> = report.rows.iter().filter(|r| r.ok).map(|r| r.name.as_str()).collect();
     for name in [
         "reach",
@@ -483,61 +513,67 @@ async fn the_doctor_tries_all_a_backup_needs_and_leaves_nothing() {
     ] {
         assert!(good.contains(&name), "{name}: {report:#?}");
     }
-    // What this server does not know is never shown as good.
+    // A feature that this server lacks is never reported as good.
     for name in ["versioning", "object_lock", "space"] {
         assert!(
             report.rows.iter().any(|r| r.name == name && !r.ok && r.optional),
             "{name}: {report:#?}"
         );
     }
-    assert_eq!(server.left(), Vec::<String>::new());
+    assert_eq!(server.stored_files(), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_names_what_is_wrong() {
     let server = S3Server::start().await;
     let with = |method: &'static str, part: &'static str, fault: Fault| {
-        server.script(move |s| if s.is(method, part) { fault.clone() } else { Fault::None });
+        server.set_faults(
+            move |request| if request.matches(method, part) { fault.clone() } else { Fault::None },
+        );
     };
-    server.script(|s| {
-        if s.is("GET", "probe") && !s.what.contains('?') { Fault::WrongByte } else { Fault::None }
+    server.set_faults(|request| {
+        if request.matches("GET", "probe") && !request.path_and_query.contains('?') {
+            Fault::WrongByte
+        } else {
+            Fault::None
+        }
     });
-    assert_eq!(failed(&looked_at(&server).await), ["read", "ranged_read"]);
-    with("PUT", "probe", Fault::Answer(403, "<Error><Code>AccessDenied</Code></Error>"));
-    assert_eq!(failed(&looked_at(&server).await), ["write"]);
+    assert_eq!(failed_rows(&health_report(&server).await), ["read", "ranged_read"]);
+    with("PUT", "probe", Fault::Reply(403, "<Error><Code>AccessDenied</Code></Error>"));
+    assert_eq!(failed_rows(&health_report(&server).await), ["write"]);
     with(
         "GET",
         "list-type=2",
-        Fault::Answer(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"),
+        Fault::Reply(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"),
     );
-    assert_eq!(failed(&looked_at(&server).await), ["list_after_write"]);
+    assert_eq!(failed_rows(&health_report(&server).await), ["list_after_write"]);
     with(
         "GET",
         "lifecycle",
-        Fault::Answer(
+        Fault::Reply(
             200,
             "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status><Filter/><Expiration><Days>30</Days></Expiration></Rule></LifecycleConfiguration>",
         ),
     );
-    let report = looked_at(&server).await;
-    assert_eq!(failed(&report), ["lifecycle"]);
+    let report = health_report(&server).await;
+    assert_eq!(failed_rows(&report), ["lifecycle"]);
     assert!(report.rows.iter().any(|r| r.name == "lifecycle" && r.detail.contains("\"old\"")));
     for (answer, setting) in [
         ("<Error><Code>SignatureDoesNotMatch</Code></Error>", "secret_key"),
         ("<Error><Code>InvalidAccessKeyId</Code></Error>", "access_key"),
         ("<Error><Code>NoSuchBucket</Code></Error>", "bucket"),
     ] {
-        with("GET", "", Fault::Answer(if setting == "bucket" { 404 } else { 403 }, answer));
-        let report = looked_at(&server).await;
-        assert_eq!(failed(&report), ["reach", setting], "{report:#?}");
+        with("GET", "", Fault::Reply(if setting == "bucket" { 404 } else { 403 }, answer));
+        let report = health_report(&server).await;
+        assert_eq!(failed_rows(&report), ["reach", setting], "{report:#?}");
         assert!(
             !report.rows[0].detail.contains("storage set"),
             "a new storage is checked too: {report:#?}"
         );
     }
     // An append-only storage is a choice, not a fault.
-    with("DELETE", "probe", Fault::Answer(403, "<Error><Code>AccessDenied</Code></Error>"));
-    let report = looked_at(&server).await;
+    with("DELETE", "probe", Fault::Reply(403, "<Error><Code>AccessDenied</Code></Error>"));
+    let report = health_report(&server).await;
     assert!(
         report
             .rows
@@ -548,12 +584,12 @@ async fn the_doctor_names_what_is_wrong() {
     with(
         "GET",
         "versioning",
-        Fault::Answer(
+        Fault::Reply(
             200,
             "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
         ),
     );
-    let rows = looked_at(&server).await.rows;
+    let rows = health_report(&server).await.rows;
     assert!(rows.iter().any(|r| r.name == "versioning" && r.ok), "{rows:#?}");
     assert!(rows.iter().any(|r| r.name == "old_versions" && !r.ok), "{rows:#?}");
 }

@@ -16,8 +16,8 @@ use std::{
 
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
-fn repository(server: &SftpServer, r: &RepositoryRef) -> std::path::PathBuf {
-    server.path().join(r.project.as_str()).join(r.cluster.as_str())
+fn repository(server: &SftpServer, reference: &RepositoryRef) -> std::path::PathBuf {
+    server.path().join(reference.project.as_str()).join(reference.cluster.as_str())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,9 +33,9 @@ async fn restic_reads_what_lies_there() {
     let (mut steps, mut files) = sample();
     files.insert("zz-large".into(), noise(12, 20 << 20));
     steps.push(file("zz-large", files["zz-large"].clone()));
-    let stored = storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    let sink = Collect::default();
-    storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    let stored = storage.put(&label(), source_from(steps), &no_progress()).await.unwrap();
+    let sink = CollectSink::default();
+    storage.get(&stored.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
     assert_eq!(
         storages.discover(&reference.storage).await.unwrap(),
@@ -45,12 +45,16 @@ async fn restic_reads_what_lies_there() {
     assert!(commands.contains("sftp://"), "{commands}");
     assert!(!commands.contains("PRIVATE KEY"), "{commands}");
 
-    let at = repository(&server, &reference);
-    assert_eq!(at.metadata().unwrap().permissions().mode() & 0o777, 0o700);
-    assert_eq!(fs::read_dir(at.join("tmp")).unwrap().count(), 0, "nothing half-written is left");
+    let repository_dir = repository(&server, &reference);
+    assert_eq!(repository_dir.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    assert_eq!(
+        fs::read_dir(repository_dir.join("tmp")).unwrap().count(),
+        0,
+        "nothing half-written is left"
+    );
     let key = server.dir.path().join("key");
-    fs::write(&key, RECOVERY).unwrap();
-    // The printed way in, with the key of this server and a host nobody has to say yes to.
+    fs::write(&key, RECOVERY_PASSWORD).unwrap();
+    // Use the printed command, with this server's key and without a prompt for the host key.
     let printed = commands
         .lines()
         .next()
@@ -107,21 +111,25 @@ async fn a_lost_connection_is_made_again_and_a_dead_server_given_up() {
     let storages = OpenStorages::new().with_timeout(Duration::from_secs(20));
     let reference = server.reference(PAGES);
     let storage = storages.open(&reference, true).await.unwrap();
-    let stored =
-        storage.put(&label(), list([file("a", noise(4, 900_000))]), &quiet()).await.unwrap();
+    let stored = storage
+        .put(&label(), source_from([file("a", noise(4, 900_000))]), &no_progress())
+        .await
+        .unwrap();
     server.stop();
     assert!(server.listen());
-    storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     server.stop();
     let start = Instant::now();
-    let error =
-        storage.put(&label(), list([file("b", noise(5, 1000))]), &quiet()).await.unwrap_err();
+    let error = storage
+        .put(&label(), source_from([file("b", noise(5, 1000))]), &no_progress())
+        .await
+        .unwrap_err();
     assert!(error.is_transient(), "{error:?}");
     assert!(error.message.contains("storage far"), "{error:?}");
     assert!(start.elapsed() < Duration::from_secs(120), "{:?}", start.elapsed());
     assert!(server.listen());
     assert_eq!(storage.list().await.unwrap().len(), 1);
-    storage.put(&label(), list([file("b", noise(5, 1000))]), &quiet()).await.unwrap();
+    storage.put(&label(), source_from([file("b", noise(5, 1000))]), &no_progress()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,8 +137,10 @@ async fn damage_is_found_and_named() {
     let Some(server) = SftpServer::start() else { return };
     let reference = server.reference(PAGES);
     let storage = OpenStorages::new().open(&reference, true).await.unwrap();
-    let stored =
-        storage.put(&label(), list([file("a", noise(6, 500_000))]), &quiet()).await.unwrap();
+    let stored = storage
+        .put(&label(), source_from([file("a", noise(6, 500_000))]), &no_progress())
+        .await
+        .unwrap();
     let data = repository(&server, &reference).join("data");
     let packs = fs::read_dir(data)
         .unwrap()
@@ -143,7 +153,7 @@ async fn damage_is_found_and_named() {
     for bytes in [&changed[..], &whole[..whole.len() / 2]] {
         fs::write(&pack, bytes).unwrap();
         let error = storage
-            .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
+            .get(&stored.snapshot, Arc::new(CollectSink::default()), &no_progress())
             .await
             .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Integrity, "{error:?}");
@@ -187,13 +197,16 @@ async fn a_throttled_backup_lets_small_requests_pass() {
     let mut reference = server.reference(PAGES);
     let storages = OpenStorages::new();
     let storage = storages.open(&reference, true).await.unwrap();
-    let small = storage.put(&label(), list([file("a", noise(1, 1000))]), &quiet()).await.unwrap();
+    let small = storage
+        .put(&label(), source_from([file("a", noise(1, 1000))]), &no_progress())
+        .await
+        .unwrap();
     reference.storage.limits.bandwidth = Some(100_000);
     storages.set_limits(&reference.storage);
     let before = storage.transferred_bytes();
     let backups = storage.clone();
     let backup = tokio::spawn(async move {
-        backups.put(&label(), list([file("big", noise(2, 24 << 20))]), &quiet()).await
+        backups.put(&label(), source_from([file("big", noise(2, 24 << 20))]), &no_progress()).await
     });
     mainstay_testkit::eventually("the backup sends packs", async || {
         storage.transferred_bytes() > before + 200_000
@@ -206,5 +219,5 @@ async fn a_throttled_backup_lets_small_requests_pass() {
     reference.storage.limits.bandwidth = None;
     storages.set_limits(&reference.storage);
     backup.await.unwrap().unwrap();
-    assert_eq!(read.expect("small requests wait behind the backup").unwrap().1, facts());
+    assert_eq!(read.expect("small requests wait behind the backup").unwrap().1, metadata());
 }

@@ -1,6 +1,6 @@
-//! Borg repositories of a test: in a directory of its own, or behind an sshd of its own.
+//! Borg repositories for tests, in a temporary directory or behind a private sshd.
 
-use super::{OWN, RECOVERY};
+use super::{OWN_PASSWORD, RECOVERY_PASSWORD};
 use mainstay_drivers::{engine::Chunking, storage::*};
 use mainstay_model::{ClusterId, ProjectId, Secret, StorageId};
 use mainstay_storages::{Borg, OpenStorages};
@@ -18,16 +18,16 @@ pub fn command(program: &str) -> Command {
 }
 
 pub fn is_installed(program: &str) -> bool {
-    let there = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin"]
+    let is_found = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin"]
         .iter()
         .any(|dir| Path::new(dir).join(program).exists());
-    if !there {
+    if !is_found {
         mainstay_testkit::missing(&format!("Borg: {program} is not installed"));
     }
-    there
+    is_found
 }
 
-pub fn text(output: &Output) -> String {
+pub fn output_text(output: &Output) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -35,18 +35,18 @@ pub fn text(output: &Output) -> String {
     )
 }
 
-/// What an agent has: a runtime, and a directory for Borg.
-pub fn agent(dir: &Path) -> Borg {
+/// Returns a `Borg` as an agent has it, with its runtime and its caches in `dir`.
+pub fn borg_runner(dir: &Path) -> Borg {
     let runtime = (mainstay_runtimes::all()[0].open)(dir.join("runtime")).unwrap();
     Borg::new(runtime, dir.join("borg"))
 }
 
 pub fn storages(dir: &Path) -> OpenStorages {
-    OpenStorages::new().with_borg(agent(dir))
+    OpenStorages::new().with_borg(borg_runner(dir))
 }
 
 pub fn reference_to(
-    place: BorgLocation,
+    location: BorgLocation,
     secret: Option<Secret>,
     chunking: Chunking,
 ) -> RepositoryRef {
@@ -54,7 +54,7 @@ pub fn reference_to(
         storage: StorageSpec {
             id: StorageId::new(),
             name: "far".into(),
-            place: StorageLocation::Borg(place),
+            place: StorageLocation::Borg(location),
             secret,
             limits: Default::default(),
             edition: 1,
@@ -63,14 +63,14 @@ pub fn reference_to(
         project: ProjectId::new(),
         cluster: ClusterId::new(),
         chunking,
-        keys: RepositoryKeys { own: Secret::new(OWN), recovery: vec![] },
+        keys: RepositoryKeys { own: Secret::new(OWN_PASSWORD), recovery: vec![] },
     }
 }
 
-/// A recovery key is a small repository of its own: five more runs of Borg, for tests that are
-/// about it.
+/// Adds a recovery key. Only tests about keys do so, as its key repository costs five more runs of
+/// Borg.
 pub fn with_recovery(reference: RepositoryRef) -> RepositoryRef {
-    let keys = RepositoryKeys { recovery: vec![Secret::new(RECOVERY)], ..reference.keys };
+    let keys = RepositoryKeys { recovery: vec![Secret::new(RECOVERY_PASSWORD)], ..reference.keys };
     RepositoryRef { keys, ..reference }
 }
 
@@ -82,25 +82,27 @@ pub fn in_directory(path: &Path, chunking: Chunking) -> RepositoryRef {
     )
 }
 
-pub fn directory_of(reference: &RepositoryRef) -> PathBuf {
-    let StorageLocation::Borg(place) = &reference.storage.place else {
+pub fn repository_dir(reference: &RepositoryRef) -> PathBuf {
+    let StorageLocation::Borg(location) = &reference.storage.place else {
         panic!("no Borg repository")
     };
-    Path::new(&place.repository).join(reference.project.as_str()).join(reference.cluster.as_str())
+    Path::new(&location.repository)
+        .join(reference.project.as_str())
+        .join(reference.cluster.as_str())
 }
 
-/// Borg as a person runs it, with caches of its own.
-pub fn stock(dir: &Path, args: &[&str]) -> Output {
+/// Runs `borg` as a user would, with separate caches.
+pub fn run_borg(dir: &Path, args: &[&str]) -> Output {
     let mut borg = command("borg");
     borg.args(args)
         .env("BORG_BASE_DIR", dir.join("person"))
-        .env("BORG_PASSPHRASE", OWN)
+        .env("BORG_PASSPHRASE", OWN_PASSWORD)
         .env("BORG_RELOCATED_REPO_ACCESS_IS_OK", "yes");
     borg.env("BORG_SELFTEST", "disabled");
     borg.output().unwrap()
 }
 
-/// An OpenSSH server that lets the key `user` in to `borg serve` below `repositories`.
+/// An OpenSSH server on which the key `user` can run `borg serve` below `repositories`.
 pub struct Sshd(SshServer);
 
 impl std::ops::Deref for Sshd {
@@ -123,7 +125,7 @@ impl Sshd {
         .map(Sshd)
     }
 
-    pub fn place(&self, host_key: &str) -> BorgLocation {
+    pub fn location(&self, host_key: &str) -> BorgLocation {
         BorgLocation {
             repository: format!(
                 "ssh://{}@{}{}",
@@ -136,22 +138,22 @@ impl Sshd {
     }
 
     pub fn reference(&self, chunking: Chunking) -> RepositoryRef {
-        reference_to(self.place("host"), Some(self.key("user")), chunking)
+        reference_to(self.location("host"), Some(self.key("user")), chunking)
     }
 }
 
-/// Processes whose command line holds `part`, as (pid, command line).
+/// Returns the pid and the command line of each process whose command line contains `part`.
 pub fn processes_with(part: &str) -> Vec<(i32, String)> {
-    let mut found = Vec::new();
+    let mut processes = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|n| n.parse().ok()) else { continue };
         let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line).replace('\0', " ");
         if line.contains(part) {
-            found.push((pid, line));
+            processes.push((pid, line));
         }
     }
-    found
+    processes
 }
 
 pub fn mode_of(path: &Path) -> u32 {

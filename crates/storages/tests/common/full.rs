@@ -7,15 +7,15 @@ use std::{fs::File, io::Write};
 const MIB: usize = 1 << 20;
 
 /// Writes until nothing more fits.
-fn fill(mount: &Path) {
-    let mut photos = File::create(mount.join("photos")).unwrap();
+fn fill_disk(mount: &Path) {
+    let mut filler = File::create(mount.join("photos")).unwrap();
     for size in [MIB, 4096, 1] {
         let block = vec![7; size];
-        while photos.write_all(&block).is_ok() {}
+        while filler.write_all(&block).is_ok() {}
     }
 }
 
-fn free(mount: &Path) -> u64 {
+fn free_bytes(mount: &Path) -> u64 {
     let space = rustix::fs::statvfs(mount).unwrap();
     space.f_bavail * space.f_frsize
 }
@@ -27,25 +27,31 @@ fn with_key(reference: &RepositoryRef, key: &str) -> RepositoryRef {
     }
 }
 
-pub async fn is_read_and_emptied(storages: &OpenStorages, reference: &RepositoryRef, mount: &Path) {
+pub async fn assert_readable_and_prunable(
+    storages: &OpenStorages,
+    reference: &RepositoryRef,
+    mount: &Path,
+) {
     let storage = storages.open(reference, true).await.unwrap();
     let shared = || file("shared", noise(1, 3 * MIB));
-    let old =
-        storage.put(&label(), list([file("old", noise(2, 12 * MIB))]), &quiet()).await.unwrap();
-    let kept = storage
-        .put(&label(), list([file("new", noise(3, 6 * MIB)), shared()]), &quiet())
+    let old = storage
+        .put(&label(), source_from([file("old", noise(2, 12 * MIB))]), &no_progress())
         .await
         .unwrap();
-    fill(mount);
-    assert_eq!(free(mount), 0);
+    let kept = storage
+        .put(&label(), source_from([file("new", noise(3, 6 * MIB)), shared()]), &no_progress())
+        .await
+        .unwrap();
+    fill_disk(mount);
+    assert_eq!(free_bytes(mount), 0);
 
-    // A new installation that has lost everything else.
+    // A new installation that has only the recovery key.
     let fresh = OpenStorages::new();
-    let opened = fresh.open(&with_key(reference, RECOVERY), false).await.unwrap();
+    let opened = fresh.open(&with_key(reference, RECOVERY_PASSWORD), false).await.unwrap();
     assert_eq!(opened.list().await.unwrap().len(), 2);
-    opened.verify(&old.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-    let sink = Collect::default();
-    opened.get(&kept.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    opened.verify(&old.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+    let sink = CollectSink::default();
+    opened.get(&kept.snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert!(sink.0.lock().unwrap().files["new"] == noise(3, 6 * MIB));
     opened
         .keys()
@@ -64,11 +70,11 @@ pub async fn is_read_and_emptied(storages: &OpenStorages, reference: &Repository
 
     storage.delete(&[old.snapshot]).await.unwrap();
     storage.prune().await.unwrap();
-    assert!(free(mount) > 11 * MIB as u64, "{} bytes came back", free(mount));
-    storage.verify(&kept.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    assert!(free_bytes(mount) > 11 * MIB as u64, "{} bytes came back", free_bytes(mount));
+    storage.verify(&kept.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
     let next = storage
-        .put(&label(), list([file("next", noise(4, MIB)), shared()]), &quiet())
+        .put(&label(), source_from([file("next", noise(4, MIB)), shared()]), &no_progress())
         .await
         .unwrap();
-    storage.verify(&next.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    storage.verify(&next.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }

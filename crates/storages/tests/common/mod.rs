@@ -1,4 +1,4 @@
-//! Sources, sinks and places for the storage tests.
+//! Sources, sinks and local repositories for the storage tests.
 #![allow(dead_code)]
 
 pub mod borg;
@@ -22,36 +22,36 @@ use std::{
     },
 };
 
-/// A source from a list, with a hook for each way it can go wrong.
+/// A source that follows a list of steps, and can fail at each of them or in `finish`.
 #[derive(Default)]
-pub struct List {
-    pub entries: std::collections::VecDeque<Step>,
-    pub finish: Option<Error>,
-    /// The snapshot that kept files are taken from.
+pub struct ListSource {
+    pub steps: std::collections::VecDeque<Step>,
+    pub finish_error: Option<Error>,
+    /// The snapshot from which files are reused.
     pub base: Option<String>,
 }
 
 pub enum Step {
     Entry(SourceEntry),
     Error(Error),
-    /// Runs before the step after it: may block.
-    Wait(Box<dyn FnOnce() + Send>),
+    /// Runs before the next step, and may block.
+    Run(Box<dyn FnOnce() + Send>),
 }
 
-impl SnapshotSource for List {
+impl SnapshotSource for ListSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         loop {
-            match self.entries.pop_front()? {
+            match self.steps.pop_front()? {
                 Step::Entry(e) => return Some(Ok(e)),
                 Step::Error(e) => return Some(Err(e)),
-                Step::Wait(f) => f(),
+                Step::Run(hook) => hook(),
             }
         }
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
-        match self.finish.take() {
+        match self.finish_error.take() {
             Some(e) => Err(e),
-            None => Ok(facts()),
+            None => Ok(metadata()),
         }
     }
     fn expected_bytes(&self) -> Option<u64> {
@@ -62,22 +62,25 @@ impl SnapshotSource for List {
     }
 }
 
-/// A file of which only `fresh` is read.
-pub fn kept(path: &str, size: u64, reuse: BaseReuse, fresh: Vec<u8>) -> Step {
-    let open: FileOpener = Box::new(move || Ok(Box::new(io::Cursor::new(fresh))));
+/// A file that reuses the base's content, and of which only `new_bytes` are read.
+pub fn reused_file(path: &str, size: u64, reuse: BaseReuse, new_bytes: Vec<u8>) -> Step {
+    let open: FileOpener = Box::new(move || Ok(Box::new(io::Cursor::new(new_bytes))));
     let kind = SourceEntryKind::File { size: Some(size), may_vanish: false, open, reuse };
     Step::Entry(SourceEntry { path: path.into(), mode: 0o640, mtime: MTIME, kind })
 }
 
-pub fn on(base: &str, steps: impl IntoIterator<Item = Step>) -> Box<dyn SnapshotSource> {
-    Box::new(List {
-        entries: steps.into_iter().collect(),
+pub fn source_with_base(
+    base: &str,
+    steps: impl IntoIterator<Item = Step>,
+) -> Box<dyn SnapshotSource> {
+    Box::new(ListSource {
+        steps: steps.into_iter().collect(),
         base: Some(base.into()),
-        ..List::default()
+        ..ListSource::default()
     })
 }
 
-pub fn facts() -> BackupMetadata {
+pub fn metadata() -> BackupMetadata {
     BackupMetadata {
         engine: "test".into(),
         engine_version: "1".into(),
@@ -124,70 +127,71 @@ pub fn file(path: &str, bytes: Vec<u8>) -> Step {
     )
 }
 
+/// A file of unknown size.
 pub fn stream(path: &str, bytes: Vec<u8>) -> Step {
     file_with(path, None, false, Box::new(move || Ok(Box::new(io::Cursor::new(bytes)))))
 }
 
-pub fn list(steps: impl IntoIterator<Item = Step>) -> Box<dyn SnapshotSource> {
-    Box::new(List { entries: steps.into_iter().collect(), ..List::default() })
+pub fn source_from(steps: impl IntoIterator<Item = Step>) -> Box<dyn SnapshotSource> {
+    Box::new(ListSource { steps: steps.into_iter().collect(), ..ListSource::default() })
 }
 
-/// Bytes no compressor and no deduplication can do anything with.
+/// Returns pseudo-random bytes that can be neither compressed nor deduplicated.
 pub fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut reader =
-        Noise { state: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1, left: len as u64 };
-    let mut out = Vec::with_capacity(len);
-    reader.read_to_end(&mut out).unwrap();
-    out
+        Noise { state: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1, remaining: len as u64 };
+    let mut bytes = Vec::with_capacity(len);
+    reader.read_to_end(&mut bytes).unwrap();
+    bytes
 }
 
 pub struct Noise {
     pub state: u64,
-    pub left: u64,
+    pub remaining: u64,
 }
 
 impl Read for Noise {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = buf.len().min(self.left as usize);
-        for chunk in buf[..n].chunks_mut(8) {
+        let count = buf.len().min(self.remaining as usize);
+        for chunk in buf[..count].chunks_mut(8) {
             self.state ^= self.state << 13;
             self.state ^= self.state >> 7;
             self.state ^= self.state << 17;
             chunk.copy_from_slice(&self.state.to_le_bytes()[..chunk.len()]);
         }
-        self.left -= n as u64;
-        Ok(n)
+        self.remaining -= count as u64;
+        Ok(count)
     }
 }
 
-/// Fails where the noise ends.
-pub struct Breaks(pub Noise);
+/// Fails instead of ending, once its noise is used up.
+pub struct FailingReader(pub Noise);
 
-impl Read for Breaks {
+impl Read for FailingReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match self.0.read(buf)? {
             0 => Err(io::Error::other("the disk went away")),
-            n => Ok(n),
+            count => Ok(count),
         }
     }
 }
 
-/// Tells when it is dropped.
-pub struct Told<R>(pub R, pub Arc<AtomicUsize>);
+/// Increments its counter when it is dropped.
+pub struct DropCounter<R>(pub R, pub Arc<AtomicUsize>);
 
-impl<R: Read> Read for Told<R> {
+impl<R: Read> Read for DropCounter<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.0.read(buf)
     }
 }
 
-impl<R> Drop for Told<R> {
+impl<R> Drop for DropCounter<R> {
     fn drop(&mut self) {
         self.1.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-/// A tree with everything in it, and what must come back.
+/// Returns a tree with every kind of entry, and the content that a restore must produce.
 pub fn sample() -> (Vec<Step>, BTreeMap<String, Vec<u8>>) {
     let files: BTreeMap<String, Vec<u8>> = [
         ("a/empty", vec![]),
@@ -199,21 +203,21 @@ pub fn sample() -> (Vec<Step>, BTreeMap<String, Vec<u8>>) {
         ("z/last", noise(3, 5000)),
     ]
     .into_iter()
-    .map(|(p, b)| (p.to_owned(), b))
+    .map(|(path, bytes)| (path.to_owned(), bytes))
     .collect();
-    let f = |p: &str| file(p, files[p].clone());
+    let file_step = |path: &str| file(path, files[path].clone());
     let steps = vec![
         dir("a"),
-        f("a/empty"),
-        f("a/exact"),
+        file_step("a/empty"),
+        file_step("a/exact"),
         link("a/link", "exact"),
         stream("a/zeroes", files["a/zeroes"].clone()),
         dir("a-b"),
-        f("a-b/with space"),
+        file_step("a-b/with space"),
         stream("big", files["big"].clone()),
-        f("q\"uote\\d"),
+        file_step("q\"uote\\d"),
         dir("z"),
-        f("z/last"),
+        file_step("z/last"),
     ];
     (steps, files)
 }
@@ -233,41 +237,41 @@ pub fn label() -> SnapshotLabel {
     }
 }
 
-/// Collects what `get` gives.
+/// A sink that collects the restored entries in memory.
 #[derive(Default, Clone)]
-pub struct Collect(pub Arc<Mutex<Got>>);
+pub struct CollectSink(pub Arc<Mutex<Collected>>);
 
 #[derive(Default, Debug)]
-pub struct Got {
+pub struct Collected {
     pub order: Vec<SnapshotEntry>,
     pub files: BTreeMap<String, Vec<u8>>,
     pub links: BTreeMap<String, PathBuf>,
     pub finished: usize,
 }
 
-impl SnapshotSink for Collect {
+impl SnapshotSink for CollectSink {
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         self.0.lock().unwrap().order.push(entry.clone());
         Ok(())
     }
     fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
-        let mut got = self.0.lock().unwrap();
-        got.order.push(entry.clone());
-        got.links.insert(entry.path.to_str().unwrap().into(), target.into());
+        let mut collected = self.0.lock().unwrap();
+        collected.order.push(entry.clone());
+        collected.links.insert(entry.path.to_str().unwrap().into(), target.into());
         Ok(())
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let mut got = self.0.lock().unwrap();
-        got.order.push(entry.clone());
+        let mut collected = self.0.lock().unwrap();
+        collected.order.push(entry.clone());
         let path: String = entry.path.to_str().unwrap().into();
-        got.files.insert(path.clone(), Vec::new());
-        Ok(Box::new(CollectFile(self.clone(), path)))
+        collected.files.insert(path.clone(), Vec::new());
+        Ok(Box::new(CollectedFile(self.clone(), path)))
     }
 }
 
-struct CollectFile(Collect, String);
+struct CollectedFile(CollectSink, String);
 
-impl FileSink for CollectFile {
+impl FileSink for CollectedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.0.lock().unwrap().files.get_mut(&self.1).unwrap().extend_from_slice(bytes);
         Ok(())
@@ -278,11 +282,11 @@ impl FileSink for CollectFile {
     }
 }
 
-/// Throws everything away, counting.
+/// A sink that only counts the bytes.
 #[derive(Default, Clone)]
-pub struct Void(pub Arc<std::sync::atomic::AtomicU64>);
+pub struct DiscardSink(pub Arc<std::sync::atomic::AtomicU64>);
 
-impl SnapshotSink for Void {
+impl SnapshotSink for DiscardSink {
     fn create_dir(&self, _: &SnapshotEntry) -> io::Result<()> {
         Ok(())
     }
@@ -294,7 +298,7 @@ impl SnapshotSink for Void {
     }
 }
 
-impl FileSink for Void {
+impl FileSink for DiscardSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         Ok(())
@@ -304,8 +308,8 @@ impl FileSink for Void {
     }
 }
 
-pub const OWN: &str = "own-password-of-the-test";
-pub const RECOVERY: &str = "recovery password, with spaces";
+pub const OWN_PASSWORD: &str = "own-password-of-the-test";
+pub const RECOVERY_PASSWORD: &str = "recovery password, with spaces";
 
 pub fn reference(path: &Path, chunking: Chunking) -> RepositoryRef {
     RepositoryRef {
@@ -321,70 +325,76 @@ pub fn reference(path: &Path, chunking: Chunking) -> RepositoryRef {
         project: ProjectId::new(),
         cluster: ClusterId::new(),
         chunking,
-        keys: RepositoryKeys { own: Secret::new(OWN), recovery: vec![Secret::new(RECOVERY)] },
+        keys: RepositoryKeys {
+            own: Secret::new(OWN_PASSWORD),
+            recovery: vec![Secret::new(RECOVERY_PASSWORD)],
+        },
     }
 }
 
-/// A local repository in a directory of its own.
-pub struct Place1 {
+/// A local restic repository in a temporary directory.
+pub struct LocalRepo {
     pub dir: tempfile::TempDir,
     pub storages: OpenStorages,
     pub reference: RepositoryRef,
     pub storage: Arc<dyn Storage>,
 }
 
-pub async fn local(chunking: Chunking) -> Place1 {
-    local_keeping(chunking, std::time::Duration::from_secs(23 * 3600)).await
+pub async fn local_repo(chunking: Chunking) -> LocalRepo {
+    local_repo_with_keep_delete(chunking, std::time::Duration::from_secs(23 * 3600)).await
 }
 
-pub async fn local_keeping(chunking: Chunking, keep: std::time::Duration) -> Place1 {
+pub async fn local_repo_with_keep_delete(
+    chunking: Chunking,
+    keep_delete: std::time::Duration,
+) -> LocalRepo {
     let dir = tempfile::tempdir().unwrap();
     let reference = reference(&dir.path().join("place"), chunking);
-    let storages = OpenStorages::with_keep_delete(keep);
+    let storages = OpenStorages::with_keep_delete(keep_delete);
     let storage = storages.open(&reference, true).await.unwrap();
-    Place1 { dir, storages, reference, storage }
+    LocalRepo { dir, storages, reference, storage }
 }
 
-impl Place1 {
+impl LocalRepo {
     pub fn repository(&self) -> PathBuf {
         repository_path(&self.reference)
     }
 
-    /// All packs, largest first.
+    /// Returns all packs, largest first.
     pub fn packs(&self) -> Vec<PathBuf> {
-        let mut found = Vec::new();
-        for sub in std::fs::read_dir(self.repository().join("data")).unwrap().flatten() {
-            found.extend(std::fs::read_dir(sub.path()).unwrap().flatten().map(|e| e.path()));
+        let mut packs = Vec::new();
+        for subdir in std::fs::read_dir(self.repository().join("data")).unwrap().flatten() {
+            packs.extend(std::fs::read_dir(subdir.path()).unwrap().flatten().map(|e| e.path()));
         }
-        found.sort_by_key(|p| std::cmp::Reverse(p.metadata().unwrap().len()));
-        found
+        packs.sort_by_key(|p| std::cmp::Reverse(p.metadata().unwrap().len()));
+        packs
     }
 
-    pub fn count(&self, kind: &str) -> usize {
-        std::fs::read_dir(self.repository().join(kind)).unwrap().count()
+    pub fn count_files(&self, dir: &str) -> usize {
+        std::fs::read_dir(self.repository().join(dir)).unwrap().count()
     }
 }
 
-pub fn repository_path(r: &RepositoryRef) -> PathBuf {
-    let StorageLocation::Local { path } = &r.storage.place else {
-        panic!("{:?} is no directory", r.storage.place)
+pub fn repository_path(reference: &RepositoryRef) -> PathBuf {
+    let StorageLocation::Local { path } = &reference.storage.place else {
+        panic!("{:?} is no directory", reference.storage.place)
     };
-    path.join(r.project.as_str()).join(r.cluster.as_str())
+    path.join(reference.project.as_str()).join(reference.cluster.as_str())
 }
 
-pub fn quiet() -> Progress {
+pub fn no_progress() -> Progress {
     Progress::default()
 }
 
-/// A small file system of the test's own.
-pub struct Mounted(PathBuf);
+/// A small tmpfs, which is unmounted on drop.
+pub struct Tmpfs(PathBuf);
 
-impl Mounted {
-    /// `None`, with a line that says so, where that is not allowed.
+impl Tmpfs {
+    /// Returns `None`, and reports the test as skipped, if mounting is not allowed.
     pub fn new(path: &Path, options: &str) -> Option<Self> {
         std::fs::create_dir(path).unwrap();
-        let mounted = run("mount", &["-t", "tmpfs", "-o", options, "tmpfs", path.to_str()?])
-            .then(|| Mounted(path.into()));
+        let mounted = succeeds("mount", &["-t", "tmpfs", "-o", options, "tmpfs", path.to_str()?])
+            .then(|| Tmpfs(path.into()));
         if mounted.is_none() {
             mainstay_testkit::skipped("a full disk: no right to mount a tmpfs");
         }
@@ -392,13 +402,13 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for Tmpfs {
     fn drop(&mut self) {
-        run("umount", &["-l", self.0.to_str().unwrap()]);
+        succeeds("umount", &["-l", self.0.to_str().unwrap()]);
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "only the test mounts something")]
-fn run(program: &str, args: &[&str]) -> bool {
+fn succeeds(program: &str, args: &[&str]) -> bool {
     std::process::Command::new(program).args(args).output().is_ok_and(|o| o.status.success())
 }

@@ -2,7 +2,7 @@
 //! `s3.rs`, and supports versioning and object lock. It checks no signatures, so those are tested
 //! elsewhere.
 
-use super::{OWN, RECOVERY};
+use super::{OWN_PASSWORD, RECOVERY_PASSWORD};
 use mainstay_drivers::{engine::Chunking, storage::*};
 use mainstay_model::{ClusterId, ProjectId, Secret, StorageId};
 use mainstay_testkit::servers;
@@ -21,22 +21,24 @@ impl Moto {
         servers::Moto::start().map(Moto)
     }
 
-    /// Key and version of everything that is or was in the bucket, without the marks of removals.
+    /// Returns the key and the version ID of every object version in the bucket, without delete
+    /// markers.
     pub fn versions(&self, bucket: &str) -> Vec<(String, String)> {
-        let said = self.ask("GET", &format!("{bucket}?versions"));
-        let inside = |text: &str, tag: &str| {
+        let response = self.ask("GET", &format!("{bucket}?versions"));
+        let element_text = |text: &str, tag: &str| {
             let rest =
                 text.split_once(&format!("<{tag}>")).unwrap_or_else(|| panic!("{tag}: {text}")).1;
             rest.split_once(&format!("</{tag}>")).unwrap().0.to_owned()
         };
-        said.split("<Version>")
+        response
+            .split("<Version>")
             .skip(1)
-            .map(|v| (inside(v, "Key"), inside(v, "VersionId")))
+            .map(|version| (element_text(version, "Key"), element_text(version, "VersionId")))
             .collect()
     }
 
     pub fn reference(&self, bucket: &str) -> RepositoryRef {
-        let place = S3Location {
+        let location = S3Location {
             endpoint: format!("http://{}", self.0.address),
             bucket: bucket.into(),
             prefix: "backups".into(),
@@ -49,7 +51,7 @@ impl Moto {
         let storage = StorageSpec {
             id: StorageId::new(),
             name: "vault".into(),
-            place: StorageLocation::S3(place),
+            place: StorageLocation::S3(location),
             secret: Some(Secret::new("secret")),
             limits: Default::default(),
             edition: 1,
@@ -60,7 +62,10 @@ impl Moto {
             project: ProjectId::new(),
             cluster: ClusterId::new(),
             chunking: Chunking::Fixed(64 << 10),
-            keys: RepositoryKeys { own: Secret::new(OWN), recovery: vec![Secret::new(RECOVERY)] },
+            keys: RepositoryKeys {
+                own: Secret::new(OWN_PASSWORD),
+                recovery: vec![Secret::new(RECOVERY_PASSWORD)],
+            },
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A real S3 server inside the test process, with signature checks, conditional writes and
 //! multipart uploads. Scripted faults can be injected in front of it.
 
-use super::{OWN, RECOVERY};
+use super::{OWN_PASSWORD, RECOVERY_PASSWORD};
 use axum::{
     Router,
     body::{Body, Bytes, to_bytes},
@@ -25,94 +25,95 @@ use std::{
 };
 use tower::ServiceExt;
 
-pub const ACCESS: &str = "AKIATEST";
-pub const SECRET: &str = "a secret access key/of+the=test";
-/// Short, and nothing may lie deep below it: the server keeps an upload's bucket and key in one
+pub const ACCESS_KEY: &str = "AKIATEST";
+pub const SECRET_KEY: &str = "a secret access key/of+the=test";
+/// The name is short, and keys must be too: the server puts an upload's bucket and key into one
 /// file name.
 pub const BUCKET: &str = "bak";
 
 pub struct S3Server {
     pub dir: tempfile::TempDir,
     pub address: SocketAddr,
-    inside: Arc<Inside>,
+    state: Arc<ServerState>,
     task: tokio::task::JoinHandle<()>,
 }
 
-struct Inside {
+struct ServerState {
     service: S3Service,
     script: Mutex<Arc<Script>>,
-    seen: Mutex<Vec<Seen>>,
+    requests: Mutex<Vec<RecordedRequest>>,
 }
 
-/// Decides what becomes of a request.
-pub type Script = dyn Fn(&Seen) -> Fault + Send + Sync;
+/// Chooses the fault to inject for a request.
+pub type Script = dyn Fn(&RecordedRequest) -> Fault + Send + Sync;
 
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct RecordedRequest {
     pub method: String,
-    /// Below the bucket, with the query.
-    pub what: String,
+    /// The path below the bucket, with the query.
+    pub path_and_query: String,
     pub bytes: usize,
-    /// It carries a checksum beside what is signed.
-    pub summed: bool,
+    /// Whether the request has a checksum header besides its signature.
+    pub has_checksum: bool,
     pub token: Option<String>,
 }
 
-impl Seen {
-    pub fn is(&self, method: &str, part: &str) -> bool {
-        self.method == method && self.what.contains(part)
+impl RecordedRequest {
+    pub fn matches(&self, method: &str, part: &str) -> bool {
+        self.method == method && self.path_and_query.contains(part)
     }
 }
 
 #[derive(Debug, Clone)]
 pub enum Fault {
     None,
-    /// This instead of doing it.
-    Answer(u16, &'static str),
+    /// Sends this status and body without running the request.
+    Reply(u16, &'static str),
     Hang,
-    /// Done, and this answered.
-    Instead(u16, &'static str),
-    /// Done, and the answer lost on the way.
+    /// Runs the request, and then sends this status and body.
+    ReplaceReply(u16, &'static str),
+    /// Runs the request, and resets the connection instead of replying.
     LoseReply,
-    /// A byte of the answer is another one.
+    /// Changes one byte of the reply.
     WrongByte,
-    /// The answer ends early and its length says so: it looks whole.
+    /// Truncates the reply and its `Content-Length`, so that it looks complete.
     Shortened,
-    /// The connection is reset half way through the answer, which says how long it would have been.
+    /// Resets the connection halfway through a reply that has its full `Content-Length`.
     ResetHalfway,
-    /// The connection is reset half way through the request's body; nothing was done.
+    /// Resets the connection halfway through the request's body, without running the request.
     ResetUpload,
-    /// The answer comes in sixteen pieces, each of them after a pause.
+    /// Sends the reply in sixteen pieces, each after this pause.
     Drip(Duration),
-    /// The answer begins, and then nothing more of it comes.
-    Dry,
+    /// Sends half of the reply, and then nothing more.
+    StallHalfway,
 }
 
 impl S3Server {
     pub async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join(BUCKET)).unwrap();
-        let mut builder = S3ServiceBuilder::new(Disk(FileSystem::new(dir.path()).unwrap()));
-        builder.set_auth(SimpleAuth::from_single(ACCESS, SECRET));
-        let inside = Inside {
+        let mut builder = S3ServiceBuilder::new(DiskBackend(FileSystem::new(dir.path()).unwrap()));
+        builder.set_auth(SimpleAuth::from_single(ACCESS_KEY, SECRET_KEY));
+        let state = ServerState {
             service: builder.build(),
             script: Mutex::new(Arc::new(|_| Fault::None)),
-            seen: Mutex::default(),
+            requests: Mutex::default(),
         };
-        let inside = Arc::new(inside);
-        let router = Router::new().fallback(serve).with_state(inside.clone());
+        let state = Arc::new(state);
+        let router = Router::new().fallback(serve).with_state(state.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let task = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-        S3Server { dir, address, inside, task }
+        S3Server { dir, address, state, task }
     }
 
-    pub fn script(&self, script: impl Fn(&Seen) -> Fault + Send + Sync + 'static) {
-        *self.inside.script.lock().unwrap() = Arc::new(script);
+    pub fn set_faults(&self, script: impl Fn(&RecordedRequest) -> Fault + Send + Sync + 'static) {
+        *self.state.script.lock().unwrap() = Arc::new(script);
     }
 
-    pub fn seen(&self) -> Vec<Seen> {
-        std::mem::take(&mut *self.inside.seen.lock().unwrap())
+    /// Returns the requests since the last call.
+    pub fn take_requests(&self) -> Vec<RecordedRequest> {
+        std::mem::take(&mut *self.state.requests.lock().unwrap())
     }
 
     pub fn spec(&self, prefix: &str) -> StorageSpec {
@@ -125,11 +126,11 @@ impl S3Server {
                 prefix: prefix.into(),
                 s3_region: None,
                 path_style: PathStyle::Auto,
-                access_key: ACCESS.into(),
+                access_key: ACCESS_KEY.into(),
                 ca: None,
                 as_of: None,
             }),
-            secret: Some(Secret::new(SECRET)),
+            secret: Some(Secret::new(SECRET_KEY)),
             limits: Default::default(),
             edition: 1,
             holds_backups: false,
@@ -142,35 +143,38 @@ impl S3Server {
             project: ProjectId::new(),
             cluster: ClusterId::new(),
             chunking,
-            keys: RepositoryKeys { own: Secret::new(OWN), recovery: vec![Secret::new(RECOVERY)] },
+            keys: RepositoryKeys {
+                own: Secret::new(OWN_PASSWORD),
+                recovery: vec![Secret::new(RECOVERY_PASSWORD)],
+            },
         }
     }
 
-    /// The objects in the bucket, and parts of unfinished uploads.
-    pub fn left(&self) -> Vec<String> {
-        let mut found = Vec::new();
-        files(self.dir.path(), &mut found);
-        let interesting = |p: &PathBuf| {
-            let name = p.file_name().unwrap().to_string_lossy();
-            p.starts_with(self.dir.path().join(BUCKET)) || name.contains("upload")
+    /// Returns the objects in the bucket, and the parts of unfinished uploads.
+    pub fn stored_files(&self) -> Vec<String> {
+        let mut paths = Vec::new();
+        collect_files(self.dir.path(), &mut paths);
+        let is_stored = |path: &PathBuf| {
+            let name = path.file_name().unwrap().to_string_lossy();
+            path.starts_with(self.dir.path().join(BUCKET)) || name.contains("upload")
         };
-        found.retain(interesting);
-        let mut names: Vec<String> = found
+        paths.retain(is_stored);
+        let mut names: Vec<String> = paths
             .iter()
-            .map(|p| p.strip_prefix(self.dir.path()).unwrap().to_string_lossy().into_owned())
+            .map(|path| path.strip_prefix(self.dir.path()).unwrap().to_string_lossy().into_owned())
             .collect();
         names.sort();
         names
     }
 }
 
-/// The server's own disk, where an empty delimiter (restic sends one) is none.
-struct Disk(FileSystem);
+/// Wraps the server's file system to ignore an empty delimiter, which restic sends.
+struct DiskBackend(FileSystem);
 
 macro_rules! passes_on {
     ($($name:ident: $input:ident -> $output:ident,)*) => {
         #[async_trait::async_trait]
-        impl S3 for Disk {
+        impl S3 for DiskBackend {
             async fn list_objects_v2(&self, mut r: S3Request<dto::ListObjectsV2Input>) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
                 r.input.delimiter = r.input.delimiter.filter(|d| !d.is_empty());
                 self.0.list_objects_v2(r).await
@@ -201,49 +205,56 @@ impl Drop for S3Server {
     }
 }
 
-fn files(dir: &Path, into: &mut Vec<PathBuf>) {
+fn collect_files(dir: &Path, paths: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap().flatten() {
         if entry.file_type().unwrap().is_dir() {
-            files(&entry.path(), into);
+            collect_files(&entry.path(), paths);
         } else {
-            into.push(entry.path());
+            paths.push(entry.path());
         }
     }
 }
 
-async fn serve(State(inside): State<Arc<Inside>>, request: Request) -> Response<Body> {
+async fn serve(State(state): State<Arc<ServerState>>, request: Request) -> Response<Body> {
     let (parts, body) = request.into_parts();
     let length = parts
         .headers
         .get("content-length")
         .and_then(|v| v.to_str().ok()?.parse().ok())
         .unwrap_or(0);
-    let what = parts.uri.path_and_query().map_or("", |p| p.as_str());
-    let what = what.strip_prefix(&format!("/{BUCKET}")).unwrap_or(what).to_owned();
-    let summed = parts
+    let path_and_query = parts.uri.path_and_query().map_or("", |p| p.as_str());
+    let path_and_query =
+        path_and_query.strip_prefix(&format!("/{BUCKET}")).unwrap_or(path_and_query).to_owned();
+    let has_checksum = parts
         .headers
         .keys()
         .any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-"));
     let token =
         parts.headers.get("x-amz-security-token").map(|token| token.to_str().unwrap().to_owned());
-    let seen = Seen { method: parts.method.to_string(), what, bytes: length, summed, token };
-    let script = inside.script.lock().unwrap().clone();
-    inside.seen.lock().unwrap().push(seen.clone());
-    let fault = script(&seen);
+    let recorded = RecordedRequest {
+        method: parts.method.to_string(),
+        path_and_query,
+        bytes: length,
+        has_checksum,
+        token,
+    };
+    let script = state.script.lock().unwrap().clone();
+    state.requests.lock().unwrap().push(recorded.clone());
+    let fault = script(&recorded);
     if matches!(fault, Fault::ResetUpload) {
         let mut body = body.into_data_stream();
-        let mut taken = 0;
-        while taken < length / 2 {
+        let mut received = 0;
+        while received < length / 2 {
             let Some(Ok(piece)) = futures::StreamExt::next(&mut body).await else { break };
-            taken += piece.len();
+            received += piece.len();
         }
-        return broken(vec![], "100");
+        return reset_response(vec![], "100");
     }
-    // Taken in first: a client that is refused half way through its body sees a reset, not the
-    // answer.
+    // Read the body first: a client that is refused halfway through its body sees a reset instead
+    // of the reply.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let pass = || async {
-        inside
+    let forward = || async {
+        state
             .service
             .clone()
             .oneshot(Request::from_parts(parts, Body::from(body)))
@@ -252,65 +263,70 @@ async fn serve(State(inside): State<Arc<Inside>>, request: Request) -> Response<
             .map(Body::new)
     };
     match fault {
-        Fault::None => pass().await,
-        Fault::Answer(status, text) => {
+        Fault::None => forward().await,
+        Fault::Reply(status, text) => {
             Response::builder().status(status).body(Body::from(text)).unwrap()
         }
-        Fault::Instead(status, text) => {
-            pass().await;
+        Fault::ReplaceReply(status, text) => {
+            forward().await;
             Response::builder().status(status).body(Body::from(text)).unwrap()
         }
         Fault::Hang => std::future::pending().await,
         Fault::LoseReply => {
-            pass().await;
-            broken(vec![], "100")
+            forward().await;
+            reset_response(vec![], "100")
         }
         Fault::ResetUpload => unreachable!("it was answered"),
         Fault::ResetHalfway => {
-            let (parts, bytes) = whole(pass().await).await;
+            let (parts, bytes) = read_body(forward().await).await;
             let half = bytes.slice(..bytes.len() / 2);
-            let broken = broken(vec![half], &bytes.len().to_string());
-            Response::from_parts(parts, broken.into_body())
+            let truncated = reset_response(vec![half], &bytes.len().to_string());
+            Response::from_parts(parts, truncated.into_body())
         }
         Fault::Drip(pause) => {
-            let (parts, bytes) = whole(pass().await).await;
+            let (parts, bytes) = read_body(forward().await).await;
             let pieces: Vec<Bytes> =
                 bytes.chunks(bytes.len().div_ceil(16).max(1)).map(Bytes::copy_from_slice).collect();
-            let drops =
+            let delayed =
                 futures::StreamExt::then(futures::stream::iter(pieces), move |piece| async move {
                     tokio::time::sleep(pause).await;
                     Ok::<_, std::io::Error>(piece)
                 });
-            Response::from_parts(parts, Body::from_stream(drops))
+            Response::from_parts(parts, Body::from_stream(delayed))
         }
-        Fault::Dry => {
-            let (parts, bytes) = whole(pass().await).await;
+        Fault::StallHalfway => {
+            let (parts, bytes) = read_body(forward().await).await;
             let first = futures::stream::once(std::future::ready(Ok::<_, std::io::Error>(
                 bytes.slice(..bytes.len() / 2),
             )));
-            let then = futures::StreamExt::chain(first, futures::stream::pending());
-            Response::from_parts(parts, Body::from_stream(then))
+            let stalled = futures::StreamExt::chain(first, futures::stream::pending());
+            Response::from_parts(parts, Body::from_stream(stalled))
         }
-        Fault::WrongByte => changed(pass().await, |bytes| bytes[0] ^= 1).await,
-        Fault::Shortened => changed(pass().await, |bytes| bytes.truncate(bytes.len() / 2)).await,
+        Fault::WrongByte => modify_body(forward().await, |bytes| bytes[0] ^= 1).await,
+        Fault::Shortened => {
+            modify_body(forward().await, |bytes| bytes.truncate(bytes.len() / 2)).await
+        }
     }
 }
 
-/// Says that `length` bytes come, gives these and resets the connection.
-fn broken(pieces: Vec<Bytes>, length: &str) -> Response<Body> {
-    let gone = std::iter::once(Err::<Bytes, _>(std::io::Error::other("gone")));
-    let all = futures::stream::iter(pieces.into_iter().map(Ok).chain(gone));
-    Response::builder().header("content-length", length).body(Body::from_stream(all)).unwrap()
+/// Returns a response that announces `length` bytes, sends `pieces` and resets the connection.
+fn reset_response(pieces: Vec<Bytes>, length: &str) -> Response<Body> {
+    let reset = std::iter::once(Err::<Bytes, _>(std::io::Error::other("gone")));
+    let stream = futures::stream::iter(pieces.into_iter().map(Ok).chain(reset));
+    Response::builder().header("content-length", length).body(Body::from_stream(stream)).unwrap()
 }
 
-async fn whole(response: Response<Body>) -> (axum::http::response::Parts, Bytes) {
+async fn read_body(response: Response<Body>) -> (axum::http::response::Parts, Bytes) {
     let (mut parts, body) = response.into_parts();
     let bytes = to_bytes(body, usize::MAX).await.unwrap();
     parts.headers.insert("content-length", bytes.len().into());
     (parts, bytes)
 }
 
-async fn changed(response: Response<Body>, change: impl FnOnce(&mut Vec<u8>)) -> Response<Body> {
+async fn modify_body(
+    response: Response<Body>,
+    change: impl FnOnce(&mut Vec<u8>),
+) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     let mut bytes = to_bytes(body, usize::MAX).await.unwrap().to_vec();
     if !bytes.is_empty() {

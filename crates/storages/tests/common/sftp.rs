@@ -1,6 +1,6 @@
-//! Repositories on an OpenSSH server that lets the key `user` in to SFTP.
+//! Repositories on an OpenSSH server on which the key `user` can use SFTP.
 
-use super::{OWN, RECOVERY};
+use super::{OWN_PASSWORD, RECOVERY_PASSWORD};
 use mainstay_drivers::{engine::Chunking, storage::*};
 use mainstay_model::{ClusterId, ProjectId, Secret, StorageId};
 use mainstay_testkit::servers::SshServer;
@@ -34,7 +34,7 @@ impl SftpServer {
     }
 
     pub fn spec(&self) -> StorageSpec {
-        let place = SftpLocation {
+        let location = SftpLocation {
             host: "127.0.0.1".into(),
             port: self.address.port(),
             user: SshServer::user(),
@@ -44,7 +44,7 @@ impl SftpServer {
         StorageSpec {
             id: StorageId::new(),
             name: "far".into(),
-            place: StorageLocation::Sftp(place),
+            place: StorageLocation::Sftp(location),
             secret: Some(self.key("user")),
             limits: Default::default(),
             edition: 1,
@@ -58,7 +58,10 @@ impl SftpServer {
             project: ProjectId::new(),
             cluster: ClusterId::new(),
             chunking,
-            keys: RepositoryKeys { own: Secret::new(OWN), recovery: vec![Secret::new(RECOVERY)] },
+            keys: RepositoryKeys {
+                own: Secret::new(OWN_PASSWORD),
+                recovery: vec![Secret::new(RECOVERY_PASSWORD)],
+            },
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The WAL archive in a Borg repository of its own.
 
-use super::{PAGES, bed, bed_of, damage};
+use super::{PAGES, damage_segment, fixture, fixture_with};
 use crate::common::{borg::*, *};
 use mainstay_drivers::{Result, storage::*};
 use mainstay_model::{ErrorKind, Secret, backup::BackupMetadata};
@@ -16,7 +16,7 @@ use std::{
 
 const SEGMENT: usize = 16 << 20;
 
-fn part() -> SnapshotLabel {
+fn wal_label() -> SnapshotLabel {
     SnapshotLabel { kind: WAL_KIND.into(), ..label() }
 }
 
@@ -27,9 +27,9 @@ fn segment(written: usize) -> Vec<u8> {
 }
 
 /// A source that knows its size, as that of the agent does.
-struct Wal(Box<dyn SnapshotSource>);
+struct WalSource(Box<dyn SnapshotSource>);
 
-impl SnapshotSource for Wal {
+impl SnapshotSource for WalSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.0.next()
     }
@@ -42,16 +42,16 @@ impl SnapshotSource for Wal {
 }
 
 fn wal(written: usize) -> Box<dyn SnapshotSource> {
-    Box::new(Wal(list([file("wal", segment(written))])))
+    Box::new(WalSource(source_from([file("wal", segment(written))])))
 }
 
 async fn upload(storage: &dyn Storage, written: usize) -> String {
-    storage.put(&part(), wal(written), &quiet()).await.unwrap().snapshot
+    storage.put(&wal_label(), wal(written), &no_progress()).await.unwrap().snapshot
 }
 
 async fn assert_holds(storage: &dyn Storage, snapshot: &str, written: usize) {
-    let sink = Collect::default();
-    storage.get(snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
+    let sink = CollectSink::default();
+    storage.get(snapshot, Arc::new(sink.clone()), &no_progress()).await.unwrap();
     assert!(sink.0.lock().unwrap().files["wal"] == segment(written));
 }
 
@@ -59,8 +59,8 @@ async fn ids(storage: &dyn Storage) -> Vec<String> {
     storage.list().await.unwrap().into_iter().map(|snapshot| snapshot.id).collect()
 }
 
-fn log_of(reference: &RepositoryRef) -> PathBuf {
-    directory_of(reference).with_extension("log")
+fn wal_repository_dir(reference: &RepositoryRef) -> PathBuf {
+    repository_dir(reference).with_extension("log")
 }
 
 fn segments(repository: &Path) -> usize {
@@ -71,17 +71,17 @@ fn segments(repository: &Path) -> usize {
 async fn endless_backup(
     storage: &Arc<dyn Storage>,
 ) -> (mpsc::Sender<()>, tokio::task::JoinHandle<Result<StoredSnapshot>>) {
-    let (begun, has_begun) = mpsc::channel();
+    let (started, has_started) = mpsc::channel();
     let (release, held) = mpsc::channel::<()>();
-    let wait = Step::Wait(Box::new(move || {
-        begun.send(()).unwrap();
+    let wait = Step::Run(Box::new(move || {
+        started.send(()).unwrap();
         let _ = held.recv();
     }));
     let storage = storage.clone();
     let backup = tokio::spawn(async move {
-        storage.put(&label(), list([file("a", noise(1, 1000)), wait]), &quiet()).await
+        storage.put(&label(), source_from([file("a", noise(1, 1000)), wait]), &no_progress()).await
     });
-    eventually("the backup runs", async || has_begun.try_recv()).await;
+    eventually("the backup runs", async || has_started.try_recv()).await;
     (release, backup)
 }
 
@@ -99,7 +99,8 @@ async fn every_upload_takes_four_runs_and_leaves_no_files_for_long() {
     )
     .unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    let storages = OpenStorages::new().with_borg(agent(dir.path()).with_program(Some(program)));
+    let storages =
+        OpenStorages::new().with_borg(borg_runner(dir.path()).with_program(Some(program)));
     let reference = in_directory(&dir.path().join("place"), PAGES);
     let mut replaced = upload(&*storages.open(&reference, true).await.unwrap(), 1000).await;
     for n in 1..=31 {
@@ -114,35 +115,46 @@ async fn every_upload_takes_four_runs_and_leaves_no_files_for_long() {
             "upload {n}"
         );
     }
-    assert!(segments(&log_of(&reference)) < 20, "{} segments", segments(&log_of(&reference)));
     assert!(
-        stock(dir.path(), &["check", "--verify-data", log_of(&reference).to_str().unwrap()])
-            .status
-            .success()
+        segments(&wal_repository_dir(&reference)) < 20,
+        "{} segments",
+        segments(&wal_repository_dir(&reference))
+    );
+    assert!(
+        run_borg(
+            dir.path(),
+            &["check", "--verify-data", wal_repository_dir(&reference).to_str().unwrap()]
+        )
+        .status
+        .success()
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_backup_prune_or_verification_holds_it_up() {
-    let Some(bed) = bed().await else { return };
-    let old =
-        bed.storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap().snapshot;
-    let (release, backup) = endless_backup(&bed.storage).await;
-    let storage = bed.storage.clone();
+    let Some(fixture) = fixture().await else { return };
+    let old = fixture
+        .storage
+        .put(&label(), source_from([file("a", vec![1])]), &no_progress())
+        .await
+        .unwrap()
+        .snapshot;
+    let (release, backup) = endless_backup(&fixture.storage).await;
+    let storage = fixture.storage.clone();
     let upkeep = tokio::spawn(async move {
-        let progress = quiet();
+        let progress = no_progress();
         tokio::try_join!(storage.prune(), storage.verify(&old, ScrubDepth::Data, &progress))
     });
     // At this rate the zeroes of one segment would take minutes. Another name stands for other
     // credentials.
-    let mut reference = bed.reference.clone();
+    let mut reference = fixture.reference.clone();
     reference.storage.limits.bandwidth = Some(100_000);
     reference.storage.name = "renamed".into();
     let uploads = async {
-        let storage = bed.storages.open(&reference, true).await.unwrap();
-        let begun = Instant::now();
+        let storage = fixture.storages.open(&reference, true).await.unwrap();
+        let start = Instant::now();
         let first = upload(&*storage, 300_000).await;
-        assert!(begun.elapsed() > Duration::from_secs(4), "the bandwidth does not apply");
+        assert!(start.elapsed() > Duration::from_secs(4), "the bandwidth does not apply");
         let second = upload(&*storage, 301_000).await;
         storage.delete(&[first]).await.unwrap();
         second
@@ -151,39 +163,39 @@ async fn no_backup_prune_or_verification_holds_it_up() {
         tokio::time::timeout(Duration::from_secs(120), uploads).await.expect("the archive waits");
     assert!(!backup.is_finished());
     assert!(!upkeep.is_finished());
-    bed.storages.set_limits(&bed.reference.storage);
+    fixture.storages.set_limits(&fixture.reference.storage);
     drop(release);
     backup.await.unwrap().unwrap();
     upkeep.await.unwrap().unwrap();
-    assert_holds(&*bed.storage, &second, 301_000).await;
+    assert_holds(&*fixture.storage, &second, 301_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_key_finds_and_restores_it() {
-    let Some(bed) = bed_of(with_recovery).await else { return };
-    let keys = bed.storage.keys().unwrap();
+    let Some(fixture) = fixture_with(with_recovery).await else { return };
+    let keys = fixture.storage.keys().unwrap();
     assert!(keys.export_wal_key().await.unwrap().is_none());
-    let label = part();
-    let stored = bed.storage.put(&label, wal(500_000), &quiet()).await.unwrap();
+    let label = wal_label();
+    let stored = fixture.storage.put(&label, wal(500_000), &no_progress()).await.unwrap();
     assert_eq!(
-        bed.storage.put(&label, wal(1), &quiet()).await.unwrap().snapshot,
+        fixture.storage.put(&label, wal(1), &no_progress()).await.unwrap().snapshot,
         stored.snapshot,
         "a reply was lost"
     );
     let export = keys.export_wal_key().await.unwrap().unwrap();
     assert!(export.reveal().starts_with("BORG_KEY "));
     assert!(Some(export) != keys.export_key().await.unwrap());
-    let usage = bed.storage.usage().await.unwrap();
+    let usage = fixture.storage.usage().await.unwrap();
     assert!(usage.snapshots == 1, "{usage:?}");
     assert!(usage.repository_bytes > 500_000, "{usage:?}");
 
-    let far = tempfile::tempdir().unwrap();
-    let stranger = storages(far.path());
-    assert_eq!(stranger.discover(&bed.reference.storage).await.unwrap().len(), 1);
-    let keys = RepositoryKeys { own: Secret::new(RECOVERY), recovery: vec![] };
+    let other_host = tempfile::tempdir().unwrap();
+    let stranger = storages(other_host.path());
+    assert_eq!(stranger.discover(&fixture.reference.storage).await.unwrap().len(), 1);
+    let keys = RepositoryKeys { own: Secret::new(RECOVERY_PASSWORD), recovery: vec![] };
     let found =
-        stranger.open(&RepositoryRef { keys, ..bed.reference.clone() }, false).await.unwrap();
-    for storage in [&found, &bed.storage] {
+        stranger.open(&RepositoryRef { keys, ..fixture.reference.clone() }, false).await.unwrap();
+    for storage in [&found, &fixture.storage] {
         let listed = storage.list().await.unwrap();
         assert_eq!(
             listed.iter().map(|s| (&s.id, &s.label)).collect::<Vec<_>>(),
@@ -192,42 +204,43 @@ async fn a_recovery_key_finds_and_restores_it() {
     }
     assert_eq!(found.describe(&stored.snapshot).await.unwrap().label, label);
     assert!(
-        found.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap() > SEGMENT as u64
+        found.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap()
+            > SEGMENT as u64
     );
 
-    let key = far.path().join("key");
-    let target = far.path().join("out");
-    fs::write(&key, RECOVERY).unwrap();
-    let commands = bed.storage.manual_commands(
+    let key = other_host.path().join("key");
+    let target = other_host.path().join("out");
+    fs::write(&key, RECOVERY_PASSWORD).unwrap();
+    let commands = fixture.storage.manual_commands(
         &stored.snapshot,
         key.to_str().unwrap(),
         target.to_str().unwrap(),
     );
-    let ran = command("sh")
+    let output = command("sh")
         .args(["-ec", &commands.join("\n")])
-        .env("BORG_BASE_DIR", far.path().join("person"))
+        .env("BORG_BASE_DIR", other_host.path().join("person"))
         .output()
         .unwrap();
-    assert!(ran.status.success(), "{commands:?}: {}", text(&ran));
+    assert!(output.status.success(), "{commands:?}: {}", output_text(&output));
     assert!(fs::read(target.join("wal")).unwrap() == segment(500_000));
-    bed.storages.remove(&bed.reference).await.unwrap();
-    assert_eq!(fs::read_dir(bed.dir.path().join("place")).unwrap().count(), 0);
+    fixture.storages.remove(&fixture.reference).await.unwrap();
+    assert_eq!(fs::read_dir(fixture.dir.path().join("place")).unwrap().count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_goes_on_past_a_damaged_chunk() {
-    let Some(bed) = bed().await else { return };
-    let first = upload(&*bed.storage, 4 << 20).await;
-    damage(&log_of(&bed.reference));
-    let label = part();
+    let Some(fixture) = fixture().await else { return };
+    let first = upload(&*fixture.storage, 4 << 20).await;
+    damage_segment(&wal_repository_dir(&fixture.reference));
+    let label = wal_label();
     assert_eq!(
-        bed.storage.put(&label, wal(5 << 20), &quiet()).await.unwrap_err().kind,
+        fixture.storage.put(&label, wal(5 << 20), &no_progress()).await.unwrap_err().kind,
         ErrorKind::Integrity
     );
-    let second = bed.storage.put(&label, wal(5 << 20), &quiet()).await.unwrap().snapshot;
-    bed.storage.delete(&[first]).await.unwrap();
-    assert_holds(&*bed.storage, &second, 5 << 20).await;
-    assert_eq!(ids(&*bed.storage).await, [second]);
+    let second = fixture.storage.put(&label, wal(5 << 20), &no_progress()).await.unwrap().snapshot;
+    fixture.storage.delete(&[first]).await.unwrap();
+    assert_holds(&*fixture.storage, &second, 5 << 20).await;
+    assert_eq!(ids(&*fixture.storage).await, [second]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -244,8 +257,8 @@ async fn replaced_parts_leave_the_manifest_of_an_append_only_server() {
     assert_eq!(ids(&*storage).await, [second]);
 }
 
-/// A server that allows only the repository of the backups gets the parts there, as all servers did
-/// from earlier versions.
+/// If a server allows only the repository of the backups, the parts are stored there, as earlier
+/// versions always did.
 #[tokio::test(flavor = "multi_thread")]
 async fn parts_beside_the_backups_are_read_and_deleted() {
     if !is_installed("ssh") || !is_installed("borg") {

@@ -1,4 +1,4 @@
-//! Telling Mainstay's own delete markers from those of others, and undeleting objects.
+//! Distinguishing Mainstay's own delete markers from those of others, and undeleting objects.
 
 use super::*;
 use mainstay_drivers::{
@@ -7,14 +7,15 @@ use mainstay_drivers::{
 };
 use mainstay_model::{ErrorKind, Time};
 
-/// This server's times have whole seconds.
-async fn moment() -> Time {
+/// Returns the current time, and waits for the next second, as this server's times have no
+/// fractions.
+async fn now_and_wait() -> Time {
     let now = Timestamp::now().into();
     tokio::time::sleep(Duration::from_millis(1100)).await;
     now
 }
 
-/// With the catalogue, and without.
+/// Searches for foreign deletions, first with the catalogue and then without it.
 async fn deletions(
     reference: &RepositoryRef,
     snapshots: &[&StoredSnapshot],
@@ -44,11 +45,17 @@ async fn own_deletions_raise_no_alarm() {
     let reference = server.reference("vault");
     let removed = server.reference("vault");
     storages.check(&reference.storage).await.unwrap();
-    storages.open(&removed, true).await.unwrap().put(&label(), source(1), &quiet()).await.unwrap();
+    storages
+        .open(&removed, true)
+        .await
+        .unwrap()
+        .put(&label(), source(1), &no_progress())
+        .await
+        .unwrap();
     storages.remove(&removed).await.unwrap();
     let storage = storages.open(&reference, true).await.unwrap();
-    let expired = storage.put(&label(), source(1), &quiet()).await.unwrap();
-    let kept = storage.put(&label(), source(3), &quiet()).await.unwrap();
+    let expired = storage.put(&label(), source(1), &no_progress()).await.unwrap();
+    let kept = storage.put(&label(), source(3), &no_progress()).await.unwrap();
     storage.delete(&[expired.snapshot]).await.unwrap();
     storage.prune().await.unwrap();
     storage.prune().await.unwrap();
@@ -60,7 +67,7 @@ async fn own_deletions_raise_no_alarm() {
         .unwrap();
     assert_eq!(deletions(&reference, &[&kept]).await, [vec![], vec![]]);
     storage.delete(&[kept.snapshot]).await.unwrap();
-    moment().await;
+    now_and_wait().await;
     storage.prune().await.unwrap();
     storages.open(&removed, true).await.expect("a removed repository may be made again");
     assert_eq!(storages.find_deletions(&reference.storage, None).await.unwrap(), Some(vec![]));
@@ -76,10 +83,10 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
         let storages = OpenStorages::new();
         let reference = server.reference(&bucket);
         let storage = storages.open(&reference, true).await.unwrap();
-        let older = storage.put(&label(), source(1), &quiet()).await.unwrap();
-        let newest = storage.put(&label(), source(3), &quiet()).await.unwrap();
+        let older = storage.put(&label(), source(1), &no_progress()).await.unwrap();
+        let newest = storage.put(&label(), source(3), &no_progress()).await.unwrap();
         storage.locks().unwrap().lock(&newest.snapshot, DAY).await.unwrap();
-        let before = moment().await;
+        let before = now_and_wait().await;
         let name = if part.starts_with('/') { part } else { &newest.snapshot };
         for (key, _) in server.versions(&bucket).iter().filter(|(key, _)| key.contains(name)) {
             server.ask("DELETE", &format!("{bucket}/{key}"));
@@ -98,18 +105,21 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
         then.storage.place = then
             .storage
             .place
-            .with_as_of(Some(if part == "/data/" { moment().await } else { before }))
+            .with_as_of(Some(if part == "/data/" { now_and_wait().await } else { before }))
             .unwrap();
         let past = storages.open(&then, false).await.unwrap();
-        past.verify(&newest.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        past.verify(&newest.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
         assert_eq!(
-            past.put(&label(), source(5), &quiet()).await.unwrap_err().kind,
+            past.put(&label(), source(5), &no_progress()).await.unwrap_err().kind,
             ErrorKind::Forbidden
         );
 
-        assert!(storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects > 0);
+        assert!(
+            storages.undelete(&reference.storage, before, &no_progress()).await.unwrap().objects
+                > 0
+        );
         assert_eq!(
-            storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects,
+            storages.undelete(&reference.storage, before, &no_progress()).await.unwrap().objects,
             0
         );
         assert_eq!(deletions(&reference, &[&older, &newest]).await, [vec![], vec![]], "{part}");
@@ -117,7 +127,7 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
             .open(&reference, false)
             .await
             .unwrap()
-            .verify(&newest.snapshot, ScrubDepth::Data, &quiet())
+            .verify(&newest.snapshot, ScrubDepth::Data, &no_progress())
             .await
             .unwrap();
     }

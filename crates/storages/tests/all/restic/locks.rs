@@ -6,77 +6,79 @@ use std::{
     time::Instant,
 };
 
-/// Those that are written to their end: restic writes under another name first.
-fn locks(place: &Place1) -> Vec<std::path::PathBuf> {
-    let all = fs::read_dir(place.repository().join("locks")).unwrap().map(|e| e.unwrap().path());
+/// Returns the complete lock files. restic writes each under another name first.
+fn locks(repo: &LocalRepo) -> Vec<std::path::PathBuf> {
+    let all = fs::read_dir(repo.repository().join("locks")).unwrap().map(|e| e.unwrap().path());
     all.filter(|path| path.file_name().unwrap().len() == 64).collect()
 }
 
-/// A source that does something in the middle of the backup.
-fn meanwhile(what: impl FnOnce() + Send + 'static) -> Box<dyn SnapshotSource> {
-    list([file("a", noise(1, 20 << 20)), Step::Wait(Box::new(what)), file("b", noise(2, 900_000))])
+/// Returns a source that runs `hook` in the middle of the backup.
+fn source_with_hook(hook: impl FnOnce() + Send + 'static) -> Box<dyn SnapshotSource> {
+    source_from([
+        file("a", noise(1, 20 << 20)),
+        Step::Run(Box::new(hook)),
+        file("b", noise(2, 900_000)),
+    ])
 }
 
-/// Its packs are in no snapshot yet: to restic they are rubbish.
+/// The packs of a running backup are in no snapshot yet, so restic would delete them.
 #[tokio::test(flavor = "multi_thread")]
 async fn restic_does_not_prune_beside_a_backup() {
-    let place = Arc::new(local(PAGES).await);
-    let first =
-        place.storage.put(&label(), list([file("z", noise(9, 900_000))]), &quiet()).await.unwrap();
-    place.storage.delete(&[first.snapshot]).await.unwrap();
-    let of = place.clone();
-    let tell = mpsc::channel();
-    let source = meanwhile(move || {
-        let pruned = restic(&of, RECOVERY, &["prune", "--max-unused", "0"]);
-        let _ = tell.0.send(pruned.map(|p| (p.status.success(), text(&p))));
+    let repo = Arc::new(local_repo(PAGES).await);
+    let first = repo
+        .storage
+        .put(&label(), source_from([file("z", noise(9, 900_000))]), &no_progress())
+        .await
+        .unwrap();
+    repo.storage.delete(&[first.snapshot]).await.unwrap();
+    let shared_repo = repo.clone();
+    let channel = mpsc::channel();
+    let source = source_with_hook(move || {
+        let pruned = restic(&shared_repo, RECOVERY_PASSWORD, &["prune", "--max-unused", "0"]);
+        let _ = channel.0.send(pruned.map(|p| (p.status.success(), output_text(&p))));
     });
-    let stored = place.storage.put(&label(), source, &quiet()).await.unwrap();
-    let Some((pruned, said)) = tell.1.recv().unwrap() else { return };
-    assert!(!pruned, "{said}");
-    assert!(said.contains("already locked"), "{said}");
-    assert!(said.contains("mainstay"), "{said}");
-    assert_eq!(locks(&place), Vec::<std::path::PathBuf>::new(), "the lock goes with the backup");
-    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
-    let pruned = restic(&place, RECOVERY, &["prune"]).unwrap();
-    assert!(pruned.status.success(), "{}", text(&pruned));
-    let check = restic(&place, RECOVERY, &["check", "--read-data"]).unwrap();
-    assert!(check.status.success(), "{}", text(&check));
+    let stored = repo.storage.put(&label(), source, &no_progress()).await.unwrap();
+    let Some((pruned, output)) = channel.1.recv().unwrap() else { return };
+    assert!(!pruned, "{output}");
+    assert!(output.contains("already locked"), "{output}");
+    assert!(output.contains("mainstay"), "{output}");
+    assert_eq!(locks(&repo), Vec::<std::path::PathBuf>::new(), "the lock goes with the backup");
+    repo.storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
+    let pruned = restic(&repo, RECOVERY_PASSWORD, &["prune"]).unwrap();
+    assert!(pruned.status.success(), "{}", output_text(&pruned));
+    let check = restic(&repo, RECOVERY_PASSWORD, &["check", "--read-data"]).unwrap();
+    assert!(check.status.success(), "{}", output_text(&check));
 }
 
-/// A restic that holds the repository for as long as the test wants, without doing anything.
-struct Stopped(Child);
+/// A restic process that is stopped while it holds its lock.
+struct StoppedRestic(Child);
 
-impl Stopped {
+impl StoppedRestic {
     fn signal(&self, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_raw(i32::try_from(self.0.id()).unwrap()).unwrap();
         rustix::process::kill_process(pid, signal).unwrap();
     }
 }
 
-impl Drop for Stopped {
+impl Drop for StoppedRestic {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// `None` where restic is not installed.
+/// Starts `restic prune`, and stops it once it has its lock. Returns `None` if restic is not
+/// installed.
 #[expect(clippy::disallowed_methods, reason = "the test is about the real restic")]
-fn pruning(place: &Place1) -> Option<Stopped> {
-    restic(place, RECOVERY, &["version"])?;
+fn start_stopped_prune(repo: &LocalRepo) -> Option<StoppedRestic> {
+    restic(repo, RECOVERY_PASSWORD, &["version"])?;
     let mut run = Command::new("restic");
-    run.args([
-        "-r",
-        place.repository().to_str().unwrap(),
-        "--no-cache",
-        "prune",
-        "--password-file",
-    ])
-    .arg(place.dir.path().join("key"));
-    let child = Stopped(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    let begun = Instant::now();
-    while locks(place).is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "restic takes no lock");
+    run.args(["-r", repo.repository().to_str().unwrap(), "--no-cache", "prune", "--password-file"])
+        .arg(repo.dir.path().join("key"));
+    let child = StoppedRestic(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let start = Instant::now();
+    while locks(repo).is_empty() {
+        assert!(start.elapsed() < Duration::from_secs(60), "restic takes no lock");
         std::thread::sleep(Duration::from_millis(1));
     }
     child.signal(rustix::process::Signal::STOP);
@@ -85,29 +87,36 @@ fn pruning(place: &Place1) -> Option<Stopped> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_waits_for_restic_to_be_done() {
-    let place = Arc::new(local(PAGES).await);
+    let repo = Arc::new(local_repo(PAGES).await);
     for n in 0..3 {
-        place.storage.put(&label(), list([file("z", noise(n, 900_000))]), &quiet()).await.unwrap();
+        repo.storage
+            .put(&label(), source_from([file("z", noise(n, 900_000))]), &no_progress())
+            .await
+            .unwrap();
     }
-    let Some(restic) = pruning(&place) else { return };
-    assert_eq!(locks(&place).len(), 1, "it was stopped before its end");
-    let of = place.clone();
+    let Some(restic) = start_stopped_prune(&repo) else { return };
+    assert_eq!(locks(&repo).len(), 1, "it was stopped before its end");
+    let shared_repo = repo.clone();
     let progress = Progress::default();
     let seen = progress.clone();
     let backup = tokio::spawn(async move {
-        of.storage.put(&label(), list([file("a", noise(7, 900_000))]), &progress).await
+        shared_repo
+            .storage
+            .put(&label(), source_from([file("a", noise(7, 900_000))]), &progress)
+            .await
     });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!backup.is_finished(), "it did not wait");
-    let said = seen.sample().sentence;
-    assert!(said.contains("waiting for restic"), "{said}");
-    assert!(said.contains(" on "), "{said}");
+    let message = seen.sample().sentence;
+    assert!(message.contains("waiting for restic"), "{message}");
+    assert!(message.contains(" on "), "{message}");
     restic.signal(rustix::process::Signal::CONT);
     let stored = backup.await.unwrap().unwrap();
-    place.storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+    repo.storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
 }
 
-/// Another installation is respected, and what an earlier process of this one left is not.
+/// The lock of another installation is respected, and that of this installation's earlier process
+/// is not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_is_judged_by_its_owner() {
     let dir = tempfile::tempdir().unwrap();
@@ -119,19 +128,19 @@ async fn a_lock_is_judged_by_its_owner() {
         async move { storages.open(&reference, true).await.unwrap() }
     };
     let first = open(OpenStorages::new().with_uploads(uploads.clone())).await;
-    let at = repository_path(&reference).join("locks");
+    let locks_dir = repository_path(&reference).join("locks");
     let kept = dir.path().join("kept");
-    let from = at.clone();
+    let from = locks_dir.clone();
     let to = kept.clone();
-    let source = meanwhile(move || {
+    let source = source_with_hook(move || {
         let lock = fs::read_dir(from).unwrap().next().unwrap().unwrap().path();
         fs::create_dir(&to).unwrap();
         fs::copy(&lock, to.join(lock.file_name().unwrap())).unwrap();
     });
-    first.put(&label(), source, &quiet()).await.unwrap();
+    first.put(&label(), source, &no_progress()).await.unwrap();
     // As if it had been killed in the middle.
     let lock = fs::read_dir(&kept).unwrap().next().unwrap().unwrap().path();
-    let left = at.join(lock.file_name().unwrap());
+    let left = locks_dir.join(lock.file_name().unwrap());
     fs::copy(&lock, &left).unwrap();
     let error = open(OpenStorages::new()).await.prune().await.unwrap_err();
     assert!(error.code == "repository_in_use", "{error:?}");

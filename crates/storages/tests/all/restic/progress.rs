@@ -5,15 +5,18 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn looking_up_the_chunks_of_a_snapshot_is_progress() {
-    let place = local(PAGES).await;
+    let repo = local_repo(PAGES).await;
     let progress = Progress::default();
-    let stored =
-        place.storage.put(&label(), list([file("a", noise(1, 900_000))]), &progress).await.unwrap();
+    let stored = repo
+        .storage
+        .put(&label(), source_from([file("a", noise(1, 900_000))]), &progress)
+        .await
+        .unwrap();
     let put = progress.sample();
     assert!(put.sentence == "verifying", "{put:?}");
     assert!(put.done == put.total, "{put:?}");
     assert!(put.done >= 900_000, "{put:?}");
-    place.storage.verify(&stored.snapshot, ScrubDepth::Structure, &progress).await.unwrap();
+    repo.storage.verify(&stored.snapshot, ScrubDepth::Structure, &progress).await.unwrap();
     assert_eq!(progress.sample().done, put.done);
 }
 
@@ -25,14 +28,17 @@ async fn traffic_is_progress_only_while_the_backup_waits_for_the_storage() {
     let storage = OpenStorages::new().open(&slow, true).await.unwrap();
     let progress = Progress::default();
     let (resume, resumed) = mpsc::channel::<()>();
-    let source = list([
+    let source = source_from([
         file("a", noise(1, 1_000_000)),
-        Step::Wait(Box::new(move || resumed.recv().unwrap())),
+        Step::Run(Box::new(move || resumed.recv().unwrap())),
         file("b", vec![1]),
     ]);
     let shows_traffic = || progress.sample().sentence.contains("has transferred");
     let watch = async {
-        storage.put(&label(), list([file("other", noise(2, 700_000))]), &quiet()).await.unwrap();
+        storage
+            .put(&label(), source_from([file("other", noise(2, 700_000))]), &no_progress())
+            .await
+            .unwrap();
         assert!(!shows_traffic(), "the traffic of another backup hides that this one hangs");
         resume.send(()).unwrap();
         mainstay_testkit::eventually("the traffic is shown", async || shows_traffic()).await;

@@ -1,5 +1,5 @@
-//! A storage box that gives out passwords and no keys. OpenSSH would ask the machine's own users
-//! for theirs, so the front is a server of the test's own, with OpenSSH's `sftp-server` behind it.
+//! A storage box that has passwords and no keys. OpenSSH would check the passwords of the machine's
+//! own users, so the test runs its own SSH server, with OpenSSH's `sftp-server` behind it.
 
 use super::*;
 use russh::{
@@ -11,34 +11,39 @@ use std::process::Stdio;
 
 const PASSWORD: &str = "s3cret, with spaces ";
 
-/// One connection. Some boxes take the password only as the answer to a question.
-struct Front {
-    asks: bool,
+/// The handler of one connection. Some boxes take the password only by keyboard-interactive
+/// authentication.
+struct PasswordServer {
+    is_interactive: bool,
     channel: Option<Channel<Msg>>,
 }
 
-fn judged(user: &str, password: &[u8]) -> Auth {
+fn authenticate(user: &str, password: &[u8]) -> Auth {
     if user == "u1" && password == PASSWORD.as_bytes() { Auth::Accept } else { Auth::reject() }
 }
 
-impl Handler for Front {
+impl Handler for PasswordServer {
     type Error = russh::Error;
 
     async fn auth_password(&mut self, user: &str, password: &str) -> Result<Auth, russh::Error> {
-        Ok(if self.asks { Auth::reject() } else { judged(user, password.as_bytes()) })
+        Ok(if self.is_interactive {
+            Auth::reject()
+        } else {
+            authenticate(user, password.as_bytes())
+        })
     }
 
     async fn auth_keyboard_interactive<'a>(
         &'a mut self,
         user: &str,
         _: &str,
-        said: Option<Response<'a>>,
+        response: Option<Response<'a>>,
     ) -> Result<Auth, russh::Error> {
         let prompts = vec![("Password: ".into(), false)].into();
-        Ok(match said {
-            _ if !self.asks => Auth::reject(),
+        Ok(match response {
+            _ if !self.is_interactive => Auth::reject(),
             None => Auth::Partial { name: "".into(), instructions: "".into(), prompts },
-            Some(mut answers) => judged(user, &answers.next().unwrap_or_default()),
+            Some(mut answers) => authenticate(user, &answers.next().unwrap_or_default()),
         })
     }
 
@@ -78,7 +83,7 @@ impl Handler for Front {
     }
 }
 
-async fn front(key: PrivateKey, asks: bool) -> u16 {
+async fn start_password_server(key: PrivateKey, is_interactive: bool) -> u16 {
     let mut config = Config::default();
     config.keys = vec![key];
     config.auth_rejection_time = Duration::from_millis(10);
@@ -89,7 +94,9 @@ async fn front(key: PrivateKey, asks: bool) -> u16 {
         while let Ok((stream, _)) = listener.accept().await {
             let config = config.clone();
             tokio::spawn(async move {
-                run_stream(config, stream, Front { asks, channel: None }).await?.await
+                run_stream(config, stream, PasswordServer { is_interactive, channel: None })
+                    .await?
+                    .await
             });
         }
     });
@@ -98,10 +105,14 @@ async fn front(key: PrivateKey, asks: bool) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_logs_in() {
-    // For its keys and its directory.
+    // The server provides the keys and the directory.
     let Some(server) = SftpServer::start() else { return };
-    for asks in [false, true] {
-        let port = front(decode_secret_key(server.key("host").reveal(), None).unwrap(), asks).await;
+    for is_interactive in [false, true] {
+        let port = start_password_server(
+            decode_secret_key(server.key("host").reveal(), None).unwrap(),
+            is_interactive,
+        )
+        .await;
         let mut reference = server.reference(PAGES);
         let StorageLocation::Sftp(place) = &mut reference.storage.place else { unreachable!() };
         (place.port, place.user) = (port, "u1".into());
@@ -113,9 +124,11 @@ async fn a_password_logs_in() {
         assert!(!error.message.contains("another"), "{error:?}");
         reference.storage.secret = Some(Secret::new(format!("password:{PASSWORD}")));
         let storage = storages.open(&reference, true).await.unwrap();
-        let stored =
-            storage.put(&label(), list([file("a", noise(1, 100_000))]), &quiet()).await.unwrap();
-        storage.verify(&stored.snapshot, ScrubDepth::Data, &quiet()).await.unwrap();
+        let stored = storage
+            .put(&label(), source_from([file("a", noise(1, 100_000))]), &no_progress())
+            .await
+            .unwrap();
+        storage.verify(&stored.snapshot, ScrubDepth::Data, &no_progress()).await.unwrap();
         let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
         assert!(commands.contains("ssh -p "), "{commands}");
         assert!(!commands.contains("SSH_KEY_FILE"), "{commands}");
