@@ -123,15 +123,14 @@ impl OpenStorages {
     /// backup is safe only while no other process writes to the repositories.
     pub fn with_keep_delete(keep_delete: Duration) -> Self {
         let limits = Limits::default();
-        let (repositories, s3_clients, sftp_clients, limiters) = Default::default();
         OpenStorages {
             pool: Pool::default(),
             keep_delete,
             limits,
-            repositories,
-            s3_clients,
-            sftp_clients,
-            limiters,
+            repositories: Mutex::default(),
+            s3_clients: Mutex::default(),
+            sftp_clients: Mutex::default(),
+            limiters: RateLimiters::default(),
             multipart_journals: None,
             other_host_dir: None,
             read_only: None,

@@ -182,8 +182,9 @@ impl Borg {
     ) -> Result<Arc<RunDirectory>> {
         self.program()?;
         self.host_id()?;
-        let (runs_dir, address, host_key) =
-            (self.runs_dir(), address.clone(), self.host_key(address).await?);
+        let runs_dir = self.runs_dir();
+        let host_key = self.host_key(address).await?;
+        let address = address.clone();
         pool.run(PoolLane::Quick, move |_| {
             Ok(Arc::new(RunDirectory::open(&runs_dir, &address, &host_key, login.as_ref())?))
         })

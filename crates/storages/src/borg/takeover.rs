@@ -105,7 +105,8 @@ impl Takeovers {
             _ => now,
         };
         takeover.locks.insert(url.to_owned(), LockState::Seen { first, last: now });
-        now.duration_since(first) >= if has_claims { self.grace / 6 } else { self.grace }
+        let grace = if has_claims { self.grace / 6 } else { self.grace };
+        now.duration_since(first) >= grace
     }
 }
 

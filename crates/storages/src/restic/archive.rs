@@ -111,7 +111,10 @@ impl<'a> Archiver<'a> {
             let mut searched = self.uncut.len();
             match reader.read(&mut self.batch.bytes[self.uncut.end..]) {
                 Ok(0) => break,
-                Ok(read) => (self.uncut.end, size) = (self.uncut.end + read, size + read as u64),
+                Ok(read) => {
+                    self.uncut.end += read;
+                    size += read as u64;
+                }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e.into()),
             }

@@ -54,10 +54,12 @@ fn reusable_chunk_size(blobs: &Blobs, content: FileChunks, size: u64) -> Option<
     let mut first = None;
     let mut are_alike = true;
     for id in content {
-        let length = finder.find(&id.ok()?).ok()??.1.size();
+        let (_, blob) = finder.find(&id.ok()?).ok()??;
+        let length = blob.size();
         let first = *first.get_or_insert(length);
         are_alike &= total == count * first && length <= first;
-        (total, count) = (total + length, count + 1);
+        total += length;
+        count += 1;
     }
     (total == size).then_some(first.filter(|_| are_alike && count > 1))
 }

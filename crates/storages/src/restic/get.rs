@@ -342,7 +342,8 @@ impl Pipeline<'_> {
                     steps: first..number + 1,
                     size,
                 };
-                (first, size) = (number + 1, 0);
+                first = number + 1;
+                size = 0;
                 self.decoders
                     .push(slice)?
                     .map_or(Ok(()), |(slice, plain)| self.writer.write(&slice, &plain))?;

@@ -72,15 +72,14 @@ pub struct Index {
 impl Index {
     fn empty(repo: &Repo, scope: Scope) -> Index {
         let table = Table::new(repo.scratch.as_deref());
-        let (files, redundant_files, pack_numbers) = Default::default();
         Index {
             scope,
             table,
             packs: vec![],
-            files,
+            files: HashMap::new(),
             damaged_files: vec![],
-            redundant_files,
-            pack_numbers,
+            redundant_files: HashSet::new(),
+            pack_numbers: HashMap::new(),
         }
     }
 
@@ -282,7 +281,8 @@ impl Index {
         Workers::new(readers, readers, read)?.for_each(packs, |(pack, size)| {
             self.add(&pack, None, false);
             if let Some(added) = self.packs.last_mut() {
-                (added.size, added.health) = (size, PackHealth::Unindexed);
+                added.size = size;
+                added.health = PackHealth::Unindexed;
             }
             Ok(())
         })

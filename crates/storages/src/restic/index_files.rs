@@ -60,7 +60,8 @@ impl<'a> IndexWriter<'a> {
 
     pub fn add(&mut self, pack: IndexPack, is_to_delete: bool) -> Result<()> {
         self.blobs += pack.blobs.len().max(1);
-        if is_to_delete { &mut self.file.packs_to_delete } else { &mut self.file.packs }.push(pack);
+        let list = if is_to_delete { &mut self.file.packs_to_delete } else { &mut self.file.packs };
+        list.push(pack);
         if self.blobs >= MAX_BLOBS_PER_FILE { self.flush() } else { Ok(()) }
     }
 

@@ -82,15 +82,9 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
     progress.start_phase("finding the data that is still needed");
     let records = snapshots::read_all_listed(repo)?;
     let blobs = Blobs::new(repo, Index::read(repo, Scope::Everything)?);
-    pinned.extend(
-        blobs
-            .index
-            .packs
-            .iter()
-            .map(|pack| pack.id)
-            .chain(blobs.index.files.keys().copied())
-            .filter(|id| uploads.contains(id)),
-    );
+    let pack_ids = blobs.index.packs.iter().map(|pack| pack.id);
+    let index_file_ids = blobs.index.files.keys().copied();
+    pinned.extend(pack_ids.chain(index_file_ids).filter(|id| uploads.contains(id)));
     let needed = NeededBlobs::find(&blobs, &records, progress, &tally)?;
     let mut prune = Prune { repo, lock, blobs, needed, pinned, repacked: HashSet::new(), progress };
     let free_bytes = repo.objects.free_bytes().ok().flatten();

@@ -377,8 +377,8 @@ pub fn write_record(
     let verified_at = (repo.clock)();
     if let Some(summary) = &mut snapshot.summary {
         summary.data_added_packed = written.bytes();
-        (summary.total_files_processed, summary.total_bytes_processed) =
-            (tally.files(), tally.bytes());
+        summary.total_files_processed = tally.files();
+        summary.total_bytes_processed = tally.bytes();
         summary.backup_end = repo.now().to_zoned(TimeZone::UTC);
     }
     let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot })

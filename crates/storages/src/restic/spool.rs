@@ -62,8 +62,8 @@ impl Spool {
     }
 
     pub fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
-        let (from_file, from_tail) = buffer
-            .split_at_mut(self.file_bytes.saturating_sub(offset).min(buffer.len() as u64) as usize);
+        let in_file = self.file_bytes.saturating_sub(offset).min(buffer.len() as u64);
+        let (from_file, from_tail) = buffer.split_at_mut(in_file as usize);
         if let Some(file) = self.file.as_ref().filter(|_| !from_file.is_empty()) {
             file.read_exact_at(from_file, offset)
                 .map_err(|e| Error::from(e).context("reading a temporary file"))?;

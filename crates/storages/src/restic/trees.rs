@@ -44,11 +44,8 @@ impl Iterator for FileChunks<'_> {
 
     fn next(&mut self) -> Option<Result<BlobId>> {
         if self.block.len() == 0 && !self.unread.is_empty() {
-            let mut block = vec![
-                [0; ID_BYTES];
-                IDS_PER_READ.min((self.unread.end - self.unread.start) / ID_BYTES as u64)
-                    as usize
-            ];
+            let unread_ids = (self.unread.end - self.unread.start) / ID_BYTES as u64;
+            let mut block = vec![[0; ID_BYTES]; IDS_PER_READ.min(unread_ids) as usize];
             if let Err(e) = self.ids.read(self.unread.start, block.as_flattened_mut()) {
                 return Some(Err(e));
             }

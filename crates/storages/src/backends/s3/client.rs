@@ -323,10 +323,8 @@ impl Client {
         request: &BucketRequest,
         payload: &str,
     ) -> Result<Reply, FailedAttempt> {
-        let permit = if request.is_large() { &self.large_permits } else { &self.small_permits }
-            .acquire()
-            .await
-            .ok();
+        let permits = if request.is_large() { &self.large_permits } else { &self.small_permits };
+        let permit = permits.acquire().await.ok();
         let last_progress = LastProgress::new();
         let failed = |reason: String| FailedAttempt {
             quiet_since: last_progress.last(),

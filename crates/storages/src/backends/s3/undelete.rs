@@ -113,10 +113,15 @@ impl S3 {
     /// sizes are compared.
     async fn confirm(&self, directory: &str, time: Timestamp, progress: &Progress) -> Result<()> {
         let lost = self.find_lost(directory, time, progress).await?;
-        lost.iter().find(|(history, wanted)| history.current().map(Version::size) != Some(wanted.size())).map_or(Ok(()), |(history, _)| {
-            let advice = "did not come back; if somebody is still deleting objects, disable that access key and try again";
-            Err(Error::failed(ErrorCode::StorageRefused, format!("{} {advice}", self.url(&history.key))))
-        })
+        let unrestored = lost
+            .iter()
+            .find(|(history, wanted)| history.current().map(Version::size) != Some(wanted.size()));
+        let Some((history, _)) = unrestored else { return Ok(()) };
+        let advice = "did not come back; if somebody is still deleting objects, disable that access key and try again";
+        Err(Error::failed(
+            ErrorCode::StorageRefused,
+            format!("{} {advice}", self.url(&history.key)),
+        ))
     }
 
     /// Makes `wanted` the current version. Deleting the delete markers is tried first, as that

@@ -154,8 +154,8 @@ async fn check_sync_and_space(
         ),
     });
     let space = disk_space(sftp).await?;
-    (report.free_bytes, report.total_bytes) =
-        (space.map(|(free, _)| free), space.map(|(_, total)| total));
+    report.free_bytes = space.map(|(free, _)| free);
+    report.total_bytes = space.map(|(_, total)| total);
     if is_disk_full {
         report.rows.push(Check::new(
             "space",

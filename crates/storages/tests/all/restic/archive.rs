@@ -31,7 +31,8 @@ impl WalUploader {
     pub async fn upload(&mut self) -> StoredSnapshot {
         self.uploads += 1;
         if self.uploads.is_multiple_of(50) {
-            (self.bytes, self.last) = (vec![], None);
+            self.bytes = vec![];
+            self.last = None;
         }
         self.bytes.extend(noise(self.uploads, 9000));
         let stored = self

@@ -115,7 +115,8 @@ async fn a_password_logs_in() {
         .await;
         let mut reference = server.reference(PAGES);
         let StorageLocation::Sftp(place) = &mut reference.storage.place else { unreachable!() };
-        (place.port, place.user) = (port, "u1".into());
+        place.port = port;
+        place.user = "u1".into();
         let storages = OpenStorages::new().with_timeout(Duration::from_secs(10));
         reference.storage.secret = Some(Secret::new("password:another"));
         let error = storages.open(&reference, true).await.err().unwrap();
