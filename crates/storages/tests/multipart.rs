@@ -7,7 +7,7 @@
 mod common;
 
 use common::{moto::Moto, *};
-use mainstay_drivers::storage::*;
+use mainstay_drivers::{storage::*, wait::Wait};
 use mainstay_model::storage_limits::StorageLimits;
 use mainstay_storages::OpenStorages;
 use std::{
@@ -64,7 +64,8 @@ fn unfinished_uploads(server: &Moto) -> Vec<(String, String)> {
 
 /// Waits until an unfinished upload has a part.
 async fn wait_for_first_part(server: &Moto, child: &mut Child) {
-    for _ in 0..3000 {
+    let mut wait = Wait::new(Duration::from_secs(60), Duration::from_millis(20));
+    loop {
         assert!(child.try_wait().unwrap().is_none(), "it came to its end");
         for (key, id) in unfinished_uploads(server) {
             let parts = server.ask("GET", &format!("parts/{key}?uploadId={id}"));
@@ -72,9 +73,8 @@ async fn wait_for_first_part(server: &Moto, child: &mut Child) {
                 return;
             }
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert!(wait.tick().await, "no part was ever uploaded");
     }
-    panic!("no part was ever uploaded");
 }
 
 struct Fixture {

@@ -5,8 +5,9 @@ use crate::{
     record::{self, Record},
     source::{FileTicket, PathOrderCheck, Tally},
 };
-use mainstay_drivers::storage::{
-    BaseReuse, SnapshotLabel, SnapshotSource, SourceEntry, SourceEntryKind,
+use mainstay_drivers::{
+    storage::{BaseReuse, SnapshotLabel, SnapshotSource, SourceEntry, SourceEntryKind},
+    wait::Wait,
 };
 use mainstay_model::{Error, Result};
 use std::{
@@ -17,7 +18,7 @@ use std::{
         mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
     thread::{self, JoinHandle},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 const QUEUE_LENGTH: usize = 16;
@@ -70,10 +71,8 @@ impl SourceFeed {
     pub fn finish(self) -> Result<Record> {
         drop(self.items);
         if let Err(e) = self.tally.ensure_running() {
-            let start = Instant::now();
-            while !self.thread.is_finished() && start.elapsed() < Duration::from_secs(5) {
-                thread::sleep(Duration::from_millis(5));
-            }
+            let mut wait = Wait::new(Duration::from_secs(5), Duration::from_millis(5));
+            while !self.thread.is_finished() && wait.tick_blocking() {}
             return Err(e);
         }
         self.thread

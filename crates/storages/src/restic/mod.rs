@@ -72,6 +72,7 @@ use mainstay_drivers::{
         ScrubReport, Snapshot, SnapshotDescription, SnapshotEntry, SnapshotLabel, SnapshotListing,
         SnapshotSink, SnapshotSource, Storage, StorageUsage, StoredSnapshot, WAL_KIND,
     },
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::BackupMetadata};
 use read_cache::ReadCache;
@@ -361,7 +362,7 @@ impl Storage for Restic {
     /// Retries for a short time while other processes use the repository. This process's backups
     /// may start between the attempts.
     async fn prune(&self) -> Result<u64> {
-        let start = Instant::now();
+        let mut wait = Wait::new(self.timeout, self.timeout / 12);
         loop {
             let guard = self.without_backups(|waited| waited < self.timeout / 12).await?;
             match self
@@ -370,10 +371,11 @@ impl Storage for Restic {
                 })
                 .await
             {
-                Err(e) if e.code == repository_lock::LOCKED && start.elapsed() < self.timeout => {
-                    tokio::time::sleep(self.timeout / 12).await
+                Err(e) => {
+                    if e.code != repository_lock::LOCKED || !wait.tick().await {
+                        return Err(e);
+                    }
                 }
-                Err(e) => return Err(e),
                 Ok(pruned) => {
                     return pruned.uncertainty.map_or(Ok(pruned.freed), |e| {
                         Err(e.context("no space is freed while a backup cannot be read"))

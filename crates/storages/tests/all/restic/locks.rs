@@ -1,10 +1,8 @@
 //! Mainstay and restic itself at work on one repository at the same time.
 
 use super::*;
-use std::{
-    process::{Child, Command, Stdio},
-    time::Instant,
-};
+use mainstay_drivers::wait::Wait;
+use std::process::{Child, Command, Stdio};
 
 /// Returns the complete lock files. restic writes each under another name first.
 fn locks(repo: &LocalRepo) -> Vec<std::path::PathBuf> {
@@ -76,10 +74,9 @@ fn start_stopped_prune(repo: &LocalRepo) -> Option<StoppedRestic> {
     run.args(["-r", repo.repository().to_str().unwrap(), "--no-cache", "prune", "--password-file"])
         .arg(repo.dir.path().join("key"));
     let child = StoppedRestic(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    let start = Instant::now();
+    let mut wait = Wait::new(Duration::from_secs(60), Duration::from_millis(1));
     while locks(repo).is_empty() {
-        assert!(start.elapsed() < Duration::from_secs(60), "restic takes no lock");
-        std::thread::sleep(Duration::from_millis(1));
+        assert!(wait.tick_blocking(), "restic takes no lock");
     }
     child.signal(rustix::process::Signal::STOP);
     Some(child)
