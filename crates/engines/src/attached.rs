@@ -25,41 +25,45 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const STEPS: &str = "restore-steps.txt";
+const STEPS_FILE: &str = "restore-steps.txt";
 
-pub(crate) struct Captured {
+/// The files and the metadata of one backup.
+pub(crate) struct CapturedFiles {
     pub items: BTreeMap<PathBuf, ChecksummedItem>,
     pub facts: BackupMetadata,
-    /// Called after the files were read, and kept until then.
+    /// Called after the files were read. It owns any lock or directory that must last until then.
     pub finish: Box<dyn FnMut() -> Result<()> + Send>,
 }
 
+/// The engine-specific part of an attached cluster. [`AttachedEngine`] makes an [`Engine`] of it.
 #[async_trait]
 pub(crate) trait BackupSource: AttachedBackups {
     const INFO: EngineInfo;
-    const TESTED: &'static str;
-    /// What a backup lacks.
-    const NOTE: &'static str;
+    /// Tells users how the engine was tested, and how it was not.
+    const TEST_STATUS: &'static str;
+    /// Tells users what a backup does not contain.
+    const CAVEAT: &'static str;
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine>;
     fn parameters(&self) -> Vec<Parameter>;
-    /// An error if the cluster does not answer, else what is wrong with it.
-    async fn trouble(&self, node: &Node) -> Result<Option<String>>;
-    /// Undoes what an interrupted backup left.
-    async fn mend(&self, _node: &Node) -> Result<()> {
+    /// Returns the cluster's problem, if it has one. Fails if the cluster does not answer.
+    async fn find_problem(&self, node: &Node) -> Result<Option<String>>;
+    /// Cleans up after an interrupted backup.
+    async fn clean_up(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured>;
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<CapturedFiles>;
 }
 
-/// What the plan says, or the default.
-pub(crate) fn setting(all: &[Parameter], node: &Node, name: &str) -> String {
-    mainstay_engine_support::start_parameters::wanted(all, node)
+/// Returns a setting's value in the node's plan, or else its default.
+pub(crate) fn setting(parameters: &[Parameter], node: &Node, name: &str) -> String {
+    mainstay_engine_support::start_parameters::wanted(parameters, node)
         .find(|(parameter, _)| parameter.name == name)
         .map(|(_, value)| value.clone())
         .unwrap_or_default()
 }
 
+/// Describes a text setting that applies without a restart.
 pub(crate) fn text_parameter(name: &str, default: &str, description: &str) -> Parameter {
     Parameter {
         needs_restart: false,
@@ -72,12 +76,13 @@ pub(crate) fn text_parameter(name: &str, default: &str, description: &str) -> Pa
     }
 }
 
-/// For a shell. Facts may come from a storage that others write to.
-pub(crate) fn quoted(word: &str) -> String {
+/// Quotes a word for a shell. A backup's metadata may come from a storage that others write to.
+pub(crate) fn shell_quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-pub(crate) fn check_files() -> RestoreStep {
+/// Returns the first step of every manual restore, which verifies the checksums.
+pub(crate) fn checksum_step() -> RestoreStep {
     RestoreStep::new(
         "Check the files",
         "The command prints nothing if all are intact.",
@@ -85,12 +90,13 @@ pub(crate) fn check_files() -> RestoreStep {
     )
 }
 
+/// Implements [`Engine`] for a [`BackupSource`].
 pub(super) struct AttachedEngine<E>(pub E);
 
 #[async_trait]
 impl<E: BackupSource> Engine for AttachedEngine<E> {
     fn info(&self) -> EngineInfo {
-        EngineInfo { experimental: Some(E::TESTED), ..E::INFO }
+        EngineInfo { experimental: Some(E::TEST_STATUS), ..E::INFO }
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
@@ -98,7 +104,7 @@ impl<E: BackupSource> Engine for AttachedEngine<E> {
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
-        match self.0.trouble(node).await {
+        match self.0.find_problem(node).await {
             Ok(post_start_problem) => NodeObservation {
                 state: EngineState::Ready,
                 role: Some(NodeRole::Primary),
@@ -111,7 +117,7 @@ impl<E: BackupSource> Engine for AttachedEngine<E> {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        self.0.mend(node).await
+        self.0.clean_up(node).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -130,40 +136,41 @@ impl<E: BackupSource> SettingsManager for AttachedEngine<E> {
     }
 
     async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        let all = self.0.parameters();
-        Ok(all
+        let parameters = self.0.parameters();
+        Ok(parameters
             .iter()
-            .map(|parameter| (parameter.name.clone(), setting(&all, node, &parameter.name)))
+            .map(|parameter| (parameter.name.clone(), setting(&parameters, node, &parameter.name)))
             .collect())
     }
 }
 
 impl<E: BackupSource> AttachedEngine<E> {
-    fn not_run(&self) -> Error {
-        let sentence = format!(
+    fn manual_restore_error(&self) -> Error {
+        let message = format!(
             "Mainstay does not run {}; `mainstay restore steps` leads through a restore",
             E::INFO.title
         );
-        Error::conflict(ErrorCode::Attached, sentence)
+        Error::conflict(ErrorCode::Attached, message)
     }
 }
 
 #[async_trait]
 impl<E: BackupSource> Backups for AttachedEngine<E> {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-        let Captured { mut items, facts, mut finish } = self.0.capture(node, progress).await?;
-        let text = |(at, step): (usize, &RestoreStep)| {
+        let CapturedFiles { mut items, facts, mut finish } = self.0.capture(node, progress).await?;
+        let format_step = |(index, step): (usize, &RestoreStep)| {
             format!(
                 "\n# {}. {}\n# {}\n{}\n",
-                at + 1,
+                index + 1,
                 step.title,
                 step.text,
                 step.commands.join("\n")
             )
         };
-        let steps: String = self.0.restore_steps(&facts).iter().enumerate().map(text).collect();
+        let steps: String =
+            self.0.restore_steps(&facts).iter().enumerate().map(format_step).collect();
         items.insert(
-            STEPS.into(),
+            STEPS_FILE.into(),
             ChecksummedItem::Bytes(
                 format!("# Set DIR to the folder of this file.\n{steps}").into(),
             ),
@@ -172,19 +179,19 @@ impl<E: BackupSource> Backups for AttachedEngine<E> {
     }
 
     fn caveat(&self) -> Option<&'static str> {
-        Some(E::NOTE)
+        Some(E::CAVEAT)
     }
 
     async fn prepare_restore(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        Err(self.not_run())
+        Err(self.manual_restore_error())
     }
 
     async fn check_restore(&self, _node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        Err(self.not_run())
+        Err(self.manual_restore_error())
     }
 
     async fn finish_restore(&self, _node: &Node) -> Result<()> {
-        Err(self.not_run())
+        Err(self.manual_restore_error())
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -192,6 +199,6 @@ impl<E: BackupSource> Backups for AttachedEngine<E> {
     }
 
     fn manual_steps(&self, _version: &str) -> Vec<String> {
-        vec![format!("# Follow the steps in DIR/{STEPS}.")]
+        vec![format!("# Follow the steps in DIR/{STEPS_FILE}.")]
     }
 }

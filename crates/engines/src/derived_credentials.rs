@@ -1,5 +1,5 @@
-//! Tokens and certificates that all nodes of a cluster can make and check, as their keys are
-//! derived from its secret.
+//! Tokens and certificates that every node of a cluster can create and verify, because their keys
+//! are derived from the cluster's secret.
 
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -10,48 +10,52 @@ use rcgen::{
 };
 use serde_json::Value;
 
-/// What precedes the 32 bytes of a key in PKCS #8.
+/// The PKCS #8 bytes that precede the 32 bytes of an Ed25519 key.
 pub(crate) const ED25519: &[u8] =
     b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+/// The PKCS #8 bytes that precede the 32 bytes of a P-256 key.
 pub(crate) const P256: &[u8] =
     b"\x30\x41\x02\x01\x00\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x04\x27\x30\x25\x02\x01\x01\x04\x20";
 
+/// Returns the HMAC key that signs the cluster's tokens.
 pub(crate) fn token_key(node: &Node) -> String {
     hex::encode(derived(node, "tokens"))
 }
 
-/// A JWT with these claims, for five minutes.
+/// Returns a JWT with these claims that is valid for five minutes.
 pub(crate) fn token(node: &Node, mut claims: Value) -> String {
     claims["exp"] = (jiff::Timestamp::now().as_second() + 300).into();
-    let signed = [r#"{"alg":"HS256","typ":"JWT"}"#, &claims.to_string()]
+    let signing_input = [r#"{"alg":"HS256","typ":"JWT"}"#, &claims.to_string()]
         .map(|part| URL_SAFE_NO_PAD.encode(part))
         .join(".");
     let signature = hmac::sign(
         &hmac::Key::new(hmac::HMAC_SHA256, token_key(node).as_bytes()),
-        signed.as_bytes(),
+        signing_input.as_bytes(),
     );
-    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
+    format!("{signing_input}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
-/// The CA of the cluster, and the certificate and key of `name` at the node, in PEM.
+/// Returns the cluster's CA certificate, and the node's certificate and key for `name`, in PEM.
+/// `key_prefix` is [`ED25519`] or [`P256`].
 pub(crate) fn certificates(
     node: &Node,
     name: &str,
-    kind: &[u8],
+    key_prefix: &[u8],
 ) -> Result<[String; 3], rcgen::Error> {
-    let key =
-        |kind: &[u8], purpose: &str| KeyPair::try_from([kind, &derived(node, purpose)].concat());
-    let ca_key = key(ED25519, "ca")?;
-    let own_key = key(kind, name)?;
+    let derive_key = |key_prefix: &[u8], purpose: &str| {
+        KeyPair::try_from([key_prefix, &derived(node, purpose)].concat())
+    };
+    let ca_key = derive_key(ED25519, "ca")?;
+    let leaf_key = derive_key(key_prefix, name)?;
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "nodes");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // Connections between loopback addresses come from 127.0.0.1, and etcd compares that with the
     // certificate.
-    let mut own = CertificateParams::new([node.plan.address.to_string(), "127.0.0.1".into()])?;
-    own.distinguished_name.push(DnType::CommonName, name);
-    own.extended_key_usages =
+    let mut leaf = CertificateParams::new([node.plan.address.to_string(), "127.0.0.1".into()])?;
+    leaf.distinguished_name.push(DnType::CommonName, name);
+    leaf.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let signed = own.signed_by(&own_key, &Issuer::from_params(&ca, &ca_key))?;
-    Ok([ca.self_signed(&ca_key)?.pem(), signed.pem(), own_key.serialize_pem()])
+    let certificate = leaf.signed_by(&leaf_key, &Issuer::from_params(&ca, &ca_key))?;
+    Ok([ca.self_signed(&ca_key)?.pem(), certificate.pem(), leaf_key.serialize_pem()])
 }

@@ -14,63 +14,67 @@ use reqwest::{
 use serde_json::Value;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-const SILENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The address of a server, and the way to connect to it.
 #[derive(Clone)]
 pub(crate) enum HttpTarget {
     Tcp(SocketAddr),
     Socket(PathBuf),
-    Enclosed(IsolatedServer),
-    /// An isolated server that asks for a password, in the network of this process.
-    Within(SocketAddr, u32),
-    /// A URL that a user has typed, and the PEM of a CA to trust beside the system's.
+    IsolatedTls(IsolatedServer),
+    /// An isolated server that asks for a password. It is called from the network namespace of the
+    /// process with this ID.
+    Isolated(SocketAddr, u32),
+    /// A URL that a user gave, and the PEM of a CA to trust in addition to the system's CAs.
     Remote(String, Option<Vec<u8>>),
     /// A server whose client is set up already, and its URL. The client's own time limits apply.
     Prepared(Client, String),
 }
 
-/// An isolated server that cannot listen on a Unix socket. It is called from within the network of
-/// its process; where that is ours, only mutual TLS keeps others out.
+/// An isolated server that cannot listen on a Unix socket. It is called from the network namespace
+/// of its process. If that namespace is also Mainstay's, only mutual TLS keeps other clients out.
 #[derive(Clone)]
 pub(crate) struct IsolatedServer {
     pub address: SocketAddr,
     pub pid: u32,
-    /// In PEM: its CA, and our certificate with its key.
+    /// The server's CA certificate, in PEM.
     pub ca: String,
+    /// Mainstay's client certificate and its key, in PEM.
     pub identity: String,
 }
 
+/// A client for the HTTP API of one server.
 #[derive(Clone)]
 pub(crate) struct Api {
-    /// Of the node, for errors.
+    /// The server's name in error messages.
     pub name: String,
-    pub at: HttpTarget,
+    pub target: HttpTarget,
     pub authorization: String,
-    /// How long it may send nothing.
-    pub silence: Duration,
+    /// How long the server may send nothing before a request fails.
+    pub timeout: Duration,
 }
 
 pub(crate) struct JsonResponse {
     pub status: StatusCode,
-    /// A string unless it is JSON.
+    /// The parsed JSON, or a string if the body is not JSON.
     pub body: Value,
 }
 
 impl Api {
-    pub fn new(name: &str, at: HttpTarget, authorization: String) -> Api {
-        Api { name: name.into(), at, authorization, silence: SILENCE }
+    pub fn new(name: &str, target: HttpTarget, authorization: String) -> Api {
+        Api { name: name.into(), target, authorization, timeout: READ_TIMEOUT }
     }
 
-    pub fn within(&self, silence: Duration) -> Api {
-        Api { silence, ..self.clone() }
+    pub fn with_timeout(&self, timeout: Duration) -> Api {
+        Api { timeout, ..self.clone() }
     }
 
     /// Returns a client for the server, and the server's URL.
     async fn client(&self) -> Result<(Client, String)> {
         let client =
-            Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.silence);
-        let (client, server) = match &self.at {
-            HttpTarget::Tcp(address) | HttpTarget::Within(address, _) => {
+            Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.timeout);
+        let (client, base_url) = match &self.target {
+            HttpTarget::Tcp(address) | HttpTarget::Isolated(address, _) => {
                 (client.tls_certs_only([]), format!("http://{address}"))
             }
             HttpTarget::Prepared(client, url) => return Ok((client.clone(), url.clone())),
@@ -92,7 +96,7 @@ impl Api {
                 };
                 (client, url.trim_end_matches('/').into())
             }
-            HttpTarget::Enclosed(IsolatedServer { address, ca, identity, .. }) => {
+            HttpTarget::IsolatedTls(IsolatedServer { address, ca, identity, .. }) => {
                 let ca = Certificate::from_pem(ca.as_bytes());
                 let identity = Identity::from_pem(identity.as_bytes());
                 let client = client
@@ -101,13 +105,14 @@ impl Api {
                 (client, format!("https://{address}"))
             }
         };
-        Ok((client.connect_timeout(self.silence).build().map_err(Error::internal)?, server))
+        Ok((client.connect_timeout(self.timeout).build().map_err(Error::internal)?, base_url))
     }
 
-    /// A `body` that is a string is sent as it is.
+    /// Sends a request without reading the response's body. A `body` that is a string is sent
+    /// verbatim, and any other as JSON.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response> {
-        let (client, server) = self.client().await?;
-        let request = client.request(method, format!("{server}{path}"));
+        let (client, base_url) = self.client().await?;
+        let request = client.request(method, format!("{base_url}{path}"));
         let request = if self.authorization.is_empty() {
             request
         } else {
@@ -118,20 +123,20 @@ impl Api {
             Some(body) => request.json(body),
             None => request,
         };
-        request.send().await.map_err(|e| self.broken(&e))
+        request.send().await.map_err(|e| self.transport_error(&e))
     }
 
-    /// Whatever its status is.
-    pub async fn answer(
+    /// Sends a request and reads the whole response. An error status is not a failure.
+    pub async fn fetch(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
     ) -> Result<JsonResponse> {
-        let (HttpTarget::Enclosed(IsolatedServer { pid, .. }) | HttpTarget::Within(_, pid)) =
-            self.at
+        let (HttpTarget::IsolatedTls(IsolatedServer { pid, .. }) | HttpTarget::Isolated(_, pid)) =
+            self.target
         else {
-            return self.answer_here(method, path, body).await;
+            return self.fetch_directly(method, path, body).await;
         };
         let api = self.clone();
         let path = path.to_string();
@@ -140,12 +145,13 @@ impl Api {
             tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?
-                .block_on(api.answer_here(method, &path, body.as_ref()))
+                .block_on(api.fetch_directly(method, &path, body.as_ref()))
         })
         .await
     }
 
-    async fn answer_here(
+    /// Does the same as [`Api::fetch`] in the current thread's network namespace.
+    async fn fetch_directly(
         &self,
         method: Method,
         path: &str,
@@ -153,7 +159,7 @@ impl Api {
     ) -> Result<JsonResponse> {
         let response = self.send(method, path, body).await?;
         let status = response.status();
-        let bytes = response.bytes().await.map_err(|e| self.broken(&e))?;
+        let bytes = response.bytes().await.map_err(|e| self.transport_error(&e))?;
         Ok(JsonResponse {
             status,
             body: serde_json::from_slice(&bytes)
@@ -161,34 +167,41 @@ impl Api {
         })
     }
 
-    /// The body of a success.
-    pub async fn ask(
+    /// Sends a request and returns the response's body. Fails on an error status. `action`
+    /// completes the sentence "… refused while Mainstay was …".
+    pub async fn call(
         &self,
-        doing: &str,
+        action: &str,
         method: Method,
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value> {
-        let answer = self.answer(method, path, body).await?;
-        if answer.status.is_success() { Ok(answer.body) } else { Err(self.refused(doing, &answer)) }
-    }
-
-    pub fn refused(&self, doing: &str, answer: &JsonResponse) -> Error {
-        let sentence =
-            format!("{} refused while Mainstay was {doing}: {}", self.name, answer.reason());
-        match answer.status {
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
-                Error::unavailable(ErrorCode::EngineBusy, sentence)
-            }
-            _ => Error::failed(ErrorCode::EngineRefused, sentence),
+        let response = self.fetch(method, path, body).await?;
+        if response.status.is_success() {
+            Ok(response.body)
+        } else {
+            Err(self.refused(action, &response))
         }
     }
 
-    pub fn broken(&self, e: &reqwest::Error) -> Error {
+    /// Converts a response with an error status to an error.
+    pub fn refused(&self, action: &str, response: &JsonResponse) -> Error {
+        let message =
+            format!("{} refused while Mainstay was {action}: {}", self.name, response.reason());
+        match response.status {
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
+                Error::unavailable(ErrorCode::EngineBusy, message)
+            }
+            _ => Error::failed(ErrorCode::EngineRefused, message),
+        }
+    }
+
+    /// Converts a failure to connect, send or receive to an error.
+    pub fn transport_error(&self, e: &reqwest::Error) -> Error {
         match () {
             () if e.is_timeout() => Error::unavailable(
                 ErrorCode::EngineSilent,
-                format!("{} did not answer within {:?}", self.name, self.silence),
+                format!("{} did not answer within {:?}", self.name, self.timeout),
             ),
             () if format!("{e:?}").contains("InvalidCertificate") => Error::failed(
                 ErrorCode::CertificateRefused,
@@ -215,10 +228,11 @@ impl JsonResponse {
         self.status == StatusCode::UNAUTHORIZED
     }
 
+    /// Extracts the server's error message from the body.
     pub fn reason(&self) -> String {
-        // The status says more than a page of HTML.
-        let is_words = |said: &&str| !said.is_empty() && !said.starts_with('<');
-        let places = [
+        // The status code is more useful than an HTML error page.
+        let is_plain_text = |message: &&str| !message.is_empty() && !message.starts_with('<');
+        let pointers = [
             "/reason",
             "/message",
             "/error",
@@ -227,25 +241,27 @@ impl JsonResponse {
             "/exception",
             "",
         ];
-        let said =
-            places.iter().find_map(|place| self.body.pointer(place)?.as_str().filter(is_words));
-        said.map_or_else(
+        let message = pointers
+            .iter()
+            .find_map(|pointer| self.body.pointer(pointer)?.as_str().filter(is_plain_text));
+        message.map_or_else(
             || format!("HTTP status {}", self.status),
-            |said| said.chars().take(400).collect(),
+            |message| message.chars().take(400).collect(),
         )
     }
 }
 
-pub(crate) fn basic(user: &str, password: &str) -> String {
+/// Returns the `Authorization` header for HTTP basic authentication.
+pub(crate) fn basic_auth(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
-/// The elements of an array; none of anything else.
-pub(crate) fn each(value: &Value) -> impl Iterator<Item = &Value> {
+/// Iterates over a JSON array. Any other value has no elements.
+pub(crate) fn elements(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// Empty unless it is a string.
+/// Returns a JSON string's text, or an empty text for any other value.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

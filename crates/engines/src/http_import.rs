@@ -1,5 +1,5 @@
-//! What the migrations from a server with an HTTP API share: the connection, and the checks that
-//! do not depend on the engine.
+//! Shared code for migrations from a server with an HTTP API: the connection, and the preflight
+//! checks that do not depend on the engine.
 
 use crate::http::{Api, HttpTarget};
 use mainstay_drivers::{
@@ -16,22 +16,22 @@ use mainstay_model::{
 use reqwest::{Certificate, Client, Url, redirect::Policy};
 use std::{net::SocketAddr, time::Duration};
 
-/// A large page of a busy source takes its time.
-pub(crate) const SOURCE_SILENCE: Duration = Duration::from_secs(300);
+/// A busy source can take minutes to send a large page.
+pub(crate) const SOURCE_READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns a client that connects only to the source's validated address, and follows no redirect.
 /// The certificate is verified against the host name that the user gave.
 pub(crate) fn connect(source: &SourceDatabase, authorization: String) -> Result<Api> {
     let address = SocketAddr::new(source.address, source.port);
     let scheme = if source.tls == SourceTls::Off { "http" } else { "https" };
-    let typed = Url::parse(&format!("{scheme}://{}", source.host)).ok();
+    let host_url = Url::parse(&format!("{scheme}://{}", source.host)).ok();
     let client = Client::builder()
         .no_proxy()
         .http1_only()
         .redirect(Policy::none())
-        .connect_timeout(SOURCE_SILENCE)
-        .read_timeout(SOURCE_SILENCE);
-    let (client, url) = match typed.as_ref().and_then(Url::domain) {
+        .connect_timeout(SOURCE_READ_TIMEOUT)
+        .read_timeout(SOURCE_READ_TIMEOUT);
+    let (client, url) = match host_url.as_ref().and_then(Url::domain) {
         Some(name) => (client.resolve(name, address), format!("{scheme}://{name}:{}", source.port)),
         None => (client, format!("{scheme}://{address}")),
     };
@@ -47,43 +47,44 @@ pub(crate) fn connect(source: &SourceDatabase, authorization: String) -> Result<
     let client = client.build().map_err(|_| {
         Error::failed(ErrorCode::CertificateRefused, "there is no valid CA certificate to trust")
     })?;
-    Ok(Api::new(SOURCE, HttpTarget::Prepared(client, url), authorization).within(SOURCE_SILENCE))
+    Ok(Api::new(SOURCE, HttpTarget::Prepared(client, url), authorization)
+        .with_timeout(SOURCE_READ_TIMEOUT))
 }
 
-/// Refuses the parts of the source's URL that the engine does not read. `known` are its options.
-pub(crate) fn check_url(source: &SourceDatabase, known: &[&str]) -> Option<MigrationCheck> {
+/// Refuses a path in the source's URL, and any option that is not in `known_options`.
+pub(crate) fn check_url(source: &SourceDatabase, known_options: &[&str]) -> Option<MigrationCheck> {
     if !source.database.is_empty() {
-        let found = format!("the URL has the path {}", sanitize(&source.database));
-        return Some(MigrationCheck::stop("url", found, "remove it: the whole server is copied"));
+        let finding = format!("the URL has the path {}", sanitize(&source.database));
+        return Some(MigrationCheck::stop("url", finding, "remove it: the whole server is copied"));
     }
-    let unknown = source.options.keys().find(|key| !known.contains(&key.as_str()))?;
-    let fix = if known.is_empty() {
+    let unknown = source.options.keys().find(|key| !known_options.contains(&key.as_str()))?;
+    let fix = if known_options.is_empty() {
         "remove it: this engine has no options".to_string()
     } else {
-        format!("the known options are {}", known.join(", "))
+        format!("the known options are {}", known_options.join(", "))
     };
-    let found = format!("the URL has the unknown option {}", sanitize(unknown));
-    Some(MigrationCheck::stop("url", found, &fix))
+    let finding = format!("the URL has the unknown option {}", sanitize(unknown));
+    Some(MigrationCheck::stop("url", finding, &fix))
 }
 
-/// Adds the checks of a source to those of the target. `asking` talks only to the source, so each
-/// of its errors is an obstacle.
-pub(crate) async fn add_source(
+/// Adds the source's preflight checks to the target's. `check_source` talks only to the source, so
+/// each of its errors becomes a failed check.
+pub(crate) async fn add_source_checks(
     node: &Node,
     target_checks: Vec<MigrationCheck>,
-    asking: impl Future<Output = Result<MigrationPreflight>>,
+    check_source: impl Future<Output = Result<MigrationPreflight>>,
 ) -> Result<MigrationPreflight> {
     let failed = |check| only(vec![check]);
-    let mut survey = match tokio::time::timeout(WITHIN, asking).await {
-        Ok(Ok(mut survey)) => {
-            let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
-            survey.checks.push(room(survey.bytes.min(1 << 60), free));
-            survey.checks.push(MigrationCheck::warning(
+    let mut preflight = match tokio::time::timeout(WITHIN, check_source).await {
+        Ok(Ok(mut preflight)) => {
+            let free_bytes = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
+            preflight.checks.push(room(preflight.bytes.min(1 << 60), free_bytes));
+            preflight.checks.push(MigrationCheck::warning(
                 "writes",
                 "Mainstay cannot make this source read-only, and fails if its data changes",
                 "stop the applications that write to the source before you start",
             ));
-            survey
+            preflight
         }
         Ok(Err(e)) if e.code == ErrorCode::CertificateRefused => failed(MigrationCheck::stop(
             "login",
@@ -93,17 +94,18 @@ pub(crate) async fn add_source(
         Ok(Err(e)) => failed(no_login(Error { message: said(&e.message), ..e })),
         Err(_) => failed(silent()),
     };
-    survey.checks = [target_checks, survey.checks].concat();
-    Ok(survey)
+    preflight.checks = [target_checks, preflight.checks].concat();
+    Ok(preflight)
 }
 
-/// The error for a source that was written to. `what` says which change was found.
-pub(crate) fn source_changed(what: &str) -> Error {
-    let sentence = format!(
-        "the source changed during the migration ({what}); stop the applications that write to \
+/// Returns the error for a source that was written to. `change` describes the change that was
+/// found.
+pub(crate) fn source_changed(change: &str) -> Error {
+    let message = format!(
+        "the source changed during the migration ({change}); stop the applications that write to \
          it, and try again"
     );
-    Error::conflict(ErrorCode::SourceChanged, sentence)
+    Error::conflict(ErrorCode::SourceChanged, message)
 }
 
 #[cfg(test)]
@@ -128,13 +130,16 @@ mod tests {
 
     #[test]
     fn only_a_name_takes_the_place_of_the_validated_address() {
-        for (host, wanted) in [
+        for (host, expected) in [
             ("db.example.com", "https://db.example.com:9200"),
             ("0x7f.2", "https://127.0.0.1:9200"),
             ("::1", "https://127.0.0.1:9200"),
         ] {
             let api = connect(&source(host), String::new()).unwrap();
-            assert!(matches!(&api.at, HttpTarget::Prepared(_, url) if url == wanted), "{host}");
+            assert!(
+                matches!(&api.target, HttpTarget::Prepared(_, url) if url == expected),
+                "{host}"
+            );
         }
     }
 

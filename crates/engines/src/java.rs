@@ -1,26 +1,26 @@
-//! Finds Java for the engines that bring none.
+//! Finds Java for the engines that do not bundle it.
 
 use mainstay_engine_support::{host_files, roots, version_key};
 use std::path::{Path, PathBuf};
 
-const OLDEST: u32 = 17;
+const MIN_MAJOR_VERSION: u32 = 17;
 
-/// The directories with a program `java` that is new enough, that of the machine first.
+/// Lists the directories with a recent enough `java`, the system's directory first.
 pub(crate) fn bin_dirs(extra: &[PathBuf]) -> Vec<PathBuf> {
     let is_usable = |dir: &PathBuf| {
         host_files::is_file(dir.join("java"))
-            && major(&dir.join("java")).is_none_or(|major| major >= OLDEST)
+            && major_version(&dir.join("java")).is_none_or(|major| major >= MIN_MAJOR_VERSION)
     };
     roots(extra).map(|root| root.join("usr/bin")).filter(is_usable).collect()
 }
 
-/// The build to install, if there is no Java.
-pub(crate) fn lacking(extra: &[PathBuf]) -> Vec<&'static str> {
+/// Returns the name of Java's build if Java still has to be installed.
+pub(crate) fn missing_builds(extra: &[PathBuf]) -> Vec<&'static str> {
     if bin_dirs(extra).is_empty() { vec!["java"] } else { vec![] }
 }
 
-/// From the file `release` of its installation; Java 8 calls itself 1.8 there.
-fn major(java: &Path) -> Option<u32> {
+/// Reads the major version from the installation's `release` file. Java 8 is 1.8 there.
+fn major_version(java: &Path) -> Option<u32> {
     let release = host_files::read_to_string(
         host_files::canonicalize(java).ok()?.ancestors().nth(2)?.join("release"),
     )

@@ -25,17 +25,17 @@ use std::sync::Arc;
 
 /// The builds that Mainstay installs, as `scripts/catalogue.py` writes them.
 pub const CATALOGUE: &str = include_str!("../catalogue.json");
-/// What builds are made of, for that script and for `mainstay engine update`.
+/// The recipes of the builds, which that script and `mainstay engine update` read.
 pub const RECIPES: &str = include_str!("../recipes.json");
 /// Known vulnerabilities and other serious faults of the builds' packages.
 pub const ADVISORIES: &str = include_str!("../advisories.json");
 
-/// Every engine, in the order people see them.
+/// Returns every engine, in display order.
 pub fn all() -> Vec<Arc<dyn Engine>> {
     with_buckets(|_, _, _| Err(mainstay_model::Error::internal("this process reads no buckets")))
 }
 
-/// The same for an agent, whose engines may have to read buckets.
+/// Does the same as [`all`] for an agent, whose engines may have to read S3 buckets.
 pub fn with_buckets(open_bucket: OpenBucket) -> Vec<Arc<dyn Engine>> {
     let others: Vec<Arc<dyn Engine>> = vec![
         Arc::new(mainstay_mysql::MariaDb),
@@ -56,9 +56,9 @@ pub fn with_buckets(open_bucket: OpenBucket) -> Vec<Arc<dyn Engine>> {
     mainstay_postgres::all().chain(others).collect()
 }
 
-/// The engine of that name.
+/// Finds an engine by its name.
 pub fn by_name(name: &str) -> Option<Arc<dyn Engine>> {
-    all().into_iter().find(|e| e.info().name == name)
+    all().into_iter().find(|engine| engine.info().name == name)
 }
 
 #[cfg(test)]

@@ -10,7 +10,8 @@ use mainstay_model::{
     health::{EngineWarning, EngineWarningKind},
 };
 
-/// The end of the login that takes turns with the user's name in rotations with an overlap.
+/// The suffix of a user's second login. The two logins alternate in password rotations with an
+/// overlap.
 const SECOND_SUFFIX: &str = "_alt";
 const MAX_NAME_BYTES: usize = 60;
 
@@ -33,16 +34,16 @@ pub(crate) fn enabled_logins(node: &Node) -> Vec<Login<'_>> {
     logins
 }
 
-/// Returns the name of the user's second login. [`check_user`] keeps it free.
+/// Returns the name of the user's second login. [`check_user`] refuses that name for other users.
 pub(crate) fn second_login(name: &str) -> String {
     format!("{name}{SECOND_SUFFIX}")
 }
 
-/// Checks all but the user's scope. A name that passes needs no escaping in a URL, in a login over
-/// HTTP or as the name of an XML element. `own_names` are those that the engine `title` reserves.
-pub(crate) fn check_user(title: &str, own_names: &[&str], user: &DbUser) -> Result<()> {
+/// Validates a user, except for its databases and keys. A valid name needs no escaping in a URL, in
+/// an HTTP login or as the name of an XML element. `title` is the engine's title.
+pub(crate) fn check_user(title: &str, reserved_names: &[&str], user: &DbUser) -> Result<()> {
     let name = user.name.as_str();
-    if is_mainstays(name) || own_names.contains(&name) || name.ends_with(SECOND_SUFFIX) {
+    if is_mainstays(name) || reserved_names.contains(&name) || name.ends_with(SECOND_SUFFIX) {
         return Err(reserved(name));
     }
     if name.len() > MAX_NAME_BYTES {
@@ -50,24 +51,24 @@ pub(crate) fn check_user(title: &str, own_names: &[&str], user: &DbUser) -> Resu
     }
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
     if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || !name.chars().all(is_allowed) {
-        let sentence = format!(
+        let message = format!(
             "\"{}\" is not a valid name for a user of {title}; begin with a letter, and use only \
              a-z, A-Z, 0-9, _ and -",
             sanitize(name)
         );
-        return Err(Error::invalid("name", sentence));
+        return Err(Error::invalid("name", message));
     }
     if user.is_replication_user() {
-        let sentence = format!("{title} has no replication users; use the access read-only");
-        return Err(Error::invalid("access", sentence));
+        let message = format!("{title} has no replication users; use the access read-only");
+        return Err(Error::invalid("access", message));
     }
     if user.connection_limit.is_some() {
-        let sentence = format!("a user of {title} cannot have a connection limit");
-        return Err(Error::invalid("connection_limit", sentence));
+        let message = format!("a user of {title} cannot have a connection limit");
+        return Err(Error::invalid("connection_limit", message));
     }
     if user.has_statement_timeout() {
-        let sentence = format!("a user of {title} cannot have a statement timeout");
-        return Err(Error::invalid("statement_timeout_ms", sentence));
+        let message = format!("a user of {title} cannot have a statement timeout");
+        return Err(Error::invalid("statement_timeout_ms", message));
     }
     Ok(())
 }

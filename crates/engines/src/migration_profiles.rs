@@ -1,13 +1,16 @@
-//! What the command line and the dashboard need to know about migrations into the small engines.
+//! Describes the migrations into this crate's engines for the command line and the dashboard.
 
 use mainstay_model::migration::{MigrationNouns, MigrationProfile, SourceEffect, SourceScheme};
 
+/// Whether a URL scheme implies TLS.
 const PLAIN: Option<bool> = Some(false);
 const TLS: Option<bool> = Some(true);
 const EITHER: Option<bool> = None;
 
-fn schemes(all: &[(&str, u16, Option<bool>)]) -> Vec<SourceScheme> {
-    all.iter()
+/// Builds URL schemes from their names, default ports and use of TLS.
+fn schemes(entries: &[(&str, u16, Option<bool>)]) -> Vec<SourceScheme> {
+    entries
+        .iter()
         .map(|&(name, port, encrypted)| SourceScheme { name: name.into(), port, encrypted })
         .collect()
 }

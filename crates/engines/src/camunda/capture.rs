@@ -14,8 +14,8 @@ use super::{
     stores::{Stores, has_partitions, has_shards, listing},
 };
 use crate::{
-    attached::Captured,
-    http::{each, text},
+    attached::CapturedFiles,
+    http::{elements, text},
 };
 use mainstay_drivers::{
     Result,
@@ -65,7 +65,7 @@ pub(super) async fn capture(
     node: &Node,
     open_bucket: OpenBucket,
     progress: &Progress,
-) -> Result<Captured> {
+) -> Result<CapturedFiles> {
     let turn = ExportLock::take(node)?.ok_or_else(|| {
         Error::unavailable(
             ErrorCode::BackupRunning,
@@ -104,7 +104,7 @@ pub(super) async fn capture(
             Err(changed())
         }
     });
-    Ok(Captured { items, facts, finish })
+    Ok(CapturedFiles { items, facts, finish })
 }
 
 /// Greater than every number that was ever used, also by a backup that failed or was deleted. It is
@@ -146,7 +146,7 @@ impl BackupAttempt<'_> {
                 .until(application.title, |is_early| application.completed(id, is_early))
                 .await?;
             let before = snapshots.len();
-            let names = each(&report["details"])
+            let names = elements(&report["details"])
                 .map(|part| text(&part["snapshotName"]))
                 .collect::<Vec<_>>();
             if names.is_empty() || !names.iter().all(|name| is_name(name)) {
@@ -169,10 +169,10 @@ impl BackupAttempt<'_> {
         let zeebe_id = zeebe.start(id).await?;
         let report =
             self.until(zeebe.title, |is_early| zeebe.completed(zeebe_id, is_early)).await?;
-        if each(&report["details"]).count() == 0 {
+        if elements(&report["details"]).count() == 0 {
             return failed(zeebe.title, "did not name the partitions of its backup");
         }
-        let records = Some(records).filter(|records| each(&records["indices"]).count() > 0);
+        let records = Some(records).filter(|records| elements(&records["indices"]).count() > 0);
         Ok(ComponentReports { zeebe_id, zeebe: report, applications: snapshots, records })
     }
 
@@ -223,7 +223,7 @@ impl BackupAttempt<'_> {
 }
 
 fn indices_in(snapshots: &[Value]) -> Vec<&str> {
-    snapshots.iter().flat_map(|snapshot| each(&snapshot["indices"]).map(text)).collect()
+    snapshots.iter().flat_map(|snapshot| elements(&snapshot["indices"]).map(text)).collect()
 }
 
 fn describe(
@@ -232,7 +232,7 @@ fn describe(
     components: &Components,
     made: &ComponentReports,
 ) -> Result<()> {
-    let version = each(&made.zeebe["details"])
+    let version = elements(&made.zeebe["details"])
         .map(|partition| text(&partition["brokerVersion"]))
         .find(|version| is_name(version));
     facts.engine_version = version.map_or(facts.engine_version.clone(), Into::into);
@@ -251,7 +251,7 @@ fn describe(
     facts.names.extend(settings.map(|name| (name.into(), setting(node, name))));
     facts.names.extend([
         (ID.into(), made.zeebe_id.to_string()),
-        (PARTITIONS.into(), each(&made.zeebe["details"]).count().to_string()),
+        (PARTITIONS.into(), elements(&made.zeebe["details"]).count().to_string()),
         (SNAPSHOT_NAMES.into(), names.join(",")),
         (INDICES.into(), Vec::from_iter(patterns).join(",")),
     ]);

@@ -4,7 +4,7 @@
 use super::{
     NEEDS_SEARCH, REPOSITORY, SEARCH_CA, SEARCH_URL, indices::Selection, setting, tenants,
 };
-use crate::http::{Api, HttpTarget, basic, each, text};
+use crate::http::{Api, HttpTarget, basic_auth, elements, text};
 use mainstay_drivers::{Result, attached::URL_SETTING, engine::Node};
 use mainstay_engine_support::host_files;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
@@ -48,12 +48,12 @@ impl Components {
     /// An error if a component is not set up for backups, or has data that no backup would have.
     pub async fn find(node: &Node) -> Result<Components> {
         let gateway = api(node, "Zeebe", URL_SETTING);
-        let is_unified = gateway.answer(Method::GET, RUNTIME, None).await?.status != 404;
+        let is_unified = gateway.fetch(Method::GET, RUNTIME, None).await?.status != 404;
         if is_unified {
             tenants::check_cluster(&gateway).await?;
         }
         let has_history =
-            is_unified && gateway.answer(Method::GET, HISTORY, None).await?.status != 404;
+            is_unified && gateway.fetch(Method::GET, HISTORY, None).await?.status != 404;
         let zeebe = Component {
             title: "Zeebe",
             api: gateway.clone(),
@@ -93,7 +93,7 @@ impl Components {
     pub async fn highest_id(&self) -> Result<u64> {
         let mut highest = 0;
         for component in self.all() {
-            highest = each(&component.backups().await?)
+            highest = elements(&component.backups().await?)
                 .filter_map(|backup| backup["backupId"].as_u64())
                 .fold(highest, u64::max);
         }
@@ -107,8 +107,8 @@ impl Components {
             own.chain([(&self.search.api, self.search.records_path(id))]).collect::<Vec<_>>()
         {
             let answer = api
-                .within(mainstay_engine_support::staged::STILL)
-                .answer(Method::DELETE, &path, None)
+                .with_timeout(mainstay_engine_support::staged::STILL)
+                .fetch(Method::DELETE, &path, None)
                 .await?;
             if !answer.status.is_success() && answer.status != 404 {
                 return Err(api.refused("deleting an earlier backup", &answer));
@@ -129,19 +129,19 @@ impl Component {
                 )
             }
         };
-        self.api.ask("listing its backups", Method::GET, self.path, None).await.map_err(needs)
+        self.api.call("listing its backups", Method::GET, self.path, None).await.map_err(needs)
     }
 
     /// Returns the number of the backup. With scheduled or continuous backups, Zeebe refuses any
     /// number but its own.
     pub async fn start(&self, id: u64) -> Result<u64> {
         let answer =
-            self.api.answer(Method::POST, self.path, Some(&json!({ "backupId": id }))).await?;
+            self.api.fetch(Method::POST, self.path, Some(&json!({ "backupId": id }))).await?;
         if answer.status.is_success() {
             return Ok(id);
         }
         let own = if answer.status == 400 && self.path == RUNTIME {
-            Some(self.api.answer(Method::POST, RUNTIME, None).await?)
+            Some(self.api.fetch(Method::POST, RUNTIME, None).await?)
         } else {
             None
         };
@@ -154,7 +154,7 @@ impl Component {
 
     /// Its report, once it is complete.
     pub async fn completed(&self, id: u64, may_be_unknown: bool) -> Result<Option<Value>> {
-        let answer = self.api.answer(Method::GET, &format!("{}/{id}", self.path), None).await?;
+        let answer = self.api.fetch(Method::GET, &format!("{}/{id}", self.path), None).await?;
         match text(&answer.body["state"]) {
             "COMPLETED" | "COMPLETE" => Ok(Some(answer.body)),
             "IN_PROGRESS" => Ok(None),
@@ -204,14 +204,14 @@ impl Search {
         let authorization = if login.user.is_empty() {
             String::new()
         } else {
-            basic(&login.user, login.password.reveal())
+            basic_auth(&login.user, login.password.reveal())
         };
         let api = Api::new(
             &format!("the search server at {url}"),
             HttpTarget::Remote(url, ca),
             authorization,
         );
-        let about = api.answer(Method::GET, "/", None).await?;
+        let about = api.fetch(Method::GET, "/", None).await?;
         if about.refuses_login() {
             return Err(Error::invalid(
                 "user",
@@ -222,7 +222,7 @@ impl Search {
             ));
         }
         let found = api
-            .ask(
+            .call(
                 "looking for the snapshot repository",
                 Method::GET,
                 &format!("/_snapshot/{repository}"),
@@ -241,9 +241,9 @@ impl Search {
     async fn indices(&self) -> Result<Vec<String>> {
         let all = self
             .api
-            .ask("listing its indices", Method::GET, "/_cat/indices?format=json&h=index", None)
+            .call("listing its indices", Method::GET, "/_cat/indices?format=json&h=index", None)
             .await?;
-        Ok(each(&all).map(|index| text(&index["index"]).to_string()).collect())
+        Ok(elements(&all).map(|index| text(&index["index"]).to_string()).collect())
     }
 
     pub fn records_name(id: u64) -> String {
@@ -261,7 +261,7 @@ impl Search {
             request["feature_states"] = json!(["none"]);
         }
         self.api
-            .ask(
+            .call(
                 "starting the snapshot of the exported records",
                 Method::PUT,
                 &self.records_path(id),
@@ -276,8 +276,8 @@ impl Search {
         let path = format!("/_snapshot/{}/{name}", self.repository);
         let snapshot = self
             .api
-            .within(Duration::from_secs(120))
-            .ask("asking for a snapshot", Method::GET, &path, None)
+            .with_timeout(Duration::from_secs(120))
+            .call("asking for a snapshot", Method::GET, &path, None)
             .await?["snapshots"][0]
             .take();
         match text(&snapshot["state"]) {

@@ -7,8 +7,8 @@ use super::{
     exporting, parameters, setting, steps, stores,
 };
 use crate::{
-    attached::{BackupSource, Captured},
-    http::each,
+    attached::{BackupSource, CapturedFiles},
+    http::elements,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -37,9 +37,9 @@ impl BackupSource for Camunda {
         download_description: "one .tar.zst file with Zeebe’s backup and the snapshots",
         ..EngineInfo::DEFAULT
     };
-    const TESTED: &'static str = "Real Camunda was never run. Backups and the steps of a restore were tested against a stub of its \
+    const TEST_STATUS: &'static str = "Real Camunda was never run. Backups and the steps of a restore were tested against a stub of its \
         documented management API, with a real OpenSearch and the S3 emulator moto; not with Elasticsearch.";
-    const NOTE: &'static str = "A backup has Zeebe, the web applications and the exported records, but not the databases of Identity, \
+    const CAVEAT: &'static str = "A backup has Zeebe, the web applications and the exported records, but not the databases of Identity, \
         Keycloak or Web Modeler. Exporting is soft-paused meanwhile.";
 
     async fn discover(&self, _runtime: &dyn Runtime, _extra: &[PathBuf]) -> Vec<InstalledEngine> {
@@ -55,21 +55,22 @@ impl BackupSource for Camunda {
         parameters()
     }
 
-    async fn trouble(&self, node: &Node) -> Result<Option<String>> {
+    async fn find_problem(&self, node: &Node) -> Result<Option<String>> {
         // Also if Camunda does not answer: this is what makes Mainstay try again.
         if exporting::is_left_paused(node)? {
             let sentence = "exporting may still be paused after an interrupted backup, so the disks of the brokers fill up; Mainstay \
                             keeps trying to resume it";
             return Ok(Some(sentence.into()));
         }
-        let zeebe = components::api(node, "Zeebe", URL_SETTING).within(Duration::from_millis(2500));
+        let zeebe =
+            components::api(node, "Zeebe", URL_SETTING).with_timeout(Duration::from_millis(2500));
         zeebe
-            .ask("asking for its status", Method::GET, "/actuator/health", None)
+            .call("asking for its status", Method::GET, "/actuator/health", None)
             .await
             .map(|_| None)
     }
 
-    async fn mend(&self, node: &Node) -> Result<()> {
+    async fn clean_up(&self, node: &Node) -> Result<()> {
         match exporting::ExportLock::take(node)? {
             Some(turn) => turn.resume(node).await,
             // The backup that is under way does it.
@@ -77,7 +78,7 @@ impl BackupSource for Camunda {
         }
     }
 
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<CapturedFiles> {
         capture::capture(node, self.open_bucket, progress).await
     }
 }
@@ -107,7 +108,7 @@ impl AttachedBackups for Camunda {
             .await?;
         // Zeebe does not say where its store is, but a backup that it has shows it.
         let backups = components.zeebe.backups().await?;
-        let newest = each(&backups)
+        let newest = elements(&backups)
             .filter(|backup| backup["state"] == "COMPLETED")
             .max_by_key(|backup| backup["backupId"].as_u64());
         newest.map_or(Ok(()), |backup| stores::has_partitions(&stores::listing(&items), backup))

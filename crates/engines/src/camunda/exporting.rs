@@ -57,7 +57,7 @@ impl ExportLock {
 /// The HTTP status is 200 also for a failure; the body has the real one.
 async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
     let zeebe = api(node, "Zeebe", URL_SETTING);
-    let answer = zeebe.answer(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
+    let answer = zeebe.fetch(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
     match answer.status.as_u16() {
         204 => Ok(()),
         200 if answer.body["status"] == 204 => Ok(()),

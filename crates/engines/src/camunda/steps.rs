@@ -5,7 +5,7 @@ use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR, buckets,
     stores::{SNAPSHOTS, ZEEBE},
 };
-use crate::attached::{check_files, quoted};
+use crate::attached::{checksum_step, shell_quote};
 use mainstay_drivers::attached::URL_SETTING;
 use mainstay_model::backup::{BackupMetadata, RestoreStep};
 
@@ -39,18 +39,21 @@ pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
         "On each broker, move its data directory away, then run this in Camunda's directory. In a container, set ZEEBE_RESTORE=true, \
          ZEEBE_RESTORE_FROM_BACKUP_ID and, from Camunda 8.8 on, SPRING_PROFILES_ACTIVE=restore instead, and remove them after that one \
          start. Wait for \"Successfully restored broker from backup\".",
-        [format!("bin/restore --backupId={}", quoted(name(ID)))],
+        [format!("bin/restore --backupId={}", shell_quote(name(ID)))],
     );
     let start = RestoreStep::new(
         "Start Camunda and resume exporting",
         "The backup was made while exporting was paused. The first answer must have \"status\":204, the second \"UP\". Then start a process \
          instance, see that Operate shows it, and resume the backup schedule.",
         [("-X POST ", "exporting/resume"), ("", "health")].map(|(how, path)| {
-            format!("curl -sS {how}{}", quoted(&format!("{}/actuator/{path}", name(URL_SETTING))))
+            format!(
+                "curl -sS {how}{}",
+                shell_quote(&format!("{}/actuator/{path}", name(URL_SETTING)))
+            )
         }),
     );
     vec![
-        check_files(),
+        checksum_step(),
         prepare,
         put_back(facts),
         delete_indices(facts),
@@ -61,7 +64,7 @@ pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
 }
 
 fn curl(method: &str, path: &str) -> String {
-    format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", quoted(path))
+    format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", shell_quote(path))
 }
 
 /// Of what the stores have now, only the repository's list of snapshots is deleted: the search
@@ -70,9 +73,10 @@ fn put_back(facts: &BackupMetadata) -> RestoreStep {
     let is_bucket = |store: &str| fact(facts, store).starts_with(buckets::SCHEME);
     let options = [("--endpoint-url", S3_URL), ("--region", S3_REGION), ("--ca-bundle", S3_CA)];
     let options = options.iter().filter(|(_, key)| !fact(facts, key).is_empty());
-    let aws: String =
-        options.map(|(option, key)| format!(" {option} {}", quoted(fact(facts, key)))).collect();
-    let copy = |from: &str, store: &str| match quoted(&format!("{}/", fact(facts, store))) {
+    let aws: String = options
+        .map(|(option, key)| format!(" {option} {}", shell_quote(fact(facts, key))))
+        .collect();
+    let copy = |from: &str, store: &str| match shell_quote(&format!("{}/", fact(facts, store))) {
         to if is_bucket(store) => {
             format!("aws{aws} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}")
         }
@@ -80,7 +84,7 @@ fn put_back(facts: &BackupMetadata) -> RestoreStep {
             "cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"
         ),
     };
-    let forget = match quoted(&format!("{}/", fact(facts, REPOSITORY_DIR))) {
+    let forget = match shell_quote(&format!("{}/", fact(facts, REPOSITORY_DIR))) {
         at if is_bucket(REPOSITORY_DIR) => format!(
             "aws{aws} s3 rm --recursive --only-show-errors {at} --exclude '*' --include 'index-*'"
         ),
@@ -88,7 +92,7 @@ fn put_back(facts: &BackupMetadata) -> RestoreStep {
     };
     let registered = format!("/_snapshot/{}", fact(facts, REPOSITORY));
     let commands = [
-        format!("SEARCH={} LOGIN=''", quoted(fact(facts, SEARCH_URL))),
+        format!("SEARCH={} LOGIN=''", shell_quote(fact(facts, SEARCH_URL))),
         curl("GET", &registered)
             + " | sed 's/^{\"[^\"]*\"://; s/}$//; s/\"uuid\":\"[^\"]*\",//' > \"$DIR/repository.json\"",
         curl("DELETE", &registered),
@@ -126,7 +130,7 @@ fn delete_indices(facts: &BackupMetadata) -> RestoreStep {
     };
     let choices: Vec<String> =
         patterns.split(',').map(|pattern| pattern.chars().map(plain).collect()).collect();
-    let filter = quoted(&format!("$1 ~ /^({})$/ {{ print $1 }}", choices.join("|")));
+    let filter = shell_quote(&format!("$1 ~ /^({})$/ {{ print $1 }}", choices.join("|")));
     let list =
         format!("{} | awk {filter} | tee \"$DIR/indices\"", curl("GET", "/_cat/indices?h=index"));
     let delete =

@@ -4,7 +4,7 @@
 //! `[contents/|manifests/]PARTITION/NUMBER/`.
 
 use super::{REPOSITORY_DIR, STORE_DIR, buckets, setting, tenants};
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use mainstay_drivers::{
     Result,
     attached::{BucketReader, OpenBucket},
@@ -132,7 +132,7 @@ pub(super) fn has_partitions(listed: &Listing, report: &Value) -> Result<()> {
     let is_there = |partition: &&Value| {
         manifests().any(|path| path.to_string_lossy().contains(&format!("/{partition}/{id}/")))
     };
-    let Some(missing) = each(&report["details"])
+    let Some(missing) = elements(&report["details"])
         .map(|part| &part["partitionId"])
         .find(|partition| !is_there(partition))
     else {

@@ -1,7 +1,7 @@
 //! Refuses a cluster with several physical tenants, which Camunda has from 8.10. Each has its own
 //! backup store, and Mainstay copies only one.
 
-use crate::http::{Api, each};
+use crate::http::{Api, elements};
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 use reqwest::Method;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 /// An error if the cluster's topology lists several tenants. A cluster may hide its topology;
 /// [`check_backup`] then finds them.
 pub(super) async fn check_cluster(gateway: &Api) -> Result<()> {
-    let answer = gateway.answer(Method::GET, "/actuator/cluster", None).await?;
+    let answer = gateway.fetch(Method::GET, "/actuator/cluster", None).await?;
     if answer.status.is_server_error() {
         return Err(gateway.refused("asking for its physical tenants", &answer));
     }
@@ -22,14 +22,14 @@ pub(super) async fn check_cluster(gateway: &Api) -> Result<()> {
 /// from 1.
 pub(super) fn check_backup(report: &Value) -> Result<()> {
     let mut numbers = BTreeSet::new();
-    let repeats = each(&report["details"])
+    let repeats = elements(&report["details"])
         .filter_map(|partition| partition["partitionId"].as_u64())
         .any(|number| !numbers.insert(number));
     if repeats || lists_several(report) { Err(refusal()) } else { Ok(()) }
 }
 
 fn lists_several(answer: &Value) -> bool {
-    each(&answer["physicalTenants"]).count() > 1
+    elements(&answer["physicalTenants"]).count() > 1
 }
 
 fn refusal() -> Error {

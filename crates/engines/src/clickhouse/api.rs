@@ -4,7 +4,7 @@ use super::{
     ClickHouse,
     config::{self, ADMIN},
 };
-use crate::http::{Api, HttpTarget, basic, each, text};
+use crate::http::{Api, HttpTarget, basic_auth, elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -25,20 +25,20 @@ pub(super) async fn api(node: &Node, user: &str, password: &Secret) -> Result<Ap
     let at = if node.exposure == Exposure::Served {
         HttpTarget::Tcp(address)
     } else {
-        HttpTarget::Within(address, netns::process(node).await?)
+        HttpTarget::Isolated(address, netns::process(node).await?)
     };
-    Ok(Api::new(&node.plan.name, at, basic(user, password.reveal())))
+    Ok(Api::new(&node.plan.name, at, basic_auth(user, password.reveal())))
 }
 
 /// Without `wait_end_of_query`, an error may follow the status 200.
 async fn query(api: &Api, doing: &str, sql: &str, settings: &str) -> Result<Rows> {
     let path = format!("/?default_format=JSONCompactStrings&wait_end_of_query=1{settings}");
-    let answer = api.answer(Method::POST, &path, Some(&sql.into())).await?;
+    let answer = api.fetch(Method::POST, &path, Some(&sql.into())).await?;
     if !answer.status.is_success() || answer.body.get("exception").is_some() {
         return Err(api.refused(doing, &answer));
     }
-    Ok(each(&answer.body["data"])
-        .map(|row| each(row).map(|value| text(value).to_string()).collect())
+    Ok(elements(&answer.body["data"])
+        .map(|row| elements(row).map(|value| text(value).to_string()).collect())
         .collect())
 }
 
@@ -52,7 +52,8 @@ pub(super) async fn rows_within(
     sql: &str,
     within: Duration,
 ) -> Result<Rows> {
-    query(&api(node, ADMIN, &node.plan.accounts.admin).await?.within(within), doing, sql, "").await
+    query(&api(node, ADMIN, &node.plan.accounts.admin).await?.with_timeout(within), doing, sql, "")
+        .await
 }
 
 /// As a string with `'`, or as a name with `` ` ``.
@@ -96,7 +97,7 @@ impl AssertionQueries for ClickHouse {
             "&max_execution_time={}&max_result_bytes={MAX_RESULT_BYTES}&readonly=1",
             within.as_secs().max(1)
         );
-        let api = api(node, &user.user, &user.password).await?.within(2 * within);
+        let api = api(node, &user.user, &user.password).await?.with_timeout(2 * within);
         match query(&api, "asking", &format!("SELECT * FROM (\n{question}\n)"), &limits).await {
             Ok(rows) => Ok(rows
                 .iter()

@@ -133,14 +133,14 @@ async fn run(
     writes: &Path,
     progress: &Progress,
 ) -> Result<()> {
-    const DOING: &str = "copying its data";
+    const ACTION: &str = "copying its data";
     let id = hex::encode(rand::random::<[u8; 8]>());
-    rows(node, DOING, &format!("{statement} SETTINGS id = '{id}'{settings} ASYNC")).await?;
+    rows(node, ACTION, &format!("{statement} SETTINGS id = '{id}'{settings} ASYNC")).await?;
     let until_ended = async {
         loop {
             let found = rows(
                 node,
-                DOING,
+                ACTION,
                 &format!("SELECT status, error FROM system.backups WHERE id = '{id}'"),
             )
             .await?
@@ -159,7 +159,7 @@ async fn run(
                 None => {
                     return Err(Error::unavailable(
                         ErrorCode::EngineRestarted,
-                        format!("{} was restarted while {DOING}", node.plan.name),
+                        format!("{} was restarted while {ACTION}", node.plan.name),
                     ));
                 }
             }

@@ -14,7 +14,7 @@ impl HealthChecks for ClickHouse {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
         let client = api(node, USER, &node.plan.accounts.user.password).await?;
         let query = Value::from("SELECT 1");
-        let answer = client.answer(Method::POST, "/", Some(&query)).await?;
+        let answer = client.fetch(Method::POST, "/", Some(&query)).await?;
         // The query needs no right, so both statuses are about the login.
         let warnings = match answer.status.as_u16() {
             200 => vec![],

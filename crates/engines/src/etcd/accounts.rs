@@ -16,7 +16,7 @@ use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-const DOING: &str = "setting up its accounts";
+const ACTION: &str = "setting up its accounts";
 
 #[async_trait]
 impl AccountManager for Etcd {
@@ -54,10 +54,10 @@ impl AccountManager for Etcd {
 
 /// Makes a call that succeeds also if its user or role exists.
 async fn unless_exists(api: &Api, path: &str, body: Value) -> Result<()> {
-    let answer = api.answer(Method::POST, &format!("/v3/auth/{path}"), Some(&body)).await?;
+    let answer = api.fetch(Method::POST, &format!("/v3/auth/{path}"), Some(&body)).await?;
     if answer.status.is_success() || answer.reason().contains("already exists") {
         Ok(())
     } else {
-        Err(api.refused(DOING, &answer))
+        Err(api.refused(ACTION, &answer))
     }
 }

@@ -1,7 +1,7 @@
 //! Calls etcd's JSON gateway as `root`, and probes a node.
 
 use super::config::{self, CLIENT_SOCKET, METRICS_SOCKET};
-use crate::http::{Api, HttpTarget, JsonResponse, each, text};
+use crate::http::{Api, HttpTarget, JsonResponse, elements, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
@@ -42,13 +42,13 @@ fn token(node: &Node, revision: u64) -> String {
 }
 
 pub(super) async fn call(api: &Api, doing: &str, path: &str, body: Value) -> Result<Value> {
-    api.ask(doing, Method::POST, &format!("/v3/{path}"), Some(&body)).await
+    api.call(doing, Method::POST, &format!("/v3/{path}"), Some(&body)).await
 }
 
 /// Tries a password. It changes no account, so the tokens of clients stay valid.
 pub(super) async fn log_in(api: &Api, name: &str, password: &Secret) -> Result<JsonResponse> {
     let login = json!({ "name": name, "password": password.reveal() });
-    api.answer(Method::POST, "/v3/auth/authenticate", Some(&login)).await
+    api.fetch(Method::POST, "/v3/auth/authenticate", Some(&login)).await
 }
 
 /// Numbers come as strings, and zero is left out.
@@ -72,7 +72,7 @@ pub(super) fn prefix_range(prefix: &str) -> [String; 2] {
 
 /// Reads keys. For that, the token must have exactly the current revision of the accounts.
 pub(super) async fn range(node: &Node, request: Value, within: Duration) -> Result<Value> {
-    let api = root(node).within(within);
+    let api = root(node).with_timeout(within);
     let revision =
         number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
     call(&Api { authorization: token(node, revision), ..api }, "reading keys", "kv/range", request)
@@ -106,7 +106,7 @@ pub(super) async fn status(api: &Api) -> Result<Status> {
         has_leader: number(&said["leader"]) != 0,
         is_learner: said["isLearner"] == true,
         bytes: number(&said["dbSize"]),
-        alarms: each(&said["errors"]).map(|error| text(error).to_string()).collect(),
+        alarms: elements(&said["errors"]).map(|error| text(error).to_string()).collect(),
     })
 }
 
@@ -144,7 +144,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         link_up: Some(false),
         ..NodeObservation::unknown(now, NO_MAJORITY)
     };
-    match status(&root(node).within(Duration::from_millis(1800))).await {
+    match status(&root(node).with_timeout(Duration::from_millis(1800))).await {
         Ok(status) if status.has_leader => NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
@@ -172,7 +172,7 @@ async fn lacks_leader(node: &Node) -> bool {
         String::new(),
     );
     let Ok(answer) =
-        metrics.within(Duration::from_millis(700)).send(Method::GET, "/metrics", None).await
+        metrics.with_timeout(Duration::from_millis(700)).send(Method::GET, "/metrics", None).await
     else {
         return false;
     };
@@ -182,7 +182,7 @@ async fn lacks_leader(node: &Node) -> bool {
 /// A full database stays closed for writes until its alarm is cleared. If it is still too large,
 /// the next write closes it again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
-    let api = root(node).within(Duration::from_secs(600));
+    let api = root(node).with_timeout(Duration::from_secs(600));
     let status = status(&api).await?;
     let quota = quota(node).await;
     if status.is_full(quota) {
@@ -190,7 +190,7 @@ pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
         // then.
         if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {
             let compaction = json!({ "revision": status.position.bytes, "physical": true });
-            let answer = api.answer(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
+            let answer = api.fetch(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
             if !answer.status.is_success() && !answer.reason().contains("has been compacted") {
                 return Err(api.refused("compacting its database", &answer));
             }
@@ -204,17 +204,18 @@ pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
 /// Clears the alarm of this member, and of those that are gone: a snapshot has the alarms of the
 /// cluster that it was taken from.
 async fn disarm(api: &Api, own: &str) -> Result<()> {
-    const DOING: &str = "allowing writes again";
-    let members = call(api, DOING, "cluster/member/list", json!({})).await?;
+    const ACTION: &str = "allowing writes again";
+    let members = call(api, ACTION, "cluster/member/list", json!({})).await?;
     let alarms =
-        call(api, DOING, "maintenance/alarm", json!({ "action": "GET", "alarm": "NOSPACE" }))
+        call(api, ACTION, "maintenance/alarm", json!({ "action": "GET", "alarm": "NOSPACE" }))
             .await?;
-    let raised: Vec<_> = each(&alarms["alarms"]).map(|alarm| text(&alarm["memberID"])).collect();
+    let raised: Vec<_> =
+        elements(&alarms["alarms"]).map(|alarm| text(&alarm["memberID"])).collect();
     for id in raised {
-        if id == own || each(&members["members"]).all(|member| member["ID"] != id) {
+        if id == own || elements(&members["members"]).all(|member| member["ID"] != id) {
             call(
                 api,
-                DOING,
+                ACTION,
                 "maintenance/alarm",
                 json!({ "action": "DEACTIVATE", "memberID": id, "alarm": "NOSPACE" }),
             )

@@ -2,7 +2,7 @@
 //! SHA-256.
 
 use super::api::{call, encoded, number, position, range, root};
-use crate::http::{Api, each};
+use crate::http::{Api, elements};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
@@ -44,7 +44,7 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     let as_of = Some(jiff::Timestamp::now().into());
     let (keys, start) = count(node).await?;
     let has_leases =
-        each(&call(&root(node), "listing leases", "lease/leases", json!({})).await?["leases"])
+        elements(&call(&root(node), "listing leases", "lease/leases", json!({})).await?["leases"])
             .next()
             .is_some();
     let facts = BackupMetadata {
@@ -168,7 +168,7 @@ impl Read for Stream {
             match self
                 .handle
                 .block_on(self.response.chunk())
-                .map_err(|e| io::Error::other(self.api.broken(&e)))?
+                .map_err(|e| io::Error::other(self.api.transport_error(&e)))?
             {
                 Some(bytes) => self.messages.take(&bytes).map_err(failed)?,
                 None if self.messages.is_whole() => self.is_whole.store(true, Ordering::SeqCst),

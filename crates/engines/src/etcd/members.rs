@@ -6,7 +6,7 @@ use super::{
     api::{NO_MAJORITY, call, probe, root, root_at, status},
     config::{self, JOINS, MEMBER_DIR, peer_url},
 };
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use async_trait::async_trait;
 use futures::future::join_all;
 use mainstay_drivers::{
@@ -50,19 +50,20 @@ impl MultiPrimary for Etcd {
             let url = text(&member["peerURLs"][0]);
             format!("{}={url}", if url == own { &node.plan.name } else { text(&member["ID"]) })
         };
-        let members = each(&added["members"]).map(named).collect::<Vec<_>>().join(",");
+        let members = elements(&added["members"]).map(named).collect::<Vec<_>>().join(",");
         node.put_dir(&node.paths.data).await?;
         node.put_files(vec![private_file(node.paths.data.join(JOINS), members)]).await
     }
 
     /// The leader refuses until the learner has caught up, and a learner cannot ask it.
     async fn admit_member(&self, node: &Node) -> Result<()> {
-        let Some(own) = status(&root(node).within(GLANCE)).await.ok().filter(|own| own.is_learner)
+        let Some(own) =
+            status(&root(node).with_timeout(GLANCE)).await.ok().filter(|own| own.is_learner)
         else {
             return Ok(());
         };
         for peer in node.plan.peers.iter().flatten() {
-            let api = root_at(node, peer).within(Duration::from_secs(5));
+            let api = root_at(node, peer).with_timeout(Duration::from_secs(5));
             if call(
                 &api,
                 "giving a node its vote",
@@ -83,9 +84,9 @@ impl MultiPrimary for Etcd {
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let own = status(&root(node).within(Duration::from_secs(2))).await?;
+        let own = status(&root(node).with_timeout(Duration::from_secs(2))).await?;
         let is_with_it = async |peer: &ClusterPeer| {
-            let theirs = status(&root_at(node, peer).within(GLANCE)).await.ok()?;
+            let theirs = status(&root_at(node, peer).with_timeout(GLANCE)).await.ok()?;
             (theirs.has_leader
                 && !theirs.is_learner
                 && theirs.position.history == own.position.history)
@@ -112,7 +113,7 @@ impl MultiPrimary for Etcd {
 
 async fn remove(api: &Api, address: IpAddr) -> Result<()> {
     let listed = call(api, "listing the nodes", "cluster/member/list", json!({})).await?;
-    let Some(id) = each(&listed["members"])
+    let Some(id) = elements(&listed["members"])
         .find(|member| member["peerURLs"][0] == peer_url(address))
         .map(|member| &member["ID"])
     else {
@@ -126,7 +127,7 @@ async fn change(api: &Api, how: &str, body: Value) -> Result<Value> {
     let begun = Instant::now();
     loop {
         let answer =
-            api.answer(Method::POST, &format!("/v3/cluster/member/{how}"), Some(&body)).await?;
+            api.fetch(Method::POST, &format!("/v3/cluster/member/{how}"), Some(&body)).await?;
         let is_early = ["unhealthy cluster", "not enough started members"]
             .iter()
             .any(|words| answer.reason().contains(words));

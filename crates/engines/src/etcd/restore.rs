@@ -80,7 +80,8 @@ impl Backups for Etcd {
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        call(&root(node).within(STILL), "reading all keys", "maintenance/hash", json!({})).await?;
+        call(&root(node).with_timeout(STILL), "reading all keys", "maintenance/hash", json!({}))
+            .await?;
         Ok(vec![Check::new("all_keys", true, "the server read every key and value")])
     }
 

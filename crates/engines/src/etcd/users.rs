@@ -6,7 +6,7 @@ use super::{
     api::{call, log_in, prefix_range, root},
 };
 use crate::{
-    http::{Api, each, text},
+    http::{Api, elements, text},
     login_rules::{Login, check_user, enabled_logins, second_login},
 };
 use async_trait::async_trait;
@@ -129,7 +129,7 @@ async fn auth(api: &Api, path: &str, body: Value) -> Result<Value> {
 /// Lists the names of one `kind`, which is `user` or `role`.
 async fn list(api: &Api, kind: &str) -> Result<Vec<String>> {
     let all = auth(api, &format!("{kind}/list"), json!({})).await?;
-    Ok(each(&all[format!("{kind}s")]).map(|name| text(name).to_string()).collect())
+    Ok(elements(&all[format!("{kind}s")]).map(|name| text(name).to_string()).collect())
 }
 
 /// Deletes the logins that the plan lacks, sets up those of the user `only` or of all users, and
@@ -171,7 +171,7 @@ pub(super) async fn sync(node: &Node, only: Option<&str>) -> Result<()> {
 
 async fn set_permissions(api: &Api, login: &Login<'_>) -> Result<()> {
     let role = auth(api, "role/get", json!({ "role": login.name })).await?;
-    let found: BTreeSet<Permission> = each(&role["perm"])
+    let found: BTreeSet<Permission> = elements(&role["perm"])
         .map(|permission| Permission {
             key: text(&permission["key"]).into(),
             range_end: text(&permission["range_end"]).into(),
@@ -200,7 +200,7 @@ pub(super) async fn admit_clients(node: &Node, admitted: bool) -> Result<()> {
             continue;
         }
         let user = auth(&api, "user/get", json!({ "name": name })).await?;
-        let has_role = each(&user["roles"]).any(|role| text(role) == name);
+        let has_role = elements(&user["roles"]).any(|role| text(role) == name);
         if admitted && !has_role {
             auth(&api, "user/grant", json!({ "user": name, "role": name })).await?;
         } else if has_role && !admitted {

@@ -3,7 +3,7 @@
 
 use super::{
     Kafka,
-    acls::{self, DOING, Rule, WILDCARD},
+    acls::{self, ACTION, Rule, WILDCARD},
     retention,
     wire::{Link, explained, retry, text},
 };
@@ -85,7 +85,7 @@ async fn alter_logins(
     const ALREADY_DELETED: i16 = 91;
     let mut link = Link::own(node).await?;
     let known = link.ask(&DescribeUserScramCredentialsRequest::default().with_users(None)).await?;
-    explained(DOING, known.error_code, known.error_message.as_deref())?;
+    explained(ACTION, known.error_code, known.error_message.as_deref())?;
     let mut request =
         AlterUserScramCredentialsRequest::default().with_upsertions(upsertions.to_vec());
     for one in known.results {
@@ -101,7 +101,7 @@ async fn alter_logins(
     done.results
         .iter()
         .filter(|one| one.error_code != ALREADY_DELETED)
-        .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
+        .try_for_each(|one| explained(ACTION, one.error_code, one.error_message.as_deref()))
 }
 
 /// Makes one user as the plan says. Clients that are refused stay refused.

@@ -13,7 +13,7 @@ use mainstay_model::{
 };
 use std::collections::BTreeSet;
 
-pub(super) const DOING: &str = "setting up its accounts";
+pub(super) const ACTION: &str = "setting up its accounts";
 /// As a user or a resource, it stands for all.
 pub(super) const WILDCARD: &str = "*";
 const INTERNAL_TOPICS: [&str; 3] =
@@ -161,7 +161,7 @@ async fn read(link: &mut Link) -> Result<BTreeSet<Rule>> {
         .with_operation(ANY)
         .with_permission_type(ANY);
     let known = link.ask(&request).await?;
-    explained(DOING, known.error_code, known.error_message.as_deref())?;
+    explained(ACTION, known.error_code, known.error_message.as_deref())?;
     let mut rules = BTreeSet::new();
     for resource in &known.resources {
         // Mainstay makes only rules for users at any host, and could not delete others by them.
@@ -185,14 +185,14 @@ async fn change(link: &mut Link, extra: &[Rule], missing: &[Rule]) -> Result<()>
         let request = DeleteAclsRequest::default().with_filters(rules.iter().map(filter).collect());
         let done = link.ask(&request).await?;
         for one in done.filter_results {
-            explained(DOING, one.error_code, one.error_message.as_deref())?;
+            explained(ACTION, one.error_code, one.error_message.as_deref())?;
         }
     }
     for rules in missing.chunks(AT_ONCE) {
         let creations = rules.iter().map(creation).collect();
         let done = link.ask(&CreateAclsRequest::default().with_creations(creations)).await?;
         for one in done.results {
-            explained(DOING, one.error_code, one.error_message.as_deref())?;
+            explained(ACTION, one.error_code, one.error_message.as_deref())?;
         }
     }
     Ok(())

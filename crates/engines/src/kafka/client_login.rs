@@ -9,7 +9,7 @@ use mainstay_model::Error;
 use std::{num::NonZeroU32, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
-const DOING: &str = "checking the login of clients";
+const ACTION: &str = "checking the login of clients";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Kafka stores no password with more.
 const MOST_ROUNDS: u32 = 16_384;
@@ -33,7 +33,7 @@ async fn log_in(node: &Node) -> Result<bool> {
     let stream = TcpStream::connect((node.plan.address, node.plan.port)).await?;
     let mut link = Link::new(stream, node.plan.name.clone());
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("SCRAM-SHA-512"));
-    check_error_code(DOING, link.ask(&handshake).await?.error_code)?;
+    check_error_code(ACTION, link.ask(&handshake).await?.error_code)?;
     scram(&mut link, Scram::Sha512, &login.user, login.password.reveal()).await
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn authenticate(link: &mut Link, message: String) -> Result<Opt
     if answer.error_code == REFUSED {
         return Ok(None);
     }
-    explained(DOING, answer.error_code, answer.error_message.as_deref())?;
+    explained(ACTION, answer.error_code, answer.error_message.as_deref())?;
     Ok(Some(String::from_utf8_lossy(&answer.auth_bytes).into_owned()))
 }
 

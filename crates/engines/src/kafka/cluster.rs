@@ -146,19 +146,19 @@ impl Cluster {
 
 /// The broker asks the leading controller, so there is no answer without a majority.
 pub(super) async fn quorum(link: &mut Link) -> Result<Quorum> {
-    const DOING: &str = "asking who votes";
+    const ACTION: &str = "asking who votes";
     let topic = quorum::TopicData::default()
         .with_topic_name(TopicName(text("__cluster_metadata")))
         .with_partitions(vec![Default::default()]);
     let answer = link.ask(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
-    explained(DOING, answer.error_code, answer.error_message.as_deref())?;
+    explained(ACTION, answer.error_code, answer.error_message.as_deref())?;
     let found = answer
         .topics
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .next()
         .ok_or_else(|| Error::internal("no quorum was described"))?;
-    explained(DOING, found.error_code, found.error_message.as_deref()).map(|()| found)
+    explained(ACTION, found.error_code, found.error_message.as_deref()).map(|()| found)
 }
 
 pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]) -> Result<()> {
@@ -180,7 +180,7 @@ async fn set_replicas(
     partition: &Partition,
     replicas: Option<Vec<BrokerId>>,
 ) -> Result<()> {
-    const DOING: &str = "copying partitions to other nodes";
+    const ACTION: &str = "copying partitions to other nodes";
     const NOTHING_TO_CANCEL: i16 = 85;
     let to = ReassignablePartition::default()
         .with_partition_index(partition.index)
@@ -192,10 +192,10 @@ async fn set_replicas(
         .with_timeout_ms(TIMEOUT_MS)
         .with_topics(vec![topic]);
     let done = link.ask(&request).await?;
-    explained(DOING, done.error_code, done.error_message.as_deref())?;
+    explained(ACTION, done.error_code, done.error_message.as_deref())?;
     done.responses
         .iter()
         .flat_map(|topic| &topic.partitions)
         .filter(|one| one.error_code != NOTHING_TO_CANCEL)
-        .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
+        .try_for_each(|one| explained(ACTION, one.error_code, one.error_message.as_deref()))
 }

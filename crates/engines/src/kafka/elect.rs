@@ -189,7 +189,7 @@ async fn acknowledging(link: &mut Link, partition: &Partition) -> Result<usize> 
 }
 
 async fn elect_first(link: &mut Link, partition: &Partition) -> Result<()> {
-    const DOING: &str = "electing the leader of a partition";
+    const ACTION: &str = "electing the leader of a partition";
     const ANY_COPY: i8 = 1;
     const NOT_NEEDED: i16 = 84;
     let one = TopicPartitions::default()
@@ -203,8 +203,8 @@ async fn elect_first(link: &mut Link, partition: &Partition) -> Result<()> {
         .iter()
         .flat_map(|topic| &topic.partition_result)
         .filter(|one| one.error_code != NOT_NEEDED);
-    results.try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
-    if done.error_code == NOT_NEEDED { Ok(()) } else { check_error_code(DOING, done.error_code) }
+    results.try_for_each(|one| explained(ACTION, one.error_code, one.error_message.as_deref()))?;
+    if done.error_code == NOT_NEEDED { Ok(()) } else { check_error_code(ACTION, done.error_code) }
 }
 
 #[cfg(test)]

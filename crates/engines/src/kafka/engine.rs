@@ -46,7 +46,7 @@ impl Engine for Kafka {
             archive: Some(VendorArchive {
                 folder: "kafka_2.13-",
                 home: "opt/kafka",
-                missing_builds: java::lacking,
+                missing_builds: java::missing_builds,
                 ..VendorArchive::DEFAULT
             }),
             // Old messages go at the beginning of a partition.

@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 pub(super) const RETENTION: &str = "retention.ms";
 const MARK: &str = "local.retention.ms";
 pub(super) const SETTING: &str = "log.retention.ms";
-const DOING: &str = "ending the longer retention of restored topics";
+const ACTION: &str = "ending the longer retention of restored topics";
 /// The protocol's numbers for kinds of resources, and for where a setting comes from.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -120,7 +120,7 @@ async fn end_raises(node: &Node) -> Result<()> {
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![topic]);
         let done = link.ask(&request).await?;
         for one in done.responses {
-            explained(DOING, one.error_code, one.error_message.as_deref())?;
+            explained(ACTION, one.error_code, one.error_message.as_deref())?;
         }
     }
     Ok(())
@@ -150,7 +150,7 @@ async fn marked_topics(link: &mut Link, cluster: &Cluster) -> Result<BTreeMap<St
     let described = link.ask(&request).await?;
     let mut found = BTreeMap::new();
     for topic in described.results {
-        explained(DOING, topic.error_code, topic.error_message.as_deref())?;
+        explained(ACTION, topic.error_code, topic.error_message.as_deref())?;
         if let Some(ms) = marked(&own_settings(&topic.configs, SET_FOR_TOPIC)) {
             found.insert(topic.resource_name.to_string(), ms);
         }

@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 use mainstay_drivers::Result;
 use std::{collections::BTreeMap, ops::Range};
 
-const DOING: &str = "looking for the ends of transactions";
+const ACTION: &str = "looking for the ends of transactions";
 const READ_COMMITTED: i8 = 1;
 /// A marker has 78 bytes. Of all larger batches that a request asks for, the broker sends only one.
 const MARKER_BYTES: i32 = 128;
@@ -96,7 +96,7 @@ async fn exclude_last_markers(link: &mut Link, logs: &mut [Unread]) -> Result<()
         return Ok(());
     }
     let answer = link.ask(&request).await?;
-    check_error_code(DOING, answer.error_code)?;
+    check_error_code(ACTION, answer.error_code)?;
     for topic in answer.responses {
         for found in topic.partitions {
             let Some(index) = asked.get(&(topic.topic_id, found.partition_index)) else { continue };
@@ -117,7 +117,7 @@ async fn search(link: &mut Link, log: &Unread, from: i64) -> Result<(i64, bool)>
         .with_isolation_level(READ_COMMITTED)
         .with_topics(vec![log.fetch_from(from, SEARCH_BYTES)]);
     let answer = link.ask(&request).await?;
-    check_error_code(DOING, answer.error_code)?;
+    check_error_code(ACTION, answer.error_code)?;
     let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let found = found.unwrap_or_default();
     let aborted = found.aborted_transactions.unwrap_or_default();

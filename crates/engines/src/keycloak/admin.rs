@@ -13,7 +13,7 @@ use serde_json::json;
 use std::num::NonZeroU32;
 
 pub(crate) const USER: &str = "admin";
-const DOING: &str = "setting the password of Keycloak's administrator";
+const ACTION: &str = "setting the password of Keycloak's administrator";
 /// Keycloak's own number for this algorithm. It hashes the password in its usual way at the first
 /// login.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).unwrap();
@@ -35,7 +35,7 @@ pub(super) fn mark(node: &Node) -> String {
 
 pub(crate) async fn password(node: &Node) -> Result<Password> {
     let found: Option<Option<String>> =
-        as_owner(&database(node)).await?.query_opt_scalar(MARK, &[]).await.map_err(sql(DOING))?;
+        as_owner(&database(node)).await?.query_opt_scalar(MARK, &[]).await.map_err(sql(ACTION))?;
     Ok(match found {
         None | Some(None) => Password::NoSchema,
         Some(Some(set)) if set == mark(node) => Password::Set,
@@ -77,5 +77,5 @@ pub(super) async fn set_password(node: &Node) -> Result<()> {
            VALUES (gen_random_uuid(), 'password', {user}, {now}, '{secret}', '{how}', 10);
          COMMENT ON TABLE credential IS '{mark}'"
     );
-    as_owner(&database(node)).await?.batch_execute(&statements).await.map_err(sql(DOING))
+    as_owner(&database(node)).await?.batch_execute(&statements).await.map_err(sql(ACTION))
 }

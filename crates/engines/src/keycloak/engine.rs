@@ -36,7 +36,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 fn missing_builds(extra: &[PathBuf]) -> Vec<&'static str> {
     let database = (!mainstay_postgres::is_installed(extra)).then(|| POSTGRES.info().name);
-    java::lacking(extra).into_iter().chain(database).collect()
+    java::missing_builds(extra).into_iter().chain(database).collect()
 }
 
 #[async_trait]

@@ -18,7 +18,7 @@ use mainstay_postgres::{as_owner, sql};
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::LazyLock};
 
-const DOING: &str = "checking the login of Keycloak's administrator";
+const ACTION: &str = "checking the login of Keycloak's administrator";
 
 const ADMINISTRATOR: &str = "
 SELECT u.enabled,
@@ -61,17 +61,17 @@ impl HealthChecks for Keycloak {
 async fn refusal(node: &Node) -> Result<Option<&'static str>> {
     let session = as_owner(&database(node)).await?;
     let marked: Option<Option<String>> =
-        session.query_opt_scalar(MARK, &[]).await.map_err(sql(DOING))?;
+        session.query_opt_scalar(MARK, &[]).await.map_err(sql(ACTION))?;
     if marked.flatten() != Some(mark(node)) {
         let sentence = format!("{} has not set the password of {USER} yet", node.plan.name);
         return Err(Error::unavailable(ErrorCode::EngineLogin, sentence));
     }
-    let found = session.query_opt(ADMINISTRATOR, &[&USER]).await.map_err(sql(DOING))?;
+    let found = session.query_opt(ADMINISTRATOR, &[&USER]).await.map_err(sql(ACTION))?;
     let Some(row) = found else { return Ok(Some("was deleted or renamed")) };
-    let is_enabled: bool = row.try_get(0).map_err(sql(DOING))?;
-    let has_required_action: bool = row.try_get(1).map_err(sql(DOING))?;
-    let secret: Option<String> = row.try_get(2).map_err(sql(DOING))?;
-    let method: Option<String> = row.try_get(3).map_err(sql(DOING))?;
+    let is_enabled: bool = row.try_get(0).map_err(sql(ACTION))?;
+    let has_required_action: bool = row.try_get(1).map_err(sql(ACTION))?;
+    let secret: Option<String> = row.try_get(2).map_err(sql(ACTION))?;
+    let method: Option<String> = row.try_get(3).map_err(sql(ACTION))?;
     let Some((secret, method)) = secret.zip(method) else { return Ok(Some("has no password")) };
     Ok(if !is_enabled {
         Some("is disabled")

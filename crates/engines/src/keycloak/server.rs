@@ -106,7 +106,10 @@ pub(super) async fn trouble(node: &Node) -> Option<String> {
         HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
         String::new(),
     );
-    match api.within(Duration::from_millis(2500)).answer(Method::GET, "/realms/master", None).await
+    match api
+        .with_timeout(Duration::from_millis(2500))
+        .fetch(Method::GET, "/realms/master", None)
+        .await
     {
         Ok(answer) if !answer.status.is_server_error() => None,
         _ => Some(format!(

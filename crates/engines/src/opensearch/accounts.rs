@@ -6,7 +6,7 @@ use super::{
     config::USER,
     users::{self, hash},
 };
-use crate::http::{Api, each};
+use crate::http::{Api, elements};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -17,7 +17,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 const PATH: &str = "/_plugins/_security/api/internalusers/app";
-const DOING: &str = "setting up its accounts";
+const ACTION: &str = "setting up its accounts";
 
 #[async_trait]
 impl AccountManager for OpenSearch {
@@ -26,7 +26,7 @@ impl AccountManager for OpenSearch {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        if !as_user(node)?.answer(Method::GET, "/", None).await?.status.is_success() {
+        if !as_user(node)?.fetch(Method::GET, "/", None).await?.status.is_success() {
             let hash = hash(node.plan.accounts.user.password.reveal());
             put(node, json!({ "hash": hash, "backend_roles": [USER] })).await?;
         }
@@ -40,7 +40,7 @@ impl AccountManager for OpenSearch {
 }
 
 async fn put(node: &Node, user: Value) -> Result<()> {
-    admin(node)?.ask(DOING, Method::PUT, PATH, Some(&user)).await.map(drop)
+    admin(node)?.call(ACTION, Method::PUT, PATH, Some(&user)).await.map(drop)
 }
 
 pub(super) fn as_user(node: &Node) -> Result<Api> {
@@ -49,7 +49,7 @@ pub(super) fn as_user(node: &Node) -> Result<Api> {
 
 /// A new cluster has no user yet.
 pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
-    let found = admin(node)?.answer(Method::GET, PATH, None).await?;
+    let found = admin(node)?.fetch(Method::GET, PATH, None).await?;
     if !found.status.is_success() {
         return Ok(());
     }
@@ -57,7 +57,7 @@ pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
     if let Err(e) = users::update_cluster_role(node).await {
         tracing::warn!("the next start of {} updates the role {USER}: {e}", node.plan.name);
     }
-    if !each(&found.body[USER]["backend_roles"]).any(|role| role == USER) {
+    if !elements(&found.body[USER]["backend_roles"]).any(|role| role == USER) {
         put(node, json!({ "backend_roles": [USER] })).await?;
     }
     users::admit_users(node, true).await

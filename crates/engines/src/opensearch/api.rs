@@ -3,7 +3,7 @@
 use super::config::{ADMIN, PID_FILE, USER};
 use crate::{
     derived_credentials::{ED25519, certificates, token},
-    http::{Api, HttpTarget, IsolatedServer, basic},
+    http::{Api, HttpTarget, IsolatedServer, basic_auth},
 };
 use mainstay_drivers::{
     Result,
@@ -21,14 +21,14 @@ pub(crate) fn admin(node: &Node) -> Result<Api> {
 
 /// Returns a client that logs in with a password.
 pub(super) fn with_password(node: &Node, name: &str, password: &Secret) -> Result<Api> {
-    api(node, USER, basic(name, password.reveal()))
+    api(node, USER, basic_auth(name, password.reveal()))
 }
 
 /// Whether the server accepts the password, whatever rights the login has. The server is not set up
 /// to block a login after failures.
 pub(super) async fn accepts_login(node: &Node, name: &str, password: &Secret) -> Result<bool> {
     let api = with_password(node, name, password)?;
-    let answer = api.answer(Method::GET, "/_plugins/_security/authinfo", None).await?;
+    let answer = api.fetch(Method::GET, "/_plugins/_security/authinfo", None).await?;
     if answer.status.is_success() || answer.refuses_login() {
         Ok(answer.status.is_success())
     } else {
@@ -61,11 +61,11 @@ pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Resu
         certificates(node, certificate, ED25519).map_err(Error::internal)?;
     Ok(Api::new(
         &node.plan.name,
-        HttpTarget::Enclosed(IsolatedServer { address, pid, ca, identity: certificate + &key }),
+        HttpTarget::IsolatedTls(IsolatedServer { address, pid, ca, identity: certificate + &key }),
         authorization,
     ))
 }
 
 pub(super) async fn get(api: &Api, doing: &str, path: &str) -> Result<Value> {
-    api.ask(doing, Method::GET, path, None).await
+    api.call(doing, Method::GET, path, None).await
 }

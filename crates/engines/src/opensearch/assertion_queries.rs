@@ -24,11 +24,11 @@ impl AssertionQueries for OpenSearch {
         if verb != "count" || index.trim_matches('.').is_empty() {
             return Err(Error::invalid("query", format!("must be {}", self.syntax())));
         }
-        let api = as_user(node)?.within(within + Duration::from_secs(5));
+        let api = as_user(node)?.with_timeout(within + Duration::from_secs(5));
         let limit = format!("{}ms", within.as_millis());
         let search = json!({ "size": 0, "track_total_hits": true, "timeout": limit, "query": { "query_string": { "query": query } } });
         let answer = api
-            .answer(
+            .fetch(
                 Method::POST,
                 &format!("/{}/_search?allow_partial_search_results=false", in_path(index)),
                 Some(&search),

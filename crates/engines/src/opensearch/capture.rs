@@ -10,7 +10,7 @@ use super::{
     config::{SNAPSHOT_DIR, repositories},
     shards::{Shards, values},
 };
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
@@ -210,9 +210,9 @@ async fn unregister_leftovers(api: &Api) -> Result<()> {
 /// What fails here is done before the next backup.
 async fn unregister(api: &Api, name: &str, may_run: bool) {
     if may_run {
-        let _ = api.answer(Method::DELETE, &format!("/_snapshot/{name}/{SNAPSHOT}"), None).await;
+        let _ = api.fetch(Method::DELETE, &format!("/_snapshot/{name}/{SNAPSHOT}"), None).await;
     }
-    let _ = api.answer(Method::DELETE, &format!("/_snapshot/{name}"), None).await;
+    let _ = api.fetch(Method::DELETE, &format!("/_snapshot/{name}"), None).await;
 }
 
 /// Of the primary shards of an index.
@@ -232,7 +232,7 @@ pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, IndexCounts>> {
     let one = |(name, index): (&String, &Value)| {
         let mut counted = IndexCounts::default();
         for shard in values(&index["shards"])
-            .flat_map(each)
+            .flat_map(elements)
             .filter(|shard| shard["routing"]["primary"] == true)
         {
             counted.documents += shard["docs"]["count"].as_u64()?;
@@ -246,8 +246,8 @@ pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, IndexCounts>> {
 
 /// Afterwards, counts have all writes that had ended before.
 pub(super) async fn refresh(api: &Api) -> Result<()> {
-    api.within(STILL)
-        .ask("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None)
+    api.with_timeout(STILL)
+        .call("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None)
         .await
         .map(drop)
 }
@@ -289,7 +289,7 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         ..BackupMetadata::default()
     };
     for (index, counted) in
-        each(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?)))
+        elements(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?)))
     {
         facts.estimates.insert(format!("{DOCUMENTS}{index}"), counted.documents);
         if before
@@ -312,17 +312,17 @@ async fn snapshot(
     repository: &Repository,
     progress: &Progress,
 ) -> Result<Value> {
-    const DOING: &str = "making a snapshot";
-    let all = get(api, DOING, "/_resolve/index/*?expand_wildcards=all").await?;
+    const ACTION: &str = "making a snapshot";
+    let all = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
     let is_wanted = |one: &&Value| {
         one["data_stream"].is_null()
             && !OF_PLUGINS.iter().any(|prefix| text(&one["name"]).starts_with(prefix))
     };
     let wanted: Vec<&Value> =
-        each(&all["indices"]).chain(each(&all["data_streams"])).filter(is_wanted).collect();
+        elements(&all["indices"]).chain(elements(&all["data_streams"])).filter(is_wanted).collect();
     let closed: Vec<_> = wanted
         .iter()
-        .filter(|one| each(&one["attributes"]).any(|is| is == "closed"))
+        .filter(|one| elements(&one["attributes"]).any(|is| is == "closed"))
         .map(|one| &one["name"])
         .collect();
     // An empty list would mean all.
@@ -334,8 +334,8 @@ async fn snapshot(
     let name = &repository.name;
     // The server would verify that all nodes see the same files.
     let register = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
-    api.ask(
-        DOING,
+    api.call(
+        ACTION,
         Method::PUT,
         &register,
         Some(&json!({ "type": "fs", "settings": { "location": name } })),
@@ -343,9 +343,9 @@ async fn snapshot(
     .await?;
     let request =
         json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
-    let patient = api.within(LONG);
+    let patient = api.with_timeout(LONG);
     let path = format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true");
-    let mut asked = pin!(patient.ask(DOING, Method::PUT, &path, Some(&request)));
+    let mut asked = pin!(patient.call(ACTION, Method::PUT, &path, Some(&request)));
     let mut last = Value::Null;
     let mut made = loop {
         match while_it_grows(async { Ok((&mut asked).await) }, &repository.dir, progress).await {
@@ -355,7 +355,7 @@ async fn snapshot(
                 let status = format!(
                     "/_snapshot/{name}/{SNAPSHOT}/_status?filter_path=snapshots.stats.processed"
                 );
-                let now = get(&admin(node)?, DOING, &status).await?;
+                let now = get(&admin(node)?, ACTION, &status).await?;
                 if std::mem::replace(&mut last, now) == last {
                     return Err(e);
                 }

@@ -8,7 +8,7 @@ use super::{
     probe::NO_MAJORITY,
     shards::{Shards, named, values},
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -124,14 +124,14 @@ impl MultiPrimary for OpenSearch {
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
-        const DOING: &str = "taking the vote from a node";
+        const ACTION: &str = "taking the vote from a node";
         // One that is down loses its vote by itself.
         let Some(id) = move_shards_off(node, &leaving.name).await? else { return Ok(()) };
         let api = admin(node)?;
         // There is room for ten.
-        api.ask(DOING, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None)
+        api.call(ACTION, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None)
             .await?;
-        api.ask(DOING, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
+        api.call(ACTION, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
     }
 
     async fn serve_files(&self, node: &Node, name: &str) -> Result<Box<dyn SnapshotSource>> {
@@ -140,8 +140,11 @@ impl MultiPrimary for OpenSearch {
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let path = "/_cluster/state/cluster_manager_node,nodes?local=true&filter_path=cluster_manager_node,nodes.*.name";
-        let state =
-            admin(node)?.within(Duration::from_secs(2)).answer(Method::GET, path, None).await?.body;
+        let state = admin(node)?
+            .with_timeout(Duration::from_secs(2))
+            .fetch(Method::GET, path, None)
+            .await?
+            .body;
         let serves = state["cluster_manager_node"].is_string();
         let names = values(&state["nodes"]).map(|other| text(&other["name"]).to_string());
         let others = names.filter(|name| serves && *name != node.plan.name).collect();
@@ -180,7 +183,7 @@ async fn move_shards_off(node: &Node, name: &str) -> Result<Option<String>> {
 async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {
     let setting = json!({ "persistent": { "cluster.routing.allocation.exclude._id": id } });
     admin(node)?
-        .ask("moving shards to other nodes", Method::PUT, "/_cluster/settings", Some(&setting))
+        .call("moving shards to other nodes", Method::PUT, "/_cluster/settings", Some(&setting))
         .await
         .map(drop)
 }
@@ -199,7 +202,7 @@ async fn wait_for_copies(node: &Node, name: &str, replicated: bool) -> Result<Op
         }
         let path = "/_cat/recovery?active_only=true&format=json&bytes=b&h=index,shard,stage,bytes_recovered,translog_ops_recovered";
         let copying = get(&api, "waiting for copies of shards", path).await?;
-        if each(&copying).next().is_some() && last.replace(copying.clone()) != Some(copying) {
+        if elements(&copying).next().is_some() && last.replace(copying.clone()) != Some(copying) {
             moved = Instant::now();
         }
         sleep(Duration::from_millis(500)).await;

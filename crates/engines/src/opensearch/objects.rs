@@ -5,7 +5,7 @@ use super::{
     api::{admin, get},
     capture::OF_PLUGINS,
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, objects::ObjectLister};
 use mainstay_model::{
@@ -30,7 +30,7 @@ impl ObjectLister for OpenSearch {
             let sentence = format!("{} sent no list of indices; try again", node.plan.name);
             return Err(Error::failed(ErrorCode::EngineRefused, sentence));
         }
-        let indices = each(&rows).filter_map(index_stats).collect();
+        let indices = elements(&rows).filter_map(index_stats).collect();
         Ok(ClusterObjects { indices, ..ClusterObjects::new(ObjectKind::Indices) })
     }
 }

@@ -27,24 +27,24 @@ pub(crate) async fn probe(node: &Node, now: Time) -> NodeObservation {
 }
 
 async fn look(node: &Node, now: Time) -> Result<NodeObservation> {
-    const DOING: &str = "asking for its status";
+    const ACTION: &str = "asking for its status";
     let starting = |why: &str| NodeObservation {
         state: EngineState::Starting,
         ..NodeObservation::unknown(now, why)
     };
-    let api = admin(node)?.within(GLANCE);
+    let api = admin(node)?.with_timeout(GLANCE);
     // Mainstay's certificate gets in before the accounts are loaded.
     if node.exposure == Exposure::Isolated
-        && !api.answer(Method::GET, "/_plugins/_security/health", None).await?.status.is_success()
+        && !api.fetch(Method::GET, "/_plugins/_security/health", None).await?.status.is_success()
     {
         return Ok(starting("it is loading its accounts"));
     }
-    let health = api.answer(Method::GET, "/_cluster/health?local=true", None).await?;
+    let health = api.fetch(Method::GET, "/_cluster/health?local=true", None).await?;
     if health.status == 503 || health.body["discovered_cluster_manager"] == false {
         return Ok(NodeObservation { link_up: Some(false), ..starting(NO_MAJORITY) });
     }
     if !health.status.is_success() {
-        return Err(api.refused(DOING, &health));
+        return Err(api.refused(ACTION, &health));
     }
     let mut blocked = is_full(node)
         .await

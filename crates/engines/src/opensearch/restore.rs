@@ -9,7 +9,7 @@ use super::{
     members::MemberPhase,
     shards::named,
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -35,7 +35,7 @@ use std::{
 };
 
 const REPOSITORY: &str = "/_snapshot/restored";
-const DOING: &str = "restoring the snapshot";
+const ACTION: &str = "restoring the snapshot";
 
 #[async_trait]
 impl Backups for OpenSearch {
@@ -64,11 +64,11 @@ impl Backups for OpenSearch {
             .map(|(index, _)| index)
             .collect();
         // They come back open.
-        for index in each(&snapshot["metadata"]["closed"]) {
-            api.ask(DOING, Method::POST, &format!("/{}/_close", in_path(text(index))), None)
+        for index in elements(&snapshot["metadata"]["closed"]) {
+            api.call(ACTION, Method::POST, &format!("/{}/_close", in_path(text(index))), None)
                 .await?;
         }
-        let all = each(&snapshot["indices"]).count();
+        let all = elements(&snapshot["indices"]).count();
         let detail = match facts.exact.len() {
             _ if !wrong.is_empty() => {
                 format!("{} had another number of documents in the source", named(&wrong))
@@ -85,8 +85,8 @@ impl Backups for OpenSearch {
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
-        let api = super::accounts::as_user(node)?.within(STILL);
-        let found = match api.answer(Method::GET, path, None).await? {
+        let api = super::accounts::as_user(node)?.with_timeout(STILL);
+        let found = match api.fetch(Method::GET, path, None).await? {
             blocked if blocked.status == 403 => {
                 return Ok(vec![Check::skipped("search", blocked.reason())]);
             }
@@ -139,18 +139,18 @@ impl Backups for OpenSearch {
 async fn restore(node: &Node) -> Result<Value> {
     let api = admin(node)?;
     let settings = json!({ "location": node.paths.data.join(SNAPSHOT_DIR), "readonly": true });
-    api.ask(DOING, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings })))
+    api.call(ACTION, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings })))
         .await?;
     let snapshot =
-        get(&api, DOING, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
-    let patient = api.within(LONG);
+        get(&api, ACTION, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
+    let patient = api.with_timeout(LONG);
     let path = format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true");
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and
     // reports a success. Rules that tie an index to nodes name those of the source, and would leave
     // it without any.
     let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
     let done = while_it_grows(
-        patient.ask(DOING, Method::POST, &path, Some(&request)),
+        patient.call(ACTION, Method::POST, &path, Some(&request)),
         &node.paths.data,
         &Progress::default(),
     )
@@ -159,15 +159,17 @@ async fn restore(node: &Node) -> Result<Value> {
         let sentence = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
         return Err(Error::failed(ErrorCode::RestoreFailed, sentence));
     }
-    let restored: BTreeSet<&str> = each(&done["snapshot"]["indices"]).map(text).collect();
-    let missing: BTreeSet<&str> =
-        each(&snapshot["indices"]).map(text).filter(|index| !restored.contains(index)).collect();
+    let restored: BTreeSet<&str> = elements(&done["snapshot"]["indices"]).map(text).collect();
+    let missing: BTreeSet<&str> = elements(&snapshot["indices"])
+        .map(text)
+        .filter(|index| !restored.contains(index))
+        .collect();
     if !missing.is_empty() {
         return Err(Error::failed(
             ErrorCode::RestoreFailed,
             format!("the server did not restore {}, which the backup has", named(&missing)),
         ));
     }
-    admin(node)?.ask(DOING, Method::DELETE, REPOSITORY, None).await?;
+    admin(node)?.call(ACTION, Method::DELETE, REPOSITORY, None).await?;
     Ok(snapshot)
 }

@@ -1,6 +1,6 @@
 //! The roles of the cluster's user and of additional users, as the security plugin takes them.
 
-use crate::http::each;
+use crate::http::elements;
 use mainstay_model::db_user::{DbAccess, DbUser};
 use serde_json::{Value, json};
 
@@ -95,7 +95,7 @@ fn without_accounts(pattern: &str) -> String {
 /// Whether a role that the server returned has the wanted rights. The server adds empty fields.
 pub(super) fn has_rights(found: &Value, wanted: &Value) -> bool {
     let on_indices = |role: &Value| -> Vec<[Value; 2]> {
-        each(&role["index_permissions"])
+        elements(&role["index_permissions"])
             .map(|entry| [entry["index_patterns"].clone(), entry["allowed_actions"].clone()])
             .collect()
     };

@@ -1,7 +1,7 @@
 //! Where the copies of all shards are.
 
 use super::api::get;
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use mainstay_drivers::Result;
 use mainstay_model::error::sanitize;
 use serde_json::Value;
@@ -39,7 +39,7 @@ impl Shards {
     }
 
     fn primaries(&self) -> impl Iterator<Item = &Value> {
-        self.all().flat_map(each).filter(|copy| copy["primary"] == true)
+        self.all().flat_map(elements).filter(|copy| copy["primary"] == true)
     }
 
     fn is_at(&self, copy: &Value, node: &str) -> bool {
@@ -92,7 +92,8 @@ impl Shards {
             copy["state"] == "INITIALIZING" && copy["unassigned_info"]["reason"] == "INDEX_CREATED"
         };
         let has_one = |copies: &&Value| {
-            each(copies).filter(|copy| serves(copy)).count() == 1 && !each(copies).any(is_new)
+            elements(copies).filter(|copy| serves(copy)).count() == 1
+                && !elements(copies).any(is_new)
         };
         self.all().filter(has_one).map(|copies| text(&copies[0]["index"])).collect()
     }
@@ -101,10 +102,10 @@ impl Shards {
     /// have another copy.
     pub fn only_at(&self, node: &str, replicated: bool) -> BTreeSet<&str> {
         let is_only_there = |copies: &&Value| {
-            let mut serving = each(copies).filter(|copy| serves(copy)).peekable();
+            let mut serving = elements(copies).filter(|copy| serves(copy)).peekable();
             serving.peek().is_some()
                 && serving.all(|copy| self.is_at(copy, node))
-                && (!replicated || each(copies).count() > 1)
+                && (!replicated || elements(copies).count() > 1)
         };
         self.all().filter(is_only_there).map(|copies| text(&copies[0]["index"])).collect()
     }

@@ -8,7 +8,7 @@ use super::{
     roles,
 };
 use crate::{
-    http::{Api, each},
+    http::{Api, elements},
     login_rules::{check_user, enabled_logins, second_login},
 };
 use async_trait::async_trait;
@@ -24,7 +24,7 @@ const USERS: &str = "/_plugins/_security/api/internalusers/";
 const ROLES: &str = "/_plugins/_security/api/roles/";
 /// It keeps the roles of logins apart from those that the plugin brings, such as `all_access`.
 const ROLE_PREFIX: &str = "user-";
-const DOING: &str = "setting up its users";
+const ACTION: &str = "setting up its users";
 
 #[async_trait]
 impl UserManager for OpenSearch {
@@ -82,7 +82,7 @@ fn names(object: &Value) -> Vec<&str> {
 }
 
 async fn put(api: &Api, path: &str, body: &Value) -> Result<()> {
-    api.ask(DOING, Method::PUT, path, Some(body)).await.map(drop)
+    api.call(ACTION, Method::PUT, path, Some(body)).await.map(drop)
 }
 
 /// Deletes the logins that the plan lacks, sets up those of the user `only` or of all users, and
@@ -93,16 +93,16 @@ pub(super) async fn sync(node: &Node, only: Option<&str>) -> Result<()> {
     let api = admin(node)?;
     let logins = enabled_logins(node);
     let wanted: Vec<&str> = logins.iter().map(|login| login.name).collect();
-    let users = get(&api, DOING, USERS).await?;
-    let found_roles = get(&api, DOING, ROLES).await?;
+    let users = get(&api, ACTION, USERS).await?;
+    let found_roles = get(&api, ACTION, ROLES).await?;
     for name in names(&users) {
         if name != USER && !wanted.contains(&name) {
-            api.ask(DOING, Method::DELETE, &format!("{USERS}{name}"), None).await?;
+            api.call(ACTION, Method::DELETE, &format!("{USERS}{name}"), None).await?;
         }
     }
     for role in names(&found_roles) {
         if role.strip_prefix(ROLE_PREFIX).is_some_and(|name| !wanted.contains(&name)) {
-            api.ask(DOING, Method::DELETE, &format!("{ROLES}{role}"), None).await?;
+            api.call(ACTION, Method::DELETE, &format!("{ROLES}{role}"), None).await?;
         }
     }
     for login in &logins {
@@ -130,7 +130,7 @@ pub(super) async fn update_cluster_role(node: &Node) -> Result<()> {
     let api = admin(node)?;
     let path = format!("{ROLES}{USER}");
     let rights = roles::cluster_user();
-    if roles::has_rights(&get(&api, DOING, &path).await?[USER], &rights) {
+    if roles::has_rights(&get(&api, ACTION, &path).await?[USER], &rights) {
         return Ok(());
     }
     put(&api, &path, &rights).await
@@ -139,9 +139,9 @@ pub(super) async fn update_cluster_role(node: &Node) -> Result<()> {
 /// Gives each additional login its role, or takes it away. The logins keep their passwords.
 pub(super) async fn admit_users(node: &Node, admitted: bool) -> Result<()> {
     let api = admin(node)?;
-    let users = get(&api, DOING, USERS).await?;
+    let users = get(&api, ACTION, USERS).await?;
     for name in names(&users) {
-        let has_role = each(&users[name]["opendistro_security_roles"]).next().is_some();
+        let has_role = elements(&users[name]["opendistro_security_roles"]).next().is_some();
         if name != USER && has_role != admitted {
             let own = Vec::from_iter(admitted.then(|| format!("{ROLE_PREFIX}{name}")));
             let account = json!({ "opendistro_security_roles": own });

@@ -9,7 +9,7 @@ use super::{
     member::Member,
     permissions,
 };
-use crate::http::each;
+use crate::http::elements;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -23,7 +23,7 @@ use serde_json::json;
 const USER: &str = "admin";
 /// In the run directory, from when clients are refused until they are let in again.
 const REFUSING: &str = "refuses-clients";
-const DOING: &str = "setting up its accounts";
+const ACTION: &str = "setting up its accounts";
 
 #[async_trait]
 impl AccountManager for RabbitMq {
@@ -35,15 +35,15 @@ impl AccountManager for RabbitMq {
     /// they are the customer's to change.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let api = api(node);
-        let flags = get(&api, DOING, "feature-flags").await?;
+        let flags = get(&api, ACTION, "feature-flags").await?;
         // The default before 4.2 does not start without the node that stopped last.
-        if each(&flags).any(|flag| flag["name"] == "khepri_db" && flag["state"] == "disabled") {
-            put(&api, DOING, "feature-flags/khepri_db/enable", json!({ "name": "khepri_db" }))
+        if elements(&flags).any(|flag| flag["name"] == "khepri_db" && flag["state"] == "disabled") {
+            put(&api, ACTION, "feature-flags/khepri_db/enable", json!({ "name": "khepri_db" }))
                 .await?;
         }
         let user = json!({ "password": node.plan.accounts.user.password.reveal(), "tags": "administrator" });
-        if each(&get(&api, DOING, "users").await?).any(|user| user["name"] == USER) {
-            put(&api, DOING, &format!("users/{USER}"), user).await?;
+        if elements(&get(&api, ACTION, "users").await?).any(|user| user["name"] == USER) {
+            put(&api, ACTION, &format!("users/{USER}"), user).await?;
         } else {
             // In one request, so that an interruption leaves no user without permissions.
             let new = json!({
@@ -51,7 +51,7 @@ impl AccountManager for RabbitMq {
                 "users": [{ "name": USER, "password": user["password"], "tags": ["administrator"] }],
                 "permissions": [{ "user": USER, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
             });
-            definitions::add(node, DOING, &new).await?;
+            definitions::add(node, ACTION, &new).await?;
             defaults::apply(node).await?;
         }
         guest::lock_out(node).await?;

@@ -4,7 +4,7 @@ use super::{
     config::{self, HOME, NO_EPMD, environment, management, management_socket},
     own_user::{OWN_USER, own_password},
 };
-use crate::http::{Api, HttpTarget, each, text};
+use crate::http::{Api, HttpTarget, elements, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
     Result,
@@ -41,16 +41,16 @@ fn authorization(node: &Node) -> String {
 }
 
 pub(super) async fn get(api: &Api, doing: &str, path: &str) -> Result<Value> {
-    api.ask(doing, Method::GET, &format!("/api/{path}"), None).await
+    api.call(doing, Method::GET, &format!("/api/{path}"), None).await
 }
 
 pub(super) async fn put(api: &Api, doing: &str, path: &str, body: Value) -> Result<()> {
-    api.ask(doing, Method::PUT, &format!("/api/{path}"), Some(&body)).await.map(drop)
+    api.call(doing, Method::PUT, &format!("/api/{path}"), Some(&body)).await.map(drop)
 }
 
 /// Succeeds also if there is no such thing.
 pub(super) async fn delete(api: &Api, doing: &str, path: &str) -> Result<()> {
-    let answer = api.answer(Method::DELETE, &format!("/api/{path}"), None).await?;
+    let answer = api.fetch(Method::DELETE, &format!("/api/{path}"), None).await?;
     if answer.status.is_success() || answer.is_not_found() {
         return Ok(());
     }
@@ -74,19 +74,19 @@ pub(super) async fn members(api: &Api) -> Result<Members> {
     let listed = get(api, "listing the nodes", "nodes?columns=name,running")
         .await
         .map_err(|e| Error::unavailable(ErrorCode::NoMembers, e.message))?;
-    Ok(each(&listed)
+    Ok(elements(&listed)
         .map(|node| (text(&node["name"]).to_string(), node["running"] == true))
         .collect())
 }
 
 /// Whether a list of strings has this one.
 pub(super) fn has(list: &Value, name: &str) -> bool {
-    each(list).any(|one| one == name)
+    elements(list).any(|one| one == name)
 }
 
 /// Of all virtual hosts.
 pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
-    let mut all: Vec<_> = each(
+    let mut all: Vec<_> = elements(
         &get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?,
     )
     .cloned()
@@ -95,7 +95,7 @@ pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
     if all.iter().any(|queue| queue["type"] == "stream") {
         let lengths = get(api, "listing streams", "queues?columns=vhost,name,messages").await?;
         for stream in all.iter_mut().filter(|queue| queue["type"] == "stream") {
-            let same = each(&lengths)
+            let same = elements(&lengths)
                 .find(|other| other["vhost"] == stream["vhost"] && other["name"] == stream["name"]);
             stream["messages"] = same.map_or(Value::Null, |same| same["messages"].clone());
         }
@@ -106,7 +106,7 @@ pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
 /// How and where each queue is now. The other list has their lengths, from statistics that can be
 /// minutes old after a leader changed.
 pub(super) async fn placed_queues(api: &Api) -> Result<Vec<Value>> {
-    Ok(each(&get(api, "listing queues", "queues?disable_stats=true").await?).cloned().collect())
+    Ok(elements(&get(api, "listing queues", "queues?disable_stats=true").await?).cloned().collect())
 }
 
 /// The first few, for people.
@@ -164,8 +164,8 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         state: EngineState::Starting,
         ..NodeObservation::unknown(now, why)
     };
-    let api = api(node).within(mainstay_drivers::engine::PROBE_TIMEOUT);
-    let answer = match api.answer(Method::GET, "/api/health/checks/local-alarms", None).await {
+    let api = api(node).with_timeout(mainstay_drivers::engine::PROBE_TIMEOUT);
+    let answer = match api.fetch(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(answer) => answer,
         Err(e) if e.code == ErrorCode::NoServer => return without_server(node, now).await,
         Err(e) => return NodeObservation::unknown(now, e.message),
@@ -182,7 +182,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         _ => "less disk space is free than disk_free_limit.absolute; free some, consume messages, or lower that setting".into(),
     }
     };
-    let blocked = each(&answer.body["alarms"]).next().map(alarm);
+    let blocked = elements(&answer.body["alarms"]).next().map(alarm);
     match answer.status {
         status if status.is_success() || blocked.is_some() => NodeObservation {
             state: EngineState::Ready,

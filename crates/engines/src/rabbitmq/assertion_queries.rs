@@ -21,7 +21,7 @@ impl AssertionQueries for RabbitMq {
 
     async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let (verb, name) = mainstay_engine_support::verb_and_name(question);
-        let all = async || queues(&api(node).within(within)).await;
+        let all = async || queues(&api(node).with_timeout(within)).await;
         match (&*verb, name) {
             ("queues", "") => Ok(all().await?.len().to_string()),
             ("messages", name) if !name.is_empty() => {

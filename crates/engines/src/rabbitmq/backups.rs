@@ -10,7 +10,7 @@ use super::{
     members::is_first_and_alone,
     merge::{self, ORIGIN_FILE, Origin},
 };
-use crate::http::each;
+use crate::http::elements;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -146,7 +146,7 @@ impl Backups for RabbitMq {
         let all = definitions::export(node).await?;
         facts.exact.extend(
             definitions::KINDS
-                .map(|kind| (format!("definitions.{kind}"), each(&all[kind]).count() as u64)),
+                .map(|kind| (format!("definitions.{kind}"), elements(&all[kind]).count() as u64)),
         );
         let file =
             ChecksummedItem::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
@@ -203,9 +203,8 @@ impl Backups for RabbitMq {
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let answer = api(node)
-            .answer(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None)
-            .await?;
+        let answer =
+            api(node).fetch(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None).await?;
         Ok(vec![match answer.body["status"].as_str() {
             Some("ok") => {
                 Check::new("virtual_hosts", true, "every virtual host has opened its message store")

@@ -5,7 +5,7 @@ use super::{
     api::{Members, api, has, members, named, placed_queues, segment, tool},
     member::Member,
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode, text::pluralize};
 use reqwest::Method;
@@ -32,7 +32,7 @@ pub(super) fn missing_members(queue: &Value, nodes: &Members) -> usize {
     if !is_replicated || !queue["members"].is_array() {
         return 0;
     }
-    let present = each(&queue["members"]).filter(|member| nodes.contains_key(text(member)));
+    let present = elements(&queue["members"]).filter(|member| nodes.contains_key(text(member)));
     promised(nodes).saturating_sub(present.count())
 }
 
@@ -78,7 +78,7 @@ fn running_names(nodes: &Members) -> Vec<String> {
 
 /// Only a majority of its members can add another one.
 fn can_grow(queue: &Value, targets: &[String]) -> bool {
-    let has_majority = each(&queue["online"]).count() * 2 > each(&queue["members"]).count();
+    let has_majority = elements(&queue["online"]).count() * 2 > elements(&queue["members"]).count();
     has_majority && targets.iter().any(|target| !has(&queue["members"], target))
 }
 
@@ -157,7 +157,7 @@ pub(super) async fn add_member(node: &Node, queue: &Value, target: &str) -> Resu
     }
     let path = format!("/api/queues/quorum/{}/{}/replicas/add", segment(vhost), segment(name));
     let body = json!({ "node": target });
-    api(node).ask("adding a member to a queue", Method::POST, &path, Some(&body)).await.map(drop)
+    api(node).call("adding a member to a queue", Method::POST, &path, Some(&body)).await.map(drop)
 }
 
 /// A new member of a quorum queue is listed at once, but votes only when it has the messages. The

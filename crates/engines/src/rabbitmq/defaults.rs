@@ -5,7 +5,7 @@ use super::{
     definitions,
     queue_type::{DELIVERY_LIMIT, POLICY, QUEUE_TYPE, known, queue_type},
 };
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use mainstay_drivers::{Result, engine::Node};
 use serde_json::{Value, json};
 
@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 const PARAMETER: &str = "mainstay-queue-type";
 
 const PRIORITY: i64 = -1_000_000;
-const DOING: &str = "setting the defaults of its queues";
+const ACTION: &str = "setting the defaults of its queues";
 
 async fn recorded(api: &Api) -> Result<Value> {
-    let all = get(api, DOING, "global-parameters").await?;
-    Ok(each(&all)
+    let all = get(api, ACTION, "global-parameters").await?;
+    Ok(elements(&all)
         .find(|one| one["name"] == PARAMETER)
         .map_or(Value::Null, |one| one["value"].clone()))
 }
@@ -26,11 +26,11 @@ async fn recorded(api: &Api) -> Result<Value> {
 pub(super) async fn apply(node: &Node) -> Result<()> {
     let api = api(node);
     let wanted = queue_type(node);
-    let hosts = get(&api, DOING, "vhosts?disable_stats=true").await?;
+    let hosts = get(&api, ACTION, "vhosts?disable_stats=true").await?;
     let before = recorded(&api).await?;
-    let policies = get(&api, DOING, "operator-policies").await?;
+    let policies = get(&api, ACTION, "operator-policies").await?;
     let has_policy = |host: &Value| {
-        each(&policies).any(|one| {
+        elements(&policies).any(|one| {
             one["vhost"] == host["name"] && one["name"] == POLICY && one["priority"] == PRIORITY
         })
     };
@@ -39,20 +39,20 @@ pub(super) async fn apply(node: &Node) -> Result<()> {
         let value = json!({ "pattern": ".*", "apply-to": "quorum_queues", "priority": PRIORITY, "definition": definition });
         json!({ "component": "operator_policy", "vhost": host["name"], "name": POLICY, "value": value })
     };
-    let lacking: Vec<_> = each(&hosts).filter(|host| !has_policy(host)).map(policy).collect();
+    let lacking: Vec<_> = elements(&hosts).filter(|host| !has_policy(host)).map(policy).collect();
     // An import, and RabbitMQ 4.1 and later, write the default into each virtual host. One with
     // another type was given that by a user.
     let last = known(text(&before["applied"]));
     let retyped = |host: &Value| {
-        let metadata = json!({ "description": text(&host["description"]), "tags": Vec::from_iter(each(&host["tags"])), QUEUE_TYPE: wanted });
+        let metadata = json!({ "description": text(&host["description"]), "tags": Vec::from_iter(elements(&host["tags"])), QUEUE_TYPE: wanted });
         json!({ "name": host["name"], "metadata": metadata })
     };
-    let outdated: Vec<_> = each(&hosts)
+    let outdated: Vec<_> = elements(&hosts)
         .filter(|host| last != wanted && host[QUEUE_TYPE] == last)
         .map(retyped)
         .collect();
     if !lacking.is_empty() || !outdated.is_empty() {
-        definitions::add(node, DOING, &json!({ "vhosts": outdated, "parameters": lacking }))
+        definitions::add(node, ACTION, &json!({ "vhosts": outdated, "parameters": lacking }))
             .await?;
     }
     let now = json!({ "applied": wanted });
@@ -61,7 +61,7 @@ pub(super) async fn apply(node: &Node) -> Result<()> {
     }
     put(
         &api,
-        DOING,
+        ACTION,
         &format!("global-parameters/{PARAMETER}"),
         json!({ "name": PARAMETER, "value": now }),
     )

@@ -6,7 +6,7 @@ use super::{
     members::FIRST_PARAMETER,
     own_user::OWN_USER,
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode, backup::Check};
 use reqwest::Method;
@@ -31,7 +31,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Without what belongs to this cluster and to Mainstay.
 pub(super) async fn export(node: &Node) -> Result<Value> {
     let mut all =
-        get(&api(node).within(REQUEST_TIMEOUT), "exporting definitions", "definitions").await?;
+        get(&api(node).with_timeout(REQUEST_TIMEOUT), "exporting definitions", "definitions")
+            .await?;
     if !["users", "vhosts", "queues"].iter().all(|kind| all[kind].is_array()) {
         return Err(Error::failed(
             ErrorCode::EngineRefused,
@@ -57,8 +58,8 @@ pub(super) async fn export(node: &Node) -> Result<Value> {
 /// What exists and is not named stays.
 pub(super) async fn add(node: &Node, doing: &str, some: &Value) -> Result<()> {
     api(node)
-        .within(REQUEST_TIMEOUT)
-        .ask(doing, Method::POST, "/api/definitions", Some(some))
+        .with_timeout(REQUEST_TIMEOUT)
+        .call(doing, Method::POST, "/api/definitions", Some(some))
         .await
         .map(drop)
 }
@@ -75,8 +76,10 @@ fn compare(wanted: &Value, found: &Value) -> Check {
         fields.iter().filter_map(|field| one[field].as_str()).collect::<Vec<_>>().join(", ")
     };
     for kind in KINDS {
-        let there: BTreeSet<String> = each(&found[kind]).map(identity).collect();
-        if let Some(missing) = each(&wanted[kind]).map(identity).find(|one| !there.contains(one)) {
+        let there: BTreeSet<String> = elements(&found[kind]).map(identity).collect();
+        if let Some(missing) =
+            elements(&wanted[kind]).map(identity).find(|one| !there.contains(one))
+        {
             return Check::new(
                 "definitions",
                 false,
@@ -85,7 +88,7 @@ fn compare(wanted: &Value, found: &Value) -> Check {
         }
     }
     let counts = ["users", "vhosts", "exchanges", "queues", "bindings"]
-        .map(|kind| format!("{kind}: {}", each(&wanted[kind]).count()));
+        .map(|kind| format!("{kind}: {}", elements(&wanted[kind]).count()));
     Check::new("definitions", true, format!("all were imported ({})", counts.join(", ")))
 }
 

@@ -8,7 +8,7 @@ use super::{
     logins::{self, MAX_CONNECTIONS},
     permissions, virtual_hosts,
 };
-use crate::http::each;
+use crate::http::elements;
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{
@@ -113,7 +113,7 @@ fn refused_logins(
         let rotate = format!("db-user rotate {cluster} {name}");
         if let Some(reason) = refusal(users, login, &account.password, &rotate) {
             faults.push((login, reason));
-        } else if !each(granted).any(|one| one["user"] == login) {
+        } else if !elements(granted).any(|one| one["user"] == login) {
             let reason = format!(
                 "it has no virtual host; give it one with `mainstay db-user set {cluster} {name} --database NAME`"
             );

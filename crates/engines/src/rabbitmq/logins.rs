@@ -1,7 +1,7 @@
 //! The users that a broker has. Their passwords are compared by hash, so no login has to fail.
 
 use super::api::{delete, get, segment};
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::Result;
 use serde_json::Value;
@@ -16,7 +16,7 @@ pub(super) async fn list(api: &Api) -> Result<Value> {
 }
 
 pub(super) fn find<'a>(users: &'a Value, name: &str) -> Option<&'a Value> {
-    each(users).find(|user| user["name"] == name)
+    elements(users).find(|user| user["name"] == name)
 }
 
 /// Whether the user's hash is of this password. An MD5 hash, from before RabbitMQ 3.6, never is.

@@ -6,7 +6,7 @@ use super::{
     copies,
     member::{FIRST, Member},
 };
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -139,7 +139,7 @@ impl MultiPrimary for RabbitMq {
         let all = placed_queues(&api(node)).await?;
         // The members of a stream that run have its confirmed messages.
         let is_shared =
-            |queue: &Value| queue["type"] == "stream" && each(&queue["members"]).count() > 1;
+            |queue: &Value| queue["type"] == "stream" && elements(&queue["members"]).count() > 1;
         let queues: Vec<_> = all
             .iter()
             .filter(|queue| !is_shared(queue) && names.iter().any(|name| needs(queue, name)))
@@ -209,7 +209,7 @@ fn running(members: &Members) -> usize {
 /// Nothing tells whether the other members of a stream have caught up.
 fn needs(queue: &Value, name: &str) -> bool {
     match text(&queue["type"]) {
-        "quorum" => !each(&queue["members"]).any(|member| member != name),
+        "quorum" => !elements(&queue["members"]).any(|member| member != name),
         "stream" => !queue["members"].is_array() || has(&queue["members"], name),
         _ => queue["durable"] == true && queue["exclusive"] != true && queue["node"] == name,
     }
@@ -219,7 +219,7 @@ fn needs(queue: &Value, name: &str) -> bool {
 fn refuse_pairs(node: &Node, queues: &[Value], name: &str) -> Result<()> {
     let pairs: Vec<_> = queues
         .iter()
-        .filter(|queue| each(&queue["members"]).count() == 2 && has(&queue["members"], name))
+        .filter(|queue| elements(&queue["members"]).count() == 2 && has(&queue["members"], name))
         .collect();
     if pairs.is_empty() {
         return Ok(());
@@ -236,10 +236,10 @@ fn refuse_pairs(node: &Node, queues: &[Value], name: &str) -> Result<()> {
 
 /// A queue of one or two members has no quorum to keep.
 fn is_critical(queue: &Value, name: &str, said: &Value) -> bool {
-    let members = each(&queue["members"]).count();
-    let others = each(&queue["online"]).filter(|member| *member != name).count();
+    let members = elements(&queue["members"]).count();
+    let others = elements(&queue["online"]).filter(|member| *member != name).count();
     // Only the server knows which members are still catching up.
-    let is_named = each(said)
+    let is_named = elements(said)
         .any(|named| named["name"] == queue["name"] && named["virtual_host"] == queue["vhost"]);
     members > 2 && has(&queue["members"], name) && (is_named || others * 2 <= members)
 }
@@ -249,7 +249,7 @@ async fn keeps_quorum(node: &Node, api: &Api, name: &str) -> Result<()> {
     loop {
         // It fails instead of naming a queue whose name is not ASCII.
         let said =
-            api.answer(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
+            api.fetch(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
         let all = placed_queues(api).await?;
         let critical: Vec<_> =
             all.iter().filter(|queue| is_critical(queue, name, &said["queues"])).collect();
@@ -326,7 +326,7 @@ pub(super) async fn announce_first(node: &Node) -> Result<()> {
 /// without it. The next start ends that.
 pub(super) async fn drain(node: &Node) -> Result<()> {
     let own = Member::read(node).await?;
-    let all = members(&api(node).within(Duration::from_secs(5))).await?;
+    let all = members(&api(node).with_timeout(Duration::from_secs(5))).await?;
     if running(&all) * 2 <= all.len() {
         // A stopping node records that its classic queues have stopped. Without a majority that
         // cannot succeed, and it would wait 30 seconds.

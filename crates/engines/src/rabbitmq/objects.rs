@@ -4,7 +4,7 @@ use super::{
     RabbitMq,
     api::{api, get, named, placed_queues},
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, objects::ObjectLister};
 use mainstay_model::objects::{ClusterObjects, ObjectKind, QueueStats};
@@ -56,7 +56,8 @@ fn unavailable_warning(placed: &[Value]) -> Option<String> {
 
 /// A new queue has no statistics for some seconds.
 fn queue_stats(placed: &[Value], statistics: &Value) -> Vec<QueueStats> {
-    let statistics: BTreeMap<_, _> = each(statistics).map(|queue| (key(queue), queue)).collect();
+    let statistics: BTreeMap<_, _> =
+        elements(statistics).map(|queue| (key(queue), queue)).collect();
     let mut all = vec![];
     for queue in placed {
         let (vhost, name) = key(queue);

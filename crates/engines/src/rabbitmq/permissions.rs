@@ -8,13 +8,13 @@ use super::{
     definitions,
     logins::{self, MAX_CONNECTIONS},
 };
-use crate::http::{Api, each, text};
+use crate::http::{Api, elements, text};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::db_user::{DbAccess, DbAccount, DbUser};
 use serde_json::{Value, json};
 
 const MANAGED_TAG: &str = "mainstay-managed";
-const DOING: &str = "setting up its users";
+const ACTION: &str = "setting up its users";
 
 /// Lists the permissions of all users on all virtual hosts.
 pub(super) async fn list(api: &Api) -> Result<Value> {
@@ -24,7 +24,7 @@ pub(super) async fn list(api: &Api) -> Result<Value> {
 /// Lists the names of the virtual hosts.
 pub(super) async fn virtual_hosts(api: &Api) -> Result<Vec<String>> {
     let all = get(api, "listing virtual hosts", "vhosts?disable_stats=true").await?;
-    Ok(each(&all).map(|vhost| text(&vhost["name"]).to_string()).collect())
+    Ok(elements(&all).map(|vhost| text(&vhost["name"]).to_string()).collect())
 }
 
 /// The definition of a user's permission on one virtual host.
@@ -42,7 +42,7 @@ pub(super) fn permission(login: &str, vhost: &str, access: DbAccess) -> Value {
 
 /// Whether a login has a permission on this virtual host.
 pub(super) fn is_granted(permissions: &Value, login: &str, vhost: &str) -> bool {
-    each(permissions).any(|one| one["user"] == login && one["vhost"] == vhost)
+    elements(permissions).any(|one| one["user"] == login && one["vhost"] == vhost)
 }
 
 /// The tag of a user that has this access to all virtual hosts, also to later ones.
@@ -79,16 +79,16 @@ pub(super) async fn put_account(node: &Node, account: &DbAccount) -> Result<()> 
         let wanted: Vec<_> =
             vhosts.iter().map(|vhost| permission(login, vhost, user.access)).collect();
         let some = json!({ "users": [user_definition(account, login)], "permissions": wanted });
-        definitions::add(node, DOING, &some).await?;
+        definitions::add(node, ACTION, &some).await?;
         let path = format!("users/{}/permissions", segment(login));
-        let granted = get(&api, DOING, &path).await?;
-        let surplus: Vec<_> = each(&granted)
+        let granted = get(&api, ACTION, &path).await?;
+        let surplus: Vec<_> = elements(&granted)
             .map(|one| text(&one["vhost"]))
             .filter(|vhost| !covers(user, vhost))
             .map(|vhost| format!("permissions/{}/{}", segment(vhost), segment(login)))
             .collect();
         for path in surplus {
-            delete(&api, DOING, &path).await?;
+            delete(&api, ACTION, &path).await?;
         }
     }
     Ok(())
@@ -103,7 +103,7 @@ pub(super) async fn delete_user(api: &Api, name: &str) -> Result<()> {
 pub(super) async fn delete_unplanned(node: &Node) -> Result<()> {
     let api = api(node);
     let users = logins::list(&api).await?;
-    let unplanned: Vec<_> = each(&users)
+    let unplanned: Vec<_> = elements(&users)
         .filter(|user| has(&user["tags"], MANAGED_TAG))
         .map(|user| text(&user["name"]))
         .filter(|name| !node.plan.accounts.has_login(name))
@@ -135,7 +135,7 @@ pub(super) async fn cover_new_virtual_hosts(node: &Node) -> Result<()> {
     let mut lacking = vec![];
     for access in DbAccess::ALL {
         let tag = unlimited_tag(access);
-        for user in each(&users).filter(|user| has(&user["tags"], &tag)) {
+        for user in elements(&users).filter(|user| has(&user["tags"], &tag)) {
             let login = text(&user["name"]);
             let new = vhosts.iter().filter(|vhost| !is_granted(&granted, login, vhost));
             lacking.extend(new.map(|vhost| permission(login, vhost, access)));
@@ -144,5 +144,5 @@ pub(super) async fn cover_new_virtual_hosts(node: &Node) -> Result<()> {
     if lacking.is_empty() {
         return Ok(());
     }
-    definitions::add(node, DOING, &json!({ "permissions": lacking })).await
+    definitions::add(node, ACTION, &json!({ "permissions": lacking })).await
 }

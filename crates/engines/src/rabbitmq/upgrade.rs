@@ -6,7 +6,7 @@ use super::{
     api::{api, get, members, tool},
     member::Member,
 };
-use crate::http::{each, text};
+use crate::http::{elements, text};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -98,7 +98,7 @@ async fn disabled_flags(node: &Node) -> Result<Vec<String>> {
 
 /// A flag that is being enabled, or that some node lacks, counts as disabled.
 fn stable_and_disabled(flags: &Value) -> Vec<String> {
-    each(flags)
+    elements(flags)
         .filter(|flag| flag["stability"] == "stable" && flag["state"] != "enabled")
         .map(|flag| text(&flag["name"]).to_string())
         .collect()

@@ -37,7 +37,7 @@ impl DatabaseManager for RabbitMq {
     /// The server closes the connections to it.
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         // The server sends nothing before it has deleted all queues.
-        let api = api(node).within(definitions::REQUEST_TIMEOUT);
+        let api = api(node).with_timeout(definitions::REQUEST_TIMEOUT);
         delete(&api, "deleting a virtual host", &format!("vhosts/{}", segment(name))).await
     }
 }

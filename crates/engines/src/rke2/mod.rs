@@ -3,7 +3,7 @@
 //! that token.
 
 use crate::{
-    attached::{BackupSource, Captured, check_files, quoted, setting, text_parameter},
+    attached::{BackupSource, CapturedFiles, checksum_step, setting, shell_quote, text_parameter},
     etcd::restore::is_whole_snapshot,
     http::{Api, HttpTarget},
 };
@@ -58,9 +58,9 @@ impl BackupSource for Rke2 {
         download_description: "one .tar.zst file with the etcd snapshot and the server token",
         ..EngineInfo::DEFAULT
     };
-    const TESTED: &'static str = "Real rke2 was never run. Backups and the steps of a restore were tested with a real etcd behind a stub \
+    const TEST_STATUS: &'static str = "Real rke2 was never run. Backups and the steps of a restore were tested with a real etcd behind a stub \
         of rke2's commands, on one server.";
-    const NOTE: &'static str = "A backup has all Kubernetes objects and the server token, but no data of persistent volumes.";
+    const CAVEAT: &'static str = "A backup has all Kubernetes objects and the server token, but no data of persistent volumes.";
 
     /// Its own version is in each backup: rke2 is upgraded without Mainstay.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
@@ -78,16 +78,16 @@ impl BackupSource for Rke2 {
         ]
     }
 
-    async fn trouble(&self, node: &Node) -> Result<Option<String>> {
+    async fn find_problem(&self, node: &Node) -> Result<Option<String>> {
         let url = setting(&self.parameters(), node, URL_SETTING);
         let ca = self.server_file(node, "tls/server-ca.crt")?;
         let api =
             Api::new(&format!("rke2 at {url}"), HttpTarget::Remote(url, Some(ca)), String::new())
-                .within(Duration::from_millis(2500));
-        api.ask("asking for its status", Method::GET, "/ping", None).await.map(|_| None)
+                .with_timeout(Duration::from_millis(2500));
+        api.call("asking for its status", Method::GET, "/ping", None).await.map(|_| None)
     }
 
-    async fn capture(&self, node: &Node, progress: &Progress) -> Result<Captured> {
+    async fn capture(&self, node: &Node, progress: &Progress) -> Result<CapturedFiles> {
         progress.start_phase("waiting for rke2 to save a snapshot");
         let staged = StagingDirectory::new(node).await?;
         let mut facts = facts_now(node);
@@ -109,7 +109,7 @@ impl BackupSource for Rke2 {
             let _until_read = &staged;
             Ok(())
         });
-        Ok(Captured { items, facts, finish })
+        Ok(CapturedFiles { items, facts, finish })
     }
 }
 
@@ -229,21 +229,22 @@ impl AttachedBackups for Rke2 {
                 "this server has no etcd of its own; attach the cluster on one that has",
             ));
         }
-        self.trouble(node).await.map(drop)
+        self.find_problem(node).await.map(drop)
     }
 
     fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep> {
-        let data = quoted(facts.names.get(DATA_DIR).map_or("", String::as_str));
+        let data = shell_quote(facts.names.get(DATA_DIR).map_or("", String::as_str));
         let version = &facts.engine_version;
         let start = "systemctl start rke2-server".to_string();
-        let bin_dir = quoted(facts.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
+        let bin_dir =
+            shell_quote(facts.names.get(BIN_DIR).map_or("/usr/local/bin", String::as_str));
         // On a new machine, a restore does not accept `--token-file`.
         let reset = format!(
             "RKE2_TOKEN=\"$(cat \"$DIR/{TOKEN}\")\" PATH=\"$PATH\":{bin_dir} rke2 server --data-dir={data} --cluster-reset \
              --cluster-reset-restore-path=\"$DIR/{SNAPSHOT}\" --etcd-s3=false"
         );
         vec![
-            check_files(),
+            checksum_step(),
             RestoreStep::new(
                 "Stop rke2 on all servers",
                 format!(

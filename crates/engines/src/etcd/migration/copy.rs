@@ -12,7 +12,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const DOING: &str = "writing the keys";
+const ACTION: &str = "writing the keys";
 /// The gRPC codes of a request that is too large, of an unknown lease, and of a full database.
 const INVALID_ARGUMENT: u64 = 3;
 const NOT_FOUND: u64 = 5;
@@ -67,11 +67,11 @@ async fn write(node: &Node, mut batch: Vec<Entry>) -> Result<()> {
     while let Some(first) = batch.first().map(Entry::name) {
         let api = root(node);
         let request = json!({ "success": Value::from_iter(batch.iter().map(put)) });
-        let answer = api.answer(Method::POST, "/v3/kv/txn", Some(&request)).await?;
+        let answer = api.fetch(Method::POST, "/v3/kv/txn", Some(&request)).await?;
         if answer.status.is_success() {
             break;
         }
-        let refused = api.refused(&format!("{DOING} from {first} on"), &answer);
+        let refused = api.refused(&format!("{ACTION} from {first} on"), &answer);
         match answer.body["code"].as_u64() {
             Some(NOT_FOUND) => {}
             Some(INVALID_ARGUMENT | RESOURCE_EXHAUSTED) => {

@@ -3,7 +3,7 @@
 use super::{compare::compare, copy::copy, file, keys::Store, target};
 use crate::{
     etcd::{Etcd, api::number, config::QUOTA},
-    http_import::{add_source, check_url},
+    http_import::{add_source_checks, check_url},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -47,7 +47,7 @@ impl Migrator for Etcd {
         checks.extend(check_url(source, &[]));
         let settings = start_parameters::in_force(node).await?;
         let quota = settings.get(QUOTA).and_then(|size| parse_size(size));
-        add_source(node, checks, check_source(source, quota)).await
+        add_source_checks(node, checks, check_source(source, quota)).await
     }
 
     async fn stop_writes(&self, _node: &Node, source: &SourceDatabase) -> Result<String> {

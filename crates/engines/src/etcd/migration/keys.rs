@@ -2,8 +2,8 @@
 
 use crate::{
     etcd::api::{call, encoded, log_in, number, range, root},
-    http::{Api, each, text},
-    http_import::{SOURCE_SILENCE, connect},
+    http::{Api, elements, text},
+    http_import::{SOURCE_READ_TIMEOUT, connect},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase};
@@ -76,7 +76,7 @@ impl<'a> Store<'a> {
         match self {
             Store::Node(node) => call(&root(node), doing, path, body).await,
             Store::Source(source, api) => {
-                let answer = api.answer(Method::POST, &format!("/v3/{path}"), Some(&body)).await?;
+                let answer = api.fetch(Method::POST, &format!("/v3/{path}"), Some(&body)).await?;
                 if answer.status.is_success() {
                     return Ok(answer.body);
                 }
@@ -94,7 +94,7 @@ impl<'a> Store<'a> {
         request["key"] = encoded(first).into();
         request["range_end"] = encoded([0]).into();
         let answer = if let Store::Node(node) = self {
-            range(node, request, SOURCE_SILENCE).await?
+            range(node, request, SOURCE_READ_TIMEOUT).await?
         } else {
             self.call("reading keys", "kv/range", request).await?
         };
@@ -125,7 +125,7 @@ impl<'a> Store<'a> {
         let which = match self.call("listing users", "auth/user/list", json!({})).await {
             Ok(all) => {
                 let names: Vec<&str> =
-                    each(&all["users"]).map(text).filter(|name| *name != "root").collect();
+                    elements(&all["users"]).map(text).filter(|name| *name != "root").collect();
                 if names.is_empty() {
                     return None;
                 }
@@ -149,7 +149,7 @@ fn entries(page: &Value) -> Result<VecDeque<Entry>> {
             mod_revision: number(&found["mod_revision"]),
         })
     };
-    each(&page["kvs"]).map(read).collect()
+    elements(&page["kvs"]).map(read).collect()
 }
 
 /// Reads all keys of a server in their order, page by page.

@@ -6,8 +6,8 @@ use super::{
     settings, target,
 };
 use crate::{
-    http::{Api, basic, each, text},
-    http_import::{add_source, check_url, connect},
+    http::{Api, basic_auth, elements, text},
+    http_import::{add_source_checks, check_url, connect},
     opensearch::{
         api::{admin, get},
         config::{ALLOWLIST, relay_address},
@@ -27,7 +27,8 @@ pub(super) const NO_DUMPS: &str = "OpenSearch cannot load a file";
 pub(super) const USE_SOURCE: &str = "migrate from the running server with --from";
 
 pub(super) fn source_api(source: &SourceDatabase) -> Result<Api> {
-    let login = (!source.user.is_empty()).then(|| basic(&source.user, source.password.reveal()));
+    let login =
+        (!source.user.is_empty()).then(|| basic_auth(&source.user, source.password.reveal()));
     connect(source, login.unwrap_or_default())
 }
 
@@ -47,7 +48,7 @@ pub(super) async fn check(
     checks.extend(check_allowlist(node).await?);
     checks.extend(check_url(source, &KNOWN));
     match Options::read(source) {
-        Ok(options) => add_source(node, checks, check_source(node, source, &options)).await,
+        Ok(options) => add_source_checks(node, checks, check_source(node, source, &options)).await,
         Err(e) => {
             checks.push(MigrationCheck::stop("url", e.message, "correct the source's URL"));
             Ok(only(checks))
@@ -72,7 +73,7 @@ async fn check_allowlist(node: &Node) -> Result<Option<MigrationCheck>> {
     let found = get(&admin(node)?, "reading its settings", path).await?;
     let relay = relay_address(node).to_string();
     let is_allowed = values(&found["nodes"])
-        .any(|one| each(&one["settings"][ALLOWLIST]).any(|address| text(address) == relay));
+        .any(|one| elements(&one["settings"][ALLOWLIST]).any(|address| text(address) == relay));
     Ok((!is_allowed).then(|| {
         MigrationCheck::stop(
             "restart",
@@ -114,7 +115,8 @@ async fn check_source(
 /// Returns why the documents of an index cannot be copied, and what to do.
 fn obstacle(index: &Index) -> Option<(&'static str, &'static str)> {
     let stored = &index.mappings["_source"];
-    let is_filtered = each(&stored["includes"]).chain(each(&stored["excludes"])).next().is_some();
+    let is_filtered =
+        elements(&stored["includes"]).chain(elements(&stored["excludes"])).next().is_some();
     if index.is_closed {
         Some(("are closed", "open them"))
     } else if stored["enabled"] == false || is_filtered {

@@ -5,7 +5,7 @@ use super::{
     options::Options,
 };
 use crate::{
-    http::{Api, each, text},
+    http::{Api, elements, text},
     http_import::source_changed,
     opensearch::{api::admin, assertion_queries::in_path, shards::named},
 };
@@ -16,7 +16,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-const DOING: &str = "comparing the documents";
+const ACTION: &str = "comparing the documents";
 const SCROLL: &str = "/_search/scroll";
 
 fn differs(what: String) -> Error {
@@ -105,7 +105,7 @@ async fn compare_index(
 ) -> Result<u64> {
     let name = sanitize(&index.name);
     let documents = index.refresh_and_count(source).await?;
-    let copied = copy.refresh_and_count(&admin(node)?.within(STILL)).await?;
+    let copied = copy.refresh_and_count(&admin(node)?.with_timeout(STILL)).await?;
     if copied != documents {
         return Err(differs(format!("{copied} of the {documents} documents of {name} arrived")));
     }
@@ -114,10 +114,10 @@ async fn compare_index(
     }
     let path = index.search_path("scroll=15m&allow_partial_search_results=false");
     let search = json!({ "size": index.batch_size(documents, options), "sort": ["_doc"] });
-    let mut page = source.ask(DOING, Method::POST, &path, Some(&search)).await?;
+    let mut page = source.call(ACTION, Method::POST, &path, Some(&search)).await?;
     let mut seen = 0;
     loop {
-        let hits: Vec<&Value> = each(&page["hits"]["hits"]).collect();
+        let hits: Vec<&Value> = elements(&page["hits"]["hits"]).collect();
         if hits.is_empty() {
             return Err(unexpected(source, &format!("the documents of {name}")));
         }
@@ -127,11 +127,11 @@ async fn compare_index(
             break;
         }
         let next = json!({ "scroll": "15m", "scroll_id": page["_scroll_id"] });
-        page = source.ask(DOING, Method::POST, SCROLL, Some(&next)).await?;
+        page = source.call(ACTION, Method::POST, SCROLL, Some(&next)).await?;
     }
     // The scroll also expires by itself.
     let end = json!({ "scroll_id": [page["_scroll_id"]] });
-    let _ = source.answer(Method::DELETE, SCROLL, Some(&end)).await;
+    let _ = source.fetch(Method::DELETE, SCROLL, Some(&end)).await;
     Ok(documents)
 }
 
@@ -146,7 +146,7 @@ async fn compare_page(node: &Node, hits: &[&Value], copy: &Index) -> Result<()> 
     }
     let path = format!("/{}/_mget", in_path(&copy.name));
     let request = json!({ "docs": wanted });
-    let found = admin(node)?.ask(DOING, Method::POST, &path, Some(&request)).await?;
+    let found = admin(node)?.call(ACTION, Method::POST, &path, Some(&request)).await?;
     for (at, hit) in hits.iter().enumerate() {
         let document = &found["docs"][at];
         if document["found"] != true

@@ -9,7 +9,7 @@ use super::{
     settings::{PIPELINES, Settings},
 };
 use crate::{
-    http::{Api, each, text},
+    http::{Api, elements, text},
     opensearch::{
         api::{admin, get},
         assertion_queries::in_path,
@@ -68,13 +68,13 @@ impl Transfer<'_> {
         }
         self.progress.start_phase("waiting for the replicas");
         let path = "/_cluster/health?wait_for_no_initializing_shards=true&timeout=9m";
-        get(&admin(self.node)?.within(STILL), "waiting for the replicas", path).await?;
+        get(&admin(self.node)?.with_timeout(STILL), "waiting for the replicas", path).await?;
         Ok(notes(&inventory, peers))
     }
 
     async fn put(&self, title: &str, path: &str, body: Option<&Value>) -> Result<()> {
         let doing = format!("creating the {title}");
-        let created = admin(self.node)?.ask(&doing, Method::PUT, path, body).await;
+        let created = admin(self.node)?.call(&doing, Method::PUT, path, body).await;
         created.map(drop).map_err(|e| if e.is_transient() { e } else { e.with_hint(HOW_TO_SKIP) })
     }
 
@@ -93,7 +93,7 @@ impl Transfer<'_> {
         for (generation, index) in backing.iter().enumerate() {
             let api = admin(self.node)?;
             if generation > 0 {
-                api.ask(&doing, Method::POST, &format!("/{stream}/_rollover"), None).await?;
+                api.call(&doing, Method::POST, &format!("/{stream}/_rollover"), None).await?;
             }
             let found = get(&api, &doing, &format!("/_data_stream/{stream}")).await?;
             let newest = text(&found["data_streams"][0]["indices"][generation]["index_name"]);
@@ -131,13 +131,13 @@ impl Transfer<'_> {
         // The relay chooses the index, so its name need not pass the server's rules for a source.
         let from = json!({ "remote": relay.remote()?, "index": "source", "size": size });
         let request = json!({ "source": from, "dest": destination });
-        let api = admin(self.node)?.within(LONG);
+        let api = admin(self.node)?.with_timeout(LONG);
         let answer = tokio::select! {
-            answer = api.answer(Method::POST, "/_reindex?scroll=15m", Some(&request)) => answer?,
+            answer = api.fetch(Method::POST, "/_reindex?scroll=15m", Some(&request)) => answer?,
             failed = relay.serve(&self.source, index) => return Err(failed),
             stalled = self.watch(&name, documents) => return Err(stalled),
         };
-        let why = match each(&answer.body["failures"]).next() {
+        let why = match elements(&answer.body["failures"]).next() {
             Some(failure) => said(&failure.to_string()),
             None if !answer.status.is_success() => said(&answer.reason()),
             None if answer.body["canceled"].is_string() => "the task was cancelled".into(),
@@ -177,7 +177,7 @@ impl Transfer<'_> {
     async fn created(&self) -> Result<Option<u64>> {
         let path = "/_tasks?actions=indices:data/write/reindex&detailed=true&group_by=none";
         let all = get(&admin(self.node)?, "watching the copy", path).await?;
-        let running = each(&all["tasks"]).find(|task| task["cancelled"] != true);
+        let running = elements(&all["tasks"]).find(|task| task["cancelled"] != true);
         Ok(running.and_then(|task| task["status"]["created"].as_u64()))
     }
 }

@@ -1,7 +1,7 @@
 //! Reads and writes what a server has beside its indices: scripts, pipelines and templates.
 
 use crate::{
-    http::{Api, each, text},
+    http::{Api, elements, text},
     opensearch::assertion_queries::in_path,
 };
 use mainstay_drivers::Result;
@@ -54,7 +54,7 @@ impl Kind {
     fn parse(self, list: &Value) -> Vec<Definition> {
         let one = |name: &str, body: Value| Definition { kind: self, name: name.into(), body };
         let of_array = |field: &str| -> Vec<Definition> {
-            each(&list[format!("{field}s")])
+            elements(&list[format!("{field}s")])
                 .map(|entry| one(text(&entry["name"]), entry[field].clone()))
                 .collect()
         };
@@ -83,7 +83,7 @@ impl Definition {
             let (noun, path) = kind.names();
             let scripts = "/_cluster/state/metadata?filter_path=metadata.stored_scripts";
             let path = if kind == Kind::Script { scripts } else { path };
-            let answer = api.answer(Method::GET, path, None).await?;
+            let answer = api.fetch(Method::GET, path, None).await?;
             // Servers before 2.9 have no search pipelines.
             let is_unknown =
                 kind == Kind::SearchPipeline && matches!(answer.status.as_u16(), 400 | 405);

@@ -2,7 +2,7 @@
 
 use super::{definitions::Definition, options::Options};
 use crate::{
-    http::{Api, each, text},
+    http::{Api, elements, text},
     opensearch::{api::get, assertion_queries::in_path, shards::values},
 };
 use mainstay_drivers::Result;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-const DOING: &str = "listing the indices";
+const ACTION: &str = "listing the indices";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Index {
@@ -43,7 +43,7 @@ pub(super) struct Inventory {
 
 /// Lists the names of all indices and data streams, also of closed and hidden ones.
 pub(super) async fn resolve(api: &Api) -> Result<Value> {
-    let names = get(api, DOING, "/_resolve/index/*?expand_wildcards=all").await?;
+    let names = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
     if names["indices"].is_array() { Ok(names) } else { Err(unexpected(api, "its indices")) }
 }
 
@@ -63,15 +63,15 @@ impl Inventory {
             }
         }
         let names = resolve(api).await?;
-        if each(&names["indices"]).chain(each(&names["data_streams"])).count() == 0 {
+        if elements(&names["indices"]).chain(elements(&names["data_streams"])).count() == 0 {
             return Ok(found);
         }
-        let details = get(api, DOING, "/*?expand_wildcards=all&flat_settings=true").await?;
+        let details = get(api, ACTION, "/*?expand_wildcards=all&flat_settings=true").await?;
         let path = "/_stats/docs,store?level=shards&expand_wildcards=open,hidden";
-        let stats = get(api, DOING, path).await?;
+        let stats = get(api, ACTION, path).await?;
         let is_closed = |name: &str| {
-            each(&names["indices"]).any(|index| {
-                index["name"] == name && each(&index["attributes"]).any(|is| is == "closed")
+            elements(&names["indices"]).any(|index| {
+                index["name"] == name && elements(&index["attributes"]).any(|is| is == "closed")
             })
         };
         let describe = |name: &str| -> Result<Index> {
@@ -87,11 +87,11 @@ impl Inventory {
                 aliases: detail["aliases"].clone(),
                 ..Index::default()
             };
-            let copies = values(&stats["indices"][name]["shards"]).flat_map(each);
+            let copies = values(&stats["indices"][name]["shards"]).flat_map(elements);
             copies.filter(|copy| copy["routing"]["primary"] == true).for_each(|c| index.add(c));
             Ok(index)
         };
-        for index in each(&names["indices"]).filter(|index| index["data_stream"].is_null()) {
+        for index in elements(&names["indices"]).filter(|index| index["data_stream"].is_null()) {
             let name = text(&index["name"]);
             if options.leaves_out(name) {
                 found.left_out.insert(name.into());
@@ -99,12 +99,12 @@ impl Inventory {
                 found.indices.push(describe(name)?);
             }
         }
-        for stream in each(&names["data_streams"]) {
+        for stream in elements(&names["data_streams"]) {
             let name = text(&stream["name"]);
             if options.leaves_out(name) {
                 found.left_out.insert(name.into());
             } else {
-                let backing = each(&stream["backing_indices"]).map(text).map(describe);
+                let backing = elements(&stream["backing_indices"]).map(text).map(describe);
                 found.streams.insert(name.into(), backing.collect::<Result<_>>()?);
             }
         }
@@ -158,7 +158,7 @@ impl Index {
     /// Makes all writes visible to searches, and counts the documents.
     pub async fn refresh_and_count(&self, api: &Api) -> Result<u64> {
         let doing = format!("counting the documents of {}", sanitize(&self.name));
-        api.ask(&doing, Method::POST, &format!("/{}/_refresh", in_path(&self.name)), None).await?;
+        api.call(&doing, Method::POST, &format!("/{}/_refresh", in_path(&self.name)), None).await?;
         let query = "size=0&track_total_hits=true&allow_partial_search_results=false";
         let found = get(api, &doing, &self.search_path(query)).await?;
         found["hits"]["total"]["value"].as_u64().ok_or_else(|| unexpected(api, "a count"))

@@ -4,7 +4,7 @@
 //! direction, so a source cannot redirect the server to another address.
 
 use super::inventory::Index;
-use crate::http::{Api, JsonResponse, basic};
+use crate::http::{Api, JsonResponse, basic_auth};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
@@ -73,7 +73,7 @@ impl Relay {
         let Ok(Some(request)) = timeout(READ_WITHIN, read(&mut stream)).await else {
             return Ok(());
         };
-        let login = basic(USER, &self.password);
+        let login = basic_auth(USER, &self.password);
         if verify_slices_are_equal(request.authorization.as_bytes(), login.as_bytes()).is_err() {
             reply(stream, 401, b"{}").await;
             return Ok(());
@@ -84,13 +84,13 @@ impl Relay {
         };
         if method == Method::DELETE {
             // The scroll also expires by itself.
-            let _ = source.answer(method, &path, request.body.as_ref()).await;
+            let _ = source.fetch(method, &path, request.body.as_ref()).await;
             reply(stream, 200, b"{}").await;
             return Ok(());
         }
         let response = source.send(method, &path, request.body.as_ref()).await?;
         let status = response.status();
-        let body = response.bytes().await.map_err(|e| source.broken(&e))?;
+        let body = response.bytes().await.map_err(|e| source.transport_error(&e))?;
         // After 429, which asks for a pause, the server tries again.
         if !status.is_success() && status != 429 {
             let body = serde_json::from_slice(&body).unwrap_or_default();
@@ -181,7 +181,7 @@ mod tests {
         let relay = Relay::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let get = async |password: &str| {
             let at = HttpTarget::Tcp(relay.listener.local_addr().unwrap());
-            Api::new("relay", at, basic(USER, password)).answer(Method::GET, "/", None).await
+            Api::new("relay", at, basic_auth(USER, password)).fetch(Method::GET, "/", None).await
         };
         let answer_with = async |status: u16| {
             let (mut stream, _) = server.accept().await.unwrap();

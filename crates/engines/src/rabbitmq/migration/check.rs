@@ -7,7 +7,7 @@ use super::{
     target,
 };
 use crate::{
-    http::{each, text},
+    http::{elements, text},
     rabbitmq::api::has,
 };
 use mainstay_drivers::{
@@ -103,7 +103,7 @@ async fn read(
             && (has(tags, "administrator") || text(tags).contains("administrator"))
     };
     // The shovels log in as a temporary user, which only RabbitMQ's own store of users can hold.
-    if !each(&definitions["users"]).any(is_stored) {
+    if !elements(&definitions["users"]).any(is_stored) {
         let found =
             format!("the source itself does not store the administrator {}", said(&login.user));
         return Err(MigrationCheck::stop("login", found, "use one that is not from LDAP or OAuth"));

@@ -2,7 +2,7 @@
 
 use super::queues::{QueueKey, is_temporary, key, names};
 use crate::{
-    http::{each, text},
+    http::{elements, text},
     rabbitmq::{
         permissions::permission,
         queue_type::{CLASSIC, POLICY, QUEUE_TYPE},
@@ -51,7 +51,7 @@ pub(super) fn select(
 ) -> Result<Selection> {
     let listed = |kind: &str, field: &str| -> Vec<Value> {
         let is_chosen = |one: &&Value| one.is_object() && (only.is_empty() || one[field] == only);
-        each(&all[kind]).filter(is_chosen).cloned().collect()
+        elements(&all[kind]).filter(is_chosen).cloned().collect()
     };
     let mut notes: Vec<String> = vec![];
     let mut leave_out = |what: &str, some: &[Value]| {
@@ -62,7 +62,7 @@ pub(super) fn select(
     let vhosts: Vec<Value> = listed("vhosts", "name").iter().map(virtual_host).collect();
 
     let mut permissions = listed("permissions", "vhost");
-    let (clashing, users): (Vec<Value>, Vec<Value>) = each(&all["users"])
+    let (clashing, users): (Vec<Value>, Vec<Value>) = elements(&all["users"])
         .filter(|user| user.is_object())
         .filter(|user| only.is_empty() || permissions.iter().any(|one| one["user"] == user["name"]))
         .map(without_own_tags)
@@ -84,7 +84,7 @@ pub(super) fn select(
         matches!(name, "cluster_name" | "cluster_tags" | "internal_cluster_id")
             || name.starts_with("mainstay-")
     };
-    let global = each(&all["global_parameters"]).filter(|one| !is_identity(text(&one["name"])));
+    let global = elements(&all["global_parameters"]).filter(|one| !is_identity(text(&one["name"])));
     leave_out("global parameters", &global.cloned().collect::<Vec<_>>());
 
     let mut policies = listed("policies", "vhost");
@@ -163,7 +163,7 @@ pub(super) fn users_note(definitions: &Value) -> Option<String> {
             some => format!("{name} (tags: {})", some.join(", ")),
         }
     };
-    let users = enumerate(each(&definitions["users"]).map(describe))?;
+    let users = enumerate(elements(&definitions["users"]).map(describe))?;
     Some(format!(
         "imported these users with their passwords and permissions: {users}. `db-user list` does \
          not show them; manage them in RabbitMQ's management page"
@@ -183,7 +183,7 @@ fn enumerate(descriptions: impl Iterator<Item = String>) -> Option<String> {
 
 /// Older brokers export tags as one text with commas.
 fn tags(value: &Value) -> Vec<&str> {
-    let listed = each(value).map(text).chain(text(value).split(','));
+    let listed = elements(value).map(text).chain(text(value).split(','));
     listed.map(str::trim).filter(|tag| !tag.is_empty()).collect()
 }
 
@@ -240,8 +240,8 @@ pub(super) fn first_difference(wanted: &Value, found: &Value) -> Option<String> 
             values.sort_all_objects();
             values.to_string()
         };
-        let there: BTreeSet<String> = each(&found[kind]).map(content).collect();
-        let other = each(&wanted[kind]).find(|one| !there.contains(&content(one)))?;
+        let there: BTreeSet<String> = elements(&found[kind]).map(content).collect();
+        let other = elements(&wanted[kind]).find(|one| !there.contains(&content(one)))?;
         let name = text(&other[*fields.first()?]);
         let place = other["vhost"].as_str().map(|vhost| format!(" in {vhost}")).unwrap_or_default();
         Some(said(&format!("{kind}: {name}{place}")))
@@ -301,7 +301,7 @@ mod tests {
         assert_eq!(definitions["queues"], json!([orders]));
         let ttl = json!({ "vhost": "shop", "name": "ttl", "definition": { "expires": 9 } });
         assert_eq!(definitions["policies"], json!([ttl]));
-        assert_eq!(each(&definitions["bindings"]).count(), 1);
+        assert_eq!(elements(&definitions["bindings"]).count(), 1);
         assert_eq!(notes.len(), 5, "{notes:?}");
         assert!(!format!("{definitions} {notes:?}").contains("secret"));
     }

@@ -12,7 +12,7 @@ use super::{
     target,
 };
 use crate::{
-    http::{each, text},
+    http::{elements, text},
     rabbitmq::{
         api::{api, delete, get, segment, tool},
         config::{PLUGINS, PLUGINS_FILE},
@@ -34,7 +34,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 const PLUGIN: &str = "rabbitmq_shovel";
-const DOING: &str = "moving messages";
+const ACTION: &str = "moving messages";
 /// Each shovel is a connection to the source.
 const MOST_SHOVELS: usize = 16;
 /// An interruption duplicates at most this many messages of a queue.
@@ -114,7 +114,7 @@ impl Shovels<'_> {
                 fewest = left;
                 advanced_at = Instant::now();
                 let messages = pluralize(left, "message");
-                progress.start_phase(&format!("{DOING}; the source still has {messages}"));
+                progress.start_phase(&format!("{ACTION}; the source still has {messages}"));
             } else if is_stalled && left > 0 {
                 return Err(names(&self.without_room)
                     .map_or_else(|| stalled(self.node, &filled), |full| no_room(&full)));
@@ -153,7 +153,7 @@ impl Shovels<'_> {
 
     async fn check_may_continue(&self, progress: &Progress) -> Result<()> {
         if progress.is_cancelled() {
-            return Err(Error::conflict(ErrorCode::Cancelled, format!("{DOING} was cancelled")));
+            return Err(Error::conflict(ErrorCode::Cancelled, format!("{ACTION} was cancelled")));
         }
         let free = self.node.runtime.host_resources(&self.node.paths.root).await?.disk_free_bytes;
         if free < LEAST_FREE {
@@ -172,7 +172,7 @@ impl Shovels<'_> {
         let wanted: BTreeSet<QueueKey> = filled.iter().map(key).collect();
         let emptied: Vec<QueueKey> = self.running.difference(&wanted).cloned().collect();
         for queue in emptied {
-            delete(&api, DOING, &shovel_path(&queue.0, &shovel_name(&queue.1))).await?;
+            delete(&api, ACTION, &shovel_path(&queue.0, &shovel_name(&queue.1))).await?;
             self.running.remove(&queue);
         }
         // RabbitMQ confirms and drops a message whose queue does not exist.
@@ -232,7 +232,7 @@ impl Shovels<'_> {
         let name = shovel_name(queue);
         let shovel = json!({ "component": "shovel", "vhost": vhost, "name": name, "value": value });
         // An import, unlike a PUT of the parameter, needs no permission on the virtual host.
-        definitions::add(self.node, DOING, &json!({ "parameters": [shovel] })).await
+        definitions::add(self.node, ACTION, &json!({ "parameters": [shovel] })).await
     }
 
     fn source_uri(&self, vhost: &str) -> String {
@@ -274,13 +274,13 @@ impl Shovels<'_> {
 
     async fn delete_shovels(&self) -> Result<()> {
         let api = api(self.node);
-        let all = get(&api, DOING, "parameters").await?;
-        let paths: Vec<String> = each(&all)
+        let all = get(&api, ACTION, "parameters").await?;
+        let paths: Vec<String> = elements(&all)
             .filter(|one| one["component"] == "shovel")
             .map(|one| shovel_path(text(&one["vhost"]), text(&one["name"])))
             .collect();
         for path in paths {
-            delete(&api, DOING, &path).await?;
+            delete(&api, ACTION, &path).await?;
         }
         Ok(())
     }

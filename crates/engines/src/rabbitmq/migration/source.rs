@@ -2,7 +2,7 @@
 
 use super::queues::{self, DETAILS, DETAILS_PATH};
 use crate::{
-    http::{JsonResponse, basic, each},
+    http::{JsonResponse, basic_auth, elements},
     rabbitmq::config::management,
 };
 use mainstay_drivers::{Result, egress::EgressPolicy, engine::Node, migration::SourceDatabase};
@@ -70,21 +70,21 @@ impl<'a> Source<'a> {
     }
 
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.ask(Method::GET, path, None).await
+        self.call(Method::GET, path, None).await
     }
 
     pub async fn put(&self, path: &str, body: &Value) -> Result<()> {
-        self.ask(Method::PUT, path, Some(body)).await.map(drop)
+        self.call(Method::PUT, path, Some(body)).await.map(drop)
     }
 
     /// Succeeds also if there is no such thing.
     pub async fn delete(&self, path: &str) -> Result<()> {
-        self.ask(Method::DELETE, path, None).await.map(drop)
+        self.call(Method::DELETE, path, None).await.map(drop)
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
+    async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
         let deletes = method == Method::DELETE;
-        let login = basic(&self.login.user, self.login.password.reveal());
+        let login = basic_auth(&self.login.user, self.login.password.reveal());
         let url = format!("{}/api/{path}", self.url);
         let mut request = self.client.request(method, url).header(AUTHORIZATION, login);
         if let Some(body) = body {
@@ -153,7 +153,7 @@ impl<'a> Source<'a> {
     pub async fn definitions(&self) -> Result<Value> {
         let all = self.get("definitions").await?;
         let vhost = self.login.database.as_str();
-        if each(&all["vhosts"]).any(|one| vhost.is_empty() || one["name"] == vhost) {
+        if elements(&all["vhosts"]).any(|one| vhost.is_empty() || one["name"] == vhost) {
             return Ok(all);
         }
         let sentence = format!("the source has no virtual host {}", said(vhost));

@@ -5,7 +5,7 @@ use super::{
     selection::{self, Selection},
 };
 use crate::{
-    http::{each, text},
+    http::{elements, text},
     rabbitmq::{
         RabbitMq,
         api::{self, api},
@@ -51,10 +51,10 @@ pub(super) async fn contents(node: &Node) -> Result<Option<String>> {
     };
     let kinds = ["queues", "exchanges", "policies", "parameters", "users", "vhosts"];
     let found = kinds.into_iter().find_map(|kind| {
-        let others = each(&all[kind]).filter(|one| !is_own(kind, text(&one["name"])));
+        let others = elements(&all[kind]).filter(|one| !is_own(kind, text(&one["name"])));
         Some(format!("{kind}: {}", names(others)?))
     });
-    Ok(found.or_else(|| each(&all["bindings"]).next().map(|_| "bindings".to_string())))
+    Ok(found.or_else(|| elements(&all["bindings"]).next().map(|_| "bindings".to_string())))
 }
 
 /// The cluster's queues with their lengths, sizes and policies, as far as they have reported them.
@@ -63,7 +63,7 @@ pub(super) async fn queues(node: &Node) -> Result<Vec<Value>> {
     let mut all = api::placed_queues(&own).await?;
     merge(&mut all, &api::queues(&own).await?, &["messages"]);
     let details = api::get(&own, "listing queues", DETAILS_PATH).await?;
-    merge(&mut all, &each(&details).cloned().collect::<Vec<_>>(), &DETAILS);
+    merge(&mut all, &elements(&details).cloned().collect::<Vec<_>>(), &DETAILS);
     Ok(all)
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
         DatabaseManager::remove(&RabbitMq, node, &vhost).await?;
     }
     let users = logins::list(&api).await?;
-    let imported: Vec<&str> = each(&users)
+    let imported: Vec<&str> = elements(&users)
         .map(|user| text(&user["name"]))
         .filter(|name| !is_own_user(node, name))
         .collect();
