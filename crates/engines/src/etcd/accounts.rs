@@ -3,7 +3,7 @@
 
 use super::{
     Etcd,
-    api::{encoded, log_in, root},
+    api::{encode_key, log_in, root_api},
     users::{self, USER},
 };
 use crate::http::Api;
@@ -25,12 +25,11 @@ impl AccountManager for Etcd {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let api = root(node);
+        let api = root_api(node);
         let password = &node.plan.accounts.user.password;
         if !log_in(&api, USER, password).await?.status.is_success() {
             let login = json!({ "name": USER, "password": password.reveal() });
-            let all_keys =
-                json!({ "permType": "READWRITE", "key": encoded([0]), "range_end": encoded([0]) });
+            let all_keys = json!({ "permType": "READWRITE", "key": encode_key([0]), "range_end": encode_key([0]) });
             for (path, body) in [
                 ("user/add", json!({ "name": "root", "options": { "no_password": true } })),
                 ("role/add", json!({ "name": "root" })),
@@ -41,7 +40,7 @@ impl AccountManager for Etcd {
                 ("user/changepw", login),
                 ("enable", json!({})),
             ] {
-                unless_exists(&api, path, body).await?;
+                call_unless_exists(&api, path, body).await?;
             }
         }
         users::sync(node, None).await
@@ -52,12 +51,12 @@ impl AccountManager for Etcd {
     }
 }
 
-/// Makes a call that succeeds also if its user or role exists.
-async fn unless_exists(api: &Api, path: &str, body: Value) -> Result<()> {
-    let answer = api.fetch(Method::POST, &format!("/v3/auth/{path}"), Some(&body)).await?;
-    if answer.status.is_success() || answer.reason().contains("already exists") {
+/// Calls the auth API, and ignores the error that the user or role already exists.
+async fn call_unless_exists(api: &Api, path: &str, body: Value) -> Result<()> {
+    let response = api.fetch(Method::POST, &format!("/v3/auth/{path}"), Some(&body)).await?;
+    if response.status.is_success() || response.reason().contains("already exists") {
         Ok(())
     } else {
-        Err(api.refused(ACTION, &answer))
+        Err(api.refused(ACTION, &response))
     }
 }

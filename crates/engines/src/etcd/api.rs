@@ -17,23 +17,26 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// A token counts while no account changed after the revision in it.
-const EVERY_REVISION: u64 = 1 << 52;
+/// An auth revision that is never reached. A token is valid only while no account has changed after
+/// the auth revision in its claims.
+const FUTURE_AUTH_REVISION: u64 = 1 << 52;
 pub(super) const NO_MAJORITY: &str = "it is not connected to a majority of the nodes";
 
-pub(super) fn root(node: &Node) -> Api {
-    let at = match node.exposure {
+/// Returns a client for the node that is logged in as `root`.
+pub(super) fn root_api(node: &Node) -> Api {
+    let target = match node.exposure {
         Exposure::Served => HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
         Exposure::Isolated => HttpTarget::Socket(node.paths.sockets.join(CLIENT_SOCKET)),
     };
-    Api::new(&node.plan.name, at, token(node, EVERY_REVISION))
+    Api::new(&node.plan.name, target, token(node, FUTURE_AUTH_REVISION))
 }
 
-pub(super) fn root_at(node: &Node, other: &ClusterPeer) -> Api {
+/// Returns a client for another node of the cluster that is logged in as `root`.
+pub(super) fn peer_root_api(node: &Node, peer: &ClusterPeer) -> Api {
     Api::new(
-        &other.name,
-        HttpTarget::Tcp((other.address, other.port).into()),
-        token(node, EVERY_REVISION),
+        &peer.name,
+        HttpTarget::Tcp((peer.address, peer.port).into()),
+        token(node, FUTURE_AUTH_REVISION),
     )
 }
 
@@ -41,8 +44,9 @@ fn token(node: &Node, revision: u64) -> String {
     crate::derived_credentials::token(node, json!({ "username": "root", "revision": revision }))
 }
 
-pub(super) async fn call(api: &Api, doing: &str, path: &str, body: Value) -> Result<Value> {
-    api.call(doing, Method::POST, &format!("/v3/{path}"), Some(&body)).await
+/// Posts a request to the v3 API, and returns the body of a successful response.
+pub(super) async fn call(api: &Api, action: &str, path: &str, body: Value) -> Result<Value> {
+    api.call(action, Method::POST, &format!("/v3/{path}"), Some(&body)).await
 }
 
 /// Tries a password. It changes no account, so the tokens of clients stay valid.
@@ -51,34 +55,36 @@ pub(super) async fn log_in(api: &Api, name: &str, password: &Secret) -> Result<J
     api.fetch(Method::POST, "/v3/auth/authenticate", Some(&login)).await
 }
 
-/// Numbers come as strings, and zero is left out.
-pub(super) fn number(value: &Value) -> u64 {
+/// Parses a 64-bit number. The gateway sends these as strings, and omits a zero.
+pub(super) fn parse_number(value: &Value) -> u64 {
     text(value).parse().unwrap_or(0)
 }
 
-pub(super) fn encoded(key: impl AsRef<[u8]>) -> String {
+pub(super) fn encode_key(key: impl AsRef<[u8]>) -> String {
     STANDARD.encode(key)
 }
 
 /// Returns the encoded `key` and `range_end` of the keys with this prefix, which may be empty.
 pub(super) fn prefix_range(prefix: &str) -> [String; 2] {
-    // No byte of a text is 0xff. A zero byte stands for the first and for the last key.
+    // UTF-8 has no byte 0xff, so the last byte can be incremented. A zero byte stands for the first
+    // key in `key`, and for the last key in `range_end`.
     let first = if prefix.is_empty() { "\0" } else { prefix };
     let mut end = prefix.as_bytes().to_vec();
     let last = end.pop().map_or(0, |byte| byte + 1);
     end.push(last);
-    [encoded(first), encoded(end)]
+    [encode_key(first), encode_key(end)]
 }
 
-/// Reads keys. For that, the token must have exactly the current revision of the accounts.
-pub(super) async fn range(node: &Node, request: Value, within: Duration) -> Result<Value> {
-    let api = root(node).with_timeout(within);
+/// Reads a range of keys. This call needs a token with exactly the current auth revision.
+pub(super) async fn read_range(node: &Node, request: Value, timeout: Duration) -> Result<Value> {
+    let api = root_api(node).with_timeout(timeout);
     let revision =
-        number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
+        parse_number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
     call(&Api { authorization: token(node, revision), ..api }, "reading keys", "kv/range", request)
         .await
 }
 
+/// A member's response to a status request.
 pub(super) struct Status {
     pub member: String,
     pub position: WalPosition,
@@ -88,8 +94,10 @@ pub(super) struct Status {
     alarms: Vec<String>,
 }
 
-pub(super) fn position(answer: &Value) -> WalPosition {
-    let (header, revision) = (&answer["header"], number(&answer["header"]["revision"]));
+/// Reads the cluster ID and the revision from a response's header.
+pub(super) fn position(response: &Value) -> WalPosition {
+    let header = &response["header"];
+    let revision = parse_number(&header["revision"]);
     WalPosition {
         history: text(&header["cluster_id"]).into(),
         text: format!("revision {revision}"),
@@ -99,14 +107,14 @@ pub(super) fn position(answer: &Value) -> WalPosition {
 }
 
 pub(super) async fn status(api: &Api) -> Result<Status> {
-    let said = call(api, "asking for its status", "maintenance/status", json!({})).await?;
+    let response = call(api, "asking for its status", "maintenance/status", json!({})).await?;
     Ok(Status {
-        member: text(&said["header"]["member_id"]).into(),
-        position: position(&said),
-        has_leader: number(&said["leader"]) != 0,
-        is_learner: said["isLearner"] == true,
-        bytes: number(&said["dbSize"]),
-        alarms: elements(&said["errors"]).map(|error| text(error).to_string()).collect(),
+        member: text(&response["header"]["member_id"]).into(),
+        position: position(&response),
+        has_leader: parse_number(&response["leader"]) != 0,
+        is_learner: response["isLearner"] == true,
+        bytes: parse_number(&response["dbSize"]),
+        alarms: elements(&response["errors"]).map(|error| text(error).to_string()).collect(),
     })
 }
 
@@ -115,11 +123,13 @@ impl Status {
         self.alarms.iter().any(|alarm| alarm.contains(name))
     }
 
-    /// Under a quota that was lowered, only the next write raises the alarm.
+    /// Also compares the size, because after the quota is lowered, only the next write raises the
+    /// alarm.
     fn is_full(&self, quota: Option<u64>) -> bool {
         self.has_alarm("NOSPACE") || quota.is_some_and(|quota| self.bytes >= quota)
     }
 
+    /// Returns the reason why the member refuses writes, if it does.
     fn blocked(&self, node: &Node, quota: Option<u64>) -> Option<String> {
         let cluster = &node.plan.cluster_name;
         let full = || {
@@ -134,85 +144,88 @@ impl Status {
     }
 }
 
-async fn quota(node: &Node) -> Option<u64> {
+async fn current_quota(node: &Node) -> Option<u64> {
     parse_size(start_parameters::in_force(node).await.ok()?.get(config::QUOTA)?)
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    let alone = NodeObservation {
+    let without_quorum = NodeObservation {
         state: EngineState::Starting,
         link_up: Some(false),
         ..NodeObservation::unknown(now, NO_MAJORITY)
     };
-    match status(&root(node).with_timeout(Duration::from_millis(1800))).await {
+    match status(&root_api(node).with_timeout(Duration::from_millis(1800))).await {
         Ok(status) if status.has_leader => NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
             detail: None,
-            blocked: status.blocked(node, quota(node).await),
+            blocked: status.blocked(node, current_quota(node).await),
             position: Some(status.position),
             pending_settings: start_parameters::waiting(&config::parameters(), node)
                 .await
                 .unwrap_or_default(),
             ..NodeObservation::unknown(now, "")
         },
-        Ok(_) => alone,
+        Ok(_) => without_quorum,
         Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
-        Err(e) if e.code == ErrorCode::EngineSilent && lacks_leader(node).await => alone,
+        Err(e) if e.code == ErrorCode::EngineSilent && lacks_leader(node).await => without_quorum,
         Err(e) => NodeObservation::unknown(now, e.message),
     }
 }
 
-/// A node that has not found a majority since its start accepts connections of clients, but answers
-/// none.
+/// Asks the metrics whether the node has no leader. A node that has had no quorum since its start
+/// accepts client connections, but answers no request.
 async fn lacks_leader(node: &Node) -> bool {
     let metrics = Api::new(
         &node.plan.name,
         HttpTarget::Socket(node.paths.sockets.join(METRICS_SOCKET)),
         String::new(),
     );
-    let Ok(answer) =
+    let Ok(response) =
         metrics.with_timeout(Duration::from_millis(700)).send(Method::GET, "/metrics", None).await
     else {
         return false;
     };
-    answer.text().await.is_ok_and(|all| all.lines().any(|line| line == "etcd_server_has_leader 0"))
+    response
+        .text()
+        .await
+        .is_ok_and(|body| body.lines().any(|line| line == "etcd_server_has_leader 0"))
 }
 
-/// A full database stays closed for writes until its alarm is cleared. If it is still too large,
-/// the next write closes it again.
+/// Compacts and defragments a full database, and clears its `NOSPACE` alarm, which blocks writes.
+/// If the database is still too large, the next write raises the alarm again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
-    let api = root(node).with_timeout(Duration::from_secs(600));
+    let api = root_api(node).with_timeout(Duration::from_secs(600));
     let status = status(&api).await?;
-    let quota = quota(node).await;
+    let quota = current_quota(node).await;
     if status.is_full(quota) {
-        // Unless the quota was raised. Only `root` may compact, and deleted keys take room until
-        // then.
+        // Compaction is not needed if the quota was raised. Clients cannot compact, as only `root`
+        // may, and deleted keys take space until a compaction.
         if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {
             let compaction = json!({ "revision": status.position.bytes, "physical": true });
-            let answer = api.fetch(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
-            if !answer.status.is_success() && !answer.reason().contains("has been compacted") {
-                return Err(api.refused("compacting its database", &answer));
+            let response = api.fetch(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
+            if !response.status.is_success() && !response.reason().contains("has been compacted") {
+                return Err(api.refused("compacting its database", &response));
             }
         }
         call(&api, "defragmenting its database", "maintenance/defragment", json!({})).await?;
-        disarm(&api, &status.member).await?;
+        clear_space_alarms(&api, &status.member).await?;
     }
     Ok(())
 }
 
-/// Clears the alarm of this member, and of those that are gone: a snapshot has the alarms of the
-/// cluster that it was taken from.
-async fn disarm(api: &Api, own: &str) -> Result<()> {
+/// Clears the `NOSPACE` alarms of this member and of former members: a snapshot has the alarms of
+/// the cluster that it was taken from.
+async fn clear_space_alarms(api: &Api, member_id: &str) -> Result<()> {
     const ACTION: &str = "allowing writes again";
     let members = call(api, ACTION, "cluster/member/list", json!({})).await?;
     let alarms =
         call(api, ACTION, "maintenance/alarm", json!({ "action": "GET", "alarm": "NOSPACE" }))
             .await?;
-    let raised: Vec<_> =
+    let alarmed_members: Vec<_> =
         elements(&alarms["alarms"]).map(|alarm| text(&alarm["memberID"])).collect();
-    for id in raised {
-        if id == own || elements(&members["members"]).all(|member| member["ID"] != id) {
+    for id in alarmed_members {
+        if id == member_id || elements(&members["members"]).all(|member| member["ID"] != id) {
             call(
                 api,
                 ACTION,

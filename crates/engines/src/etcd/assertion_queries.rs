@@ -2,7 +2,7 @@
 
 use super::{
     Etcd,
-    api::{encoded, number, prefix_range, range},
+    api::{encode_key, parse_number, prefix_range, read_range},
 };
 use crate::http::text;
 use async_trait::async_trait;
@@ -21,13 +21,13 @@ impl AssertionQueries for Etcd {
         "get KEY, or count PREFIX"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, key) = mainstay_engine_support::verb_and_name(question);
+    async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
+        let (verb, key) = mainstay_engine_support::verb_and_name(query);
         match &*verb {
             "get" if !key.is_empty() => {
-                let found = range(node, json!({ "key": encoded(key) }), within).await?;
+                let response = read_range(node, json!({ "key": encode_key(key) }), timeout).await?;
                 let value =
-                    STANDARD.decode(text(&found["kvs"][0]["value"])).map_err(Error::internal)?;
+                    STANDARD.decode(text(&response["kvs"][0]["value"])).map_err(Error::internal)?;
                 if value.len() > MAX_RESULT_BYTES {
                     return Err(Error::invalid(
                         "query",
@@ -41,8 +41,8 @@ impl AssertionQueries for Etcd {
             "count" => {
                 let [first, end] = prefix_range(key);
                 let request = json!({ "key": first, "range_end": end, "count_only": true });
-                let found = range(node, request, within).await?;
-                Ok(number(&found["count"]).to_string())
+                let response = read_range(node, request, timeout).await?;
+                Ok(parse_number(&response["count"]).to_string())
             }
             _ => Err(Error::invalid("query", format!("must be {}", self.syntax()))),
         }

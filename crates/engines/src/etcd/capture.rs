@@ -1,7 +1,7 @@
-//! A backup: the snapshot that the server streams. It is the database file, followed by its
-//! SHA-256.
+//! Takes a backup by streaming a snapshot from the server. A snapshot is the database file,
+//! followed by its SHA-256.
 
-use super::api::{call, encoded, number, position, range, root};
+use super::api::{call, encode_key, parse_number, position, read_range, root_api};
 use crate::http::{Api, elements};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{
@@ -30,29 +30,29 @@ use std::{
 use tokio::runtime::Handle;
 
 pub(super) const SNAPSHOT: &str = "snapshot.db";
-pub(super) const KEYS: &str = "keys.all";
-pub(super) const SUM_BYTES: usize = 32;
+pub(super) const KEY_COUNT: &str = "keys.all";
+pub(super) const CHECKSUM_BYTES: usize = 32;
 
-/// How many keys there are, and at which revision. The node has all that was acknowledged before.
-pub(super) async fn count(node: &Node) -> Result<(u64, WalPosition)> {
-    let all = json!({ "key": encoded([0]), "range_end": encoded([0]), "count_only": true });
-    let answer = range(node, all, Duration::from_secs(300)).await?;
-    Ok((number(&answer["count"]), position(&answer)))
+/// Returns the number of keys and the current revision. The read is linearizable, so the node then
+/// has every write that was acknowledged before.
+pub(super) async fn count_keys(node: &Node) -> Result<(u64, WalPosition)> {
+    let request =
+        json!({ "key": encode_key([0]), "range_end": encode_key([0]), "count_only": true });
+    let response = read_range(node, request, Duration::from_secs(300)).await?;
+    Ok((parse_number(&response["count"]), position(&response)))
 }
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let as_of = Some(jiff::Timestamp::now().into());
-    let (keys, start) = count(node).await?;
-    let has_leases =
-        elements(&call(&root(node), "listing leases", "lease/leases", json!({})).await?["leases"])
-            .next()
-            .is_some();
+    let (keys, start) = count_keys(node).await?;
+    let leases = call(&root_api(node), "listing leases", "lease/leases", json!({})).await?;
+    let has_leases = elements(&leases["leases"]).next().is_some();
     let facts = BackupMetadata {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
         history: start.history.clone(),
         start: Some(start),
-        estimates: [(KEYS.to_string(), keys)].into(),
+        estimates: [(KEY_COUNT.to_string(), keys)].into(),
         node: node.plan.name.clone(),
         role: Some(NodeRole::Primary),
         as_of,
@@ -60,29 +60,30 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     };
     let node = node.clone();
     let progress = progress.clone();
-    Ok(Box::new(Snapshot {
+    Ok(Box::new(SnapshotCapture {
         handle: Handle::current(),
         node,
         progress,
         facts,
         has_leases,
         is_opened: false,
-        is_whole: Arc::default(),
+        is_complete: Arc::default(),
     }))
 }
 
-struct Snapshot {
+/// A backup source with one entry, the snapshot.
+struct SnapshotCapture {
     handle: Handle,
     node: Node,
     progress: Progress,
     facts: BackupMetadata,
-    /// Their keys expire in a restored copy too.
+    /// Keys with a lease also expire in a restored copy, so the key count is then not exact.
     has_leases: bool,
     is_opened: bool,
-    is_whole: Arc<AtomicBool>,
+    is_complete: Arc<AtomicBool>,
 }
 
-impl SnapshotSource for Snapshot {
+impl SnapshotSource for SnapshotCapture {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         if std::mem::replace(&mut self.is_opened, true) {
             return None;
@@ -90,19 +91,19 @@ impl SnapshotSource for Snapshot {
         let handle = self.handle.clone();
         let node = self.node.clone();
         let progress = self.progress.clone();
-        let is_whole = self.is_whole.clone();
+        let is_complete = self.is_complete.clone();
         let open = Box::new(move || {
-            let api = root(&node);
+            let api = root_api(&node);
             let response = handle
                 .block_on(api.send(Method::POST, "/v3/maintenance/snapshot", Some(&json!({}))))
                 .map_err(io::Error::other)?;
-            Ok(Box::new(Stream {
+            Ok(Box::new(SnapshotReader {
                 handle,
                 api,
                 response,
                 progress,
-                messages: Messages::default(),
-                is_whole,
+                decoder: SnapshotDecoder::default(),
+                is_complete,
             }) as Box<dyn Read + Send>)
         });
         let kind = SourceEntryKind::File {
@@ -120,15 +121,16 @@ impl SnapshotSource for Snapshot {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        if !self.is_whole.load(Ordering::SeqCst) {
+        if !self.is_complete.load(Ordering::SeqCst) {
             return Err(Error::integrity(format!(
                 "the snapshot of {} was not read completely",
                 self.node.plan.name
             )));
         }
-        let (_, stop) = self.handle.block_on(count(&self.node))?;
+        let (_, stop) = self.handle.block_on(count_keys(&self.node))?;
         let mut facts = self.facts.clone();
-        // The snapshot does not say its revision. It is known if nothing was written meanwhile.
+        // The snapshot does not report its revision. The revision is known only if nothing was
+        // written during the backup.
         if facts.start.as_ref() == Some(&stop) {
             facts.stop = Some(stop);
             facts.exact.extend(facts.estimates.clone().into_iter().filter(|_| !self.has_leases));
@@ -141,28 +143,29 @@ impl SnapshotSource for Snapshot {
     }
 }
 
-struct Stream {
+/// Reads the snapshot's bytes from the HTTP response, and fails unless their checksum matches.
+struct SnapshotReader {
     handle: Handle,
     api: Api,
     response: Response,
     progress: Progress,
-    messages: Messages,
-    is_whole: Arc<AtomicBool>,
+    decoder: SnapshotDecoder,
+    is_complete: Arc<AtomicBool>,
 }
 
-impl Read for Stream {
+impl Read for SnapshotReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.messages.ready.is_empty() && !self.is_whole.load(Ordering::SeqCst) {
+        while self.decoder.decoded.is_empty() && !self.is_complete.load(Ordering::SeqCst) {
             if self.progress.is_cancelled() {
                 return Err(io::Error::other(Error::conflict(
                     ErrorCode::Cancelled,
                     "the backup was cancelled",
                 )));
             }
-            let failed = |why: String| {
+            let failed = |reason: String| {
                 io::Error::other(Error::failed(
                     ErrorCode::SnapshotFailed,
-                    format!("the snapshot of {} {why}", self.api.name),
+                    format!("the snapshot of {} {reason}", self.api.name),
                 ))
             };
             match self
@@ -170,26 +173,29 @@ impl Read for Stream {
                 .block_on(self.response.chunk())
                 .map_err(|e| io::Error::other(self.api.transport_error(&e)))?
             {
-                Some(bytes) => self.messages.take(&bytes).map_err(failed)?,
-                None if self.messages.is_whole() => self.is_whole.store(true, Ordering::SeqCst),
+                Some(bytes) => self.decoder.feed(&bytes).map_err(failed)?,
+                None if self.decoder.is_complete() => {
+                    self.is_complete.store(true, Ordering::SeqCst)
+                }
                 None => return Err(failed("ended before its checksum".into())),
             }
         }
-        self.messages.ready.read(buffer)
+        self.decoder.decoded.read(buffer)
     }
 }
 
-/// One JSON object a line. The last one is the checksum of the others.
+/// Decodes the snapshot stream, which has one JSON message per line. The last message has the
+/// checksum of the data in the others.
 #[derive(Default)]
-struct Messages {
+struct SnapshotDecoder {
     line: Vec<u8>,
-    ready: VecDeque<u8>,
-    sum: Sha256,
-    last: Vec<u8>,
+    decoded: VecDeque<u8>,
+    hasher: Sha256,
+    last_blob: Vec<u8>,
 }
 
-impl Messages {
-    fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+impl SnapshotDecoder {
+    fn feed(&mut self, bytes: &[u8]) -> Result<(), String> {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.line.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
@@ -199,15 +205,15 @@ impl Messages {
                     .as_str()
                     .ok_or_else(|| format!("failed: {}", message["error"]["message"]))?;
                 let blob = STANDARD.decode(blob).map_err(|_| "is not readable")?;
-                self.ready.extend(&blob);
-                self.sum.update(std::mem::replace(&mut self.last, blob));
+                self.decoded.extend(&blob);
+                self.hasher.update(std::mem::replace(&mut self.last_blob, blob));
             }
         }
         Ok(())
     }
 
-    fn is_whole(&self) -> bool {
-        self.line.is_empty() && self.sum.clone().finalize()[..] == self.last
+    fn is_complete(&self) -> bool {
+        self.line.is_empty() && self.hasher.clone().finalize()[..] == self.last_blob
     }
 }
 
@@ -217,23 +223,23 @@ mod tests {
 
     #[test]
     fn only_a_stream_that_ends_with_its_checksum_is_whole() {
-        let line = |blob: &[u8]| format!("{}\n", json!({ "result": { "blob": encoded(blob) } }));
+        let line = |blob: &[u8]| format!("{}\n", json!({ "result": { "blob": encode_key(blob) } }));
         let stream =
             [line(b"first"), line(b"second"), line(&Sha256::digest(b"firstsecond"))].concat();
         for piece in [1, 7, 1000] {
             for end in 0..=stream.len() {
-                let mut messages = Messages::default();
+                let mut decoder = SnapshotDecoder::default();
                 stream.as_bytes()[..end]
                     .chunks(piece)
-                    .for_each(|bytes| messages.take(bytes).unwrap());
+                    .for_each(|bytes| decoder.feed(bytes).unwrap());
                 assert_eq!(
-                    messages.is_whole(),
+                    decoder.is_complete(),
                     end == stream.len(),
                     "{end} bytes in pieces of {piece}"
                 );
             }
         }
-        let failed = Messages::default().take(b"{\"error\":{\"message\":\"no space\"}}\n");
+        let failed = SnapshotDecoder::default().feed(b"{\"error\":{\"message\":\"no space\"}}\n");
         assert!(failed.unwrap_err().contains("no space"));
     }
 }

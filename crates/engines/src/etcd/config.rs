@@ -1,4 +1,4 @@
-//! The process of a node, and its parameters.
+//! The parameters of an etcd node, and the command line and files of its process.
 
 use crate::derived_credentials::{ED25519, certificates, token_key};
 use mainstay_drivers::{
@@ -16,19 +16,22 @@ use std::{
     time::Duration,
 };
 
-/// In the data directory: all that etcd writes.
+/// The subdirectory of the data directory in which etcd keeps all its files.
 pub(super) const MEMBER_DIR: &str = "member";
-/// In the data directory of a node that has not joined yet: the members. `prepare_start` passes
-/// them on as a setting of this name.
-pub(super) const JOINS: &str = "initial-cluster";
+/// A file in the data directory of a node that has not joined yet, which lists the members.
+/// `prepare_start` passes the list on as a setting of the same name.
+pub(super) const INITIAL_CLUSTER: &str = "initial-cluster";
 pub(super) const QUOTA: &str = "quota-backend-bytes";
-/// etcd wants a port in the name of a socket.
+/// etcd requires a port in the name of a Unix socket.
 pub(super) const CLIENT_SOCKET: &str = "client:0";
 pub(super) const METRICS_SOCKET: &str = "metrics:0";
-/// At each node's own address. Not 2380, which another etcd may have at all addresses.
+/// The peer port at each node's own address. It is not 2380, because another etcd may listen on
+/// that port at all addresses.
 const PEER_PORT: u16 = 23800;
-pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { addresses: |_, at| PeerPorts::on_ip_of(at, [PEER_PORT]), require_auth: true };
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
+    addresses: |_, address| PeerPorts::on_ip_of(address, [PEER_PORT]),
+    require_auth: true,
+};
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Duration, Integer, Size};
@@ -64,46 +67,53 @@ pub(super) fn peer_url(address: IpAddr) -> String {
     format!("https://{}", SocketAddr::new(address, PEER_PORT))
 }
 
-/// A cluster of this node alone.
-pub(super) fn alone(node: &Node) -> String {
+/// Returns the `--initial-cluster` value with this node as the only member.
+pub(super) fn single_member_cluster(node: &Node) -> String {
     format!("{}={}", node.plan.name, peer_url(node.plan.address))
 }
 
-/// With the `state` `existing`, a node that has lost its data does not begin an empty cluster.
+/// Describes the node's process. With the `state` `existing`, a node that has lost its data does
+/// not start an empty cluster.
 pub(super) fn service(node: &Node, state: &str) -> ServiceSpec {
     let plan = &node.plan;
-    let run = |name: &str| node.paths.run.join(name);
-    let (client, peer) = match node.exposure {
+    let run_file = |name: &str| node.paths.run.join(name);
+    let (client_url, listen_peer_url) = match node.exposure {
         Exposure::Served => {
             (format!("http://{}", SocketAddr::new(plan.address, plan.port)), peer_url(plan.address))
         }
         Exposure::Isolated => (format!("unix://{CLIENT_SOCKET}"), "unix://peer:0".into()),
     };
-    let all = parameters();
+    let parameters = parameters();
     let mut flags = vec![
         ("name", plan.name.clone()),
         ("data-dir", arg(&node.paths.data)),
-        ("listen-client-urls", client.clone()),
-        ("advertise-client-urls", client),
+        ("listen-client-urls", client_url.clone()),
+        ("advertise-client-urls", client_url),
         ("listen-metrics-urls", format!("unix://{METRICS_SOCKET}")),
-        ("listen-peer-urls", peer),
+        ("listen-peer-urls", listen_peer_url),
         ("initial-advertise-peer-urls", peer_url(plan.address)),
-        ("initial-cluster", plan.settings.get(JOINS).cloned().unwrap_or_else(|| alone(node))),
+        (
+            "initial-cluster",
+            plan.settings
+                .get(INITIAL_CLUSTER)
+                .cloned()
+                .unwrap_or_else(|| single_member_cluster(node)),
+        ),
         ("initial-cluster-state", state.into()),
         ("initial-cluster-token", plan.id.to_string()),
         ("peer-client-cert-auth", "true".into()),
-        ("peer-trusted-ca-file", arg(&run("ca.pem"))),
-        ("peer-cert-file", arg(&run("peer.pem"))),
-        ("peer-key-file", arg(&run("peer.key"))),
-        ("auth-token", format!("jwt,sign-method=HS256,priv-key={}", arg(&run("tokens.key")))),
+        ("peer-trusted-ca-file", arg(&run_file("ca.pem"))),
+        ("peer-cert-file", arg(&run_file("peer.pem"))),
+        ("peer-key-file", arg(&run_file("peer.key"))),
+        ("auth-token", format!("jwt,sign-method=HS256,priv-key={}", arg(&run_file("tokens.key")))),
         ("socket-reuse-address", "true".into()),
     ];
-    for (parameter, value) in start_parameters::wanted(&all, node) {
+    for (parameter, value) in start_parameters::wanted(&parameters, node) {
         let unit = if matches!(parameter.kind, ParameterKind::Duration { .. }) { "ms" } else { "" };
         flags.push((&parameter.name, start_parameters::plain(parameter, value) + unit));
     }
-    // Whoever reached the port of the peers without a certificate could write. If this fails, the
-    // server says that it cannot read it.
+    // Without client certificates, anyone who reaches the peer port could write. If they cannot be
+    // generated, the files are empty, and the server reports that it cannot read them.
     let [ca, certificate, key] = certificates(node, "peer", ED25519).unwrap_or_default();
     let files = [
         ("ca.pem", ca),
@@ -113,8 +123,8 @@ pub(super) fn service(node: &Node, state: &str) -> ServiceSpec {
     ];
     let files = files
         .into_iter()
-        .map(|(name, text)| private_file(run(name), text))
-        .chain([start_parameters::file(&all, node)])
+        .map(|(name, text)| private_file(run_file(name), text))
+        .chain([start_parameters::file(&parameters, node)])
         .collect();
     let spec = InstanceSpec {
         working_dir: node.paths.sockets.clone(),

@@ -28,8 +28,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The first that can raise the revision of a snapshot.
-const OLDEST: [u32; 3] = [3, 5, 10];
+/// The first version that can bump the revision when it restores a snapshot.
+const MIN_VERSION: [u32; 3] = [3, 5, 10];
 
 #[async_trait]
 impl Engine for Etcd {
@@ -53,7 +53,7 @@ impl Engine for Etcd {
                 check: &["usr/bin/etcd", "--version"],
                 ..VendorArchive::DEFAULT
             }),
-            // Pages stay where they are.
+            // The database file's pages never move, so chunks of a fixed size deduplicate well.
             chunking: Chunking::Fixed(256 * 1024),
             tls_url: "https://{}",
             download_extension: "db",
@@ -76,16 +76,16 @@ impl Engine for Etcd {
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let mut found = vec![];
+        let mut installed = vec![];
         for root in roots(extra) {
-            for bin_dir in ["usr/bin", "usr/local/bin"].map(|place| root.join(place)) {
-                let Some(version) = version_in(runtime, &bin_dir)
+            for bin_dir in ["usr/bin", "usr/local/bin"].map(|dir| root.join(dir)) {
+                let Some(version) = installed_version(runtime, &bin_dir)
                     .await
-                    .filter(|v| version_key(v) >= OLDEST.to_vec())
+                    .filter(|v| version_key(v) >= MIN_VERSION.to_vec())
                 else {
                     continue;
                 };
-                found.push(InstalledEngine {
+                installed.push(InstalledEngine {
                     version,
                     bin_dir,
                     user: os_user(NAME).or_else(|| os_user("nobody")),
@@ -93,7 +93,7 @@ impl Engine for Etcd {
                 });
             }
         }
-        newest_first(found)
+        newest_first(installed)
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
@@ -101,7 +101,8 @@ impl Engine for Etcd {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        mainstay_engine_support::remove_file(&node.paths.data.join(config::JOINS)).await?;
+        mainstay_engine_support::remove_file(&node.paths.data.join(config::INITIAL_CLUSTER))
+            .await?;
         api::reclaim_space(node).await?;
         users::admit_clients(node, true).await
     }
@@ -144,11 +145,12 @@ impl ManagedServer for Etcd {
     }
 
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
-        let (mut node, member) = (node.clone(), node.paths.data.join(config::MEMBER_DIR));
-        match unblocked::read_to_string(node.paths.data.join(config::JOINS)).await {
-            Ok(members) => drop(node.plan.settings.insert(config::JOINS.into(), members)),
-            Err(_) if files::is_dir(&member) => {}
-            Err(_) => return Err(data_lost(&node, &member)),
+        let mut node = node.clone();
+        let member_dir = node.paths.data.join(config::MEMBER_DIR);
+        match unblocked::read_to_string(node.paths.data.join(config::INITIAL_CLUSTER)).await {
+            Ok(members) => drop(node.plan.settings.insert(config::INITIAL_CLUSTER.into(), members)),
+            Err(_) if files::is_dir(&member_dir) => {}
+            Err(_) => return Err(data_lost(&node, &member_dir)),
         }
         Ok(node)
     }
@@ -162,15 +164,15 @@ impl ManagedServer for Etcd {
     }
 }
 
-/// Only with the tool that restores.
-async fn version_in(runtime: &dyn Runtime, bin_dir: &Path) -> Option<String> {
+/// Returns the version of the etcd in `bin_dir`, unless the restore tool is missing there.
+async fn installed_version(runtime: &dyn Runtime, bin_dir: &Path) -> Option<String> {
     let program = Some(bin_dir.join(NAME)).filter(|server| {
-        host_files::is_file(server) && host_files::is_file(bin_dir.join(restore::TOOL))
+        host_files::is_file(server) && host_files::is_file(bin_dir.join(restore::RESTORE_TOOL))
     })?;
-    let exec = ToolCommand::new(program, ["--version"]);
-    let out = runtime.exec(exec).await.ok()?;
+    let command = ToolCommand::new(program, ["--version"]);
+    let output = runtime.exec(command).await.ok()?;
     Some(
-        String::from_utf8_lossy(&out.stdout)
+        String::from_utf8_lossy(&output.stdout)
             .lines()
             .next()?
             .strip_prefix("etcd Version: ")?

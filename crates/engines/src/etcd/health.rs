@@ -3,7 +3,7 @@
 
 use super::{
     Etcd,
-    api::{log_in, root},
+    api::{log_in, root_api},
     users::USER,
 };
 use crate::login_rules::login_refused;
@@ -11,20 +11,20 @@ use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
 use mainstay_model::{Time, health::HealthReport};
 
-/// The gRPC code of a wrong name or password.
+/// The gRPC status code for a wrong user name or password.
 const INVALID_ARGUMENT: u64 = 3;
 
 #[async_trait]
 impl HealthChecks for Etcd {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
-        let api = root(node);
-        let answer = log_in(&api, USER, &node.plan.accounts.user.password).await?;
-        let warnings = if answer.status.is_success() {
+        let api = root_api(node);
+        let response = log_in(&api, USER, &node.plan.accounts.user.password).await?;
+        let warnings = if response.status.is_success() {
             vec![]
-        } else if answer.body["code"] == INVALID_ARGUMENT {
+        } else if response.body["code"] == INVALID_ARGUMENT {
             vec![login_refused(node, USER)]
         } else {
-            return Err(api.refused("trying a login", &answer));
+            return Err(api.refused("trying a login", &response));
         };
         Ok(HealthReport { warnings, ..HealthReport::default() })
     }

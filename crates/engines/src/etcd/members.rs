@@ -3,8 +3,8 @@
 
 use super::{
     Etcd,
-    api::{NO_MAJORITY, call, probe, root, root_at, status},
-    config::{self, JOINS, MEMBER_DIR, peer_url},
+    api::{NO_MAJORITY, call, peer_root_api, probe, root_api, status},
+    config::{self, INITIAL_CLUSTER, MEMBER_DIR, peer_url},
 };
 use crate::http::{Api, elements, text};
 use async_trait::async_trait;
@@ -16,15 +16,15 @@ use mainstay_drivers::{
     multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus},
     progress::Progress,
     runtime::{InstanceId, InstanceState},
+    wait::Wait,
 };
 use mainstay_engine_support::{private_file, publish, remove_dir, sibling};
 use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{net::IpAddr, time::Duration};
-use tokio::time::{Instant, sleep};
 
-const GLANCE: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[async_trait]
@@ -42,36 +42,35 @@ impl MultiPrimary for Etcd {
 
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("adding the node to the cluster");
-        let api = root_at(node, member);
-        let own = peer_url(node.plan.address);
-        remove(&api, node.plan.address).await?;
-        let added = change(&api, "add", json!({ "peerURLs": [own], "isLearner": true })).await?;
-        let named = |member: &Value| {
+        let api = peer_root_api(node, member);
+        let own_url = peer_url(node.plan.address);
+        remove_member_at(&api, node.plan.address).await?;
+        let added =
+            change_membership(&api, "add", json!({ "peerURLs": [own_url], "isLearner": true }))
+                .await?;
+        let cluster_entry = |member: &Value| {
             let url = text(&member["peerURLs"][0]);
-            format!("{}={url}", if url == own { &node.plan.name } else { text(&member["ID"]) })
+            format!("{}={url}", if url == own_url { &node.plan.name } else { text(&member["ID"]) })
         };
-        let members = elements(&added["members"]).map(named).collect::<Vec<_>>().join(",");
+        let members = elements(&added["members"]).map(cluster_entry).collect::<Vec<_>>().join(",");
         node.put_dir(&node.paths.data).await?;
-        node.put_files(vec![private_file(node.paths.data.join(JOINS), members)]).await
+        node.put_files(vec![private_file(node.paths.data.join(INITIAL_CLUSTER), members)]).await
     }
 
-    /// The leader refuses until the learner has caught up, and a learner cannot ask it.
+    /// Promotes the node if it is a learner. A learner cannot send that request, so its peers are
+    /// tried. The leader refuses until the learner has caught up.
     async fn admit_member(&self, node: &Node) -> Result<()> {
-        let Some(own) =
-            status(&root(node).with_timeout(GLANCE)).await.ok().filter(|own| own.is_learner)
+        let Some(own_status) = status(&root_api(node).with_timeout(STATUS_TIMEOUT))
+            .await
+            .ok()
+            .filter(|own_status| own_status.is_learner)
         else {
             return Ok(());
         };
         for peer in node.plan.peers.iter().flatten() {
-            let api = root_at(node, peer).with_timeout(Duration::from_secs(5));
-            if call(
-                &api,
-                "giving a node its vote",
-                "cluster/member/promote",
-                json!({ "ID": own.member }),
-            )
-            .await
-            .is_ok()
+            let api = peer_root_api(node, peer).with_timeout(Duration::from_secs(5));
+            let request = json!({ "ID": own_status.member });
+            if call(&api, "giving a node its vote", "cluster/member/promote", request).await.is_ok()
             {
                 break;
             }
@@ -80,99 +79,106 @@ impl MultiPrimary for Etcd {
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
-        remove(&root(node), leaving.address).await
+        remove_member_at(&root_api(node), leaving.address).await
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let own = status(&root(node).with_timeout(Duration::from_secs(2))).await?;
-        let is_with_it = async |peer: &ClusterPeer| {
-            let theirs = status(&root_at(node, peer).with_timeout(GLANCE)).await.ok()?;
-            (theirs.has_leader
-                && !theirs.is_learner
-                && theirs.position.history == own.position.history)
+        let own_status = status(&root_api(node).with_timeout(Duration::from_secs(2))).await?;
+        let name_if_voting = async |peer: &ClusterPeer| {
+            let peer_status =
+                status(&peer_root_api(node, peer).with_timeout(STATUS_TIMEOUT)).await.ok()?;
+            (peer_status.has_leader
+                && !peer_status.is_learner
+                && peer_status.position.history == own_status.position.history)
                 .then(|| peer.name.clone())
         };
-        let others = join_all(node.plan.peers.iter().flatten().map(is_with_it).collect::<Vec<_>>())
-            .await
-            .into_iter()
-            .flatten()
-            .collect();
-        let detail = if own.is_learner {
+        let others =
+            join_all(node.plan.peers.iter().flatten().map(name_if_voting).collect::<Vec<_>>())
+                .await
+                .into_iter()
+                .flatten()
+                .collect();
+        let detail = if own_status.is_learner {
             Some("it is copying the data of the others")
         } else {
-            (!own.has_leader).then_some(NO_MAJORITY)
+            (!own_status.has_leader).then_some(NO_MAJORITY)
         };
         Ok(QuorumStatus {
             serves: detail.is_none(),
             others,
-            position: Some(own.position),
+            position: Some(own_status.position),
             detail: detail.map(Into::into),
         })
     }
 }
 
-async fn remove(api: &Api, address: IpAddr) -> Result<()> {
-    let listed = call(api, "listing the nodes", "cluster/member/list", json!({})).await?;
-    let Some(id) = elements(&listed["members"])
+/// Removes the member with this peer address, if there is one.
+async fn remove_member_at(api: &Api, address: IpAddr) -> Result<()> {
+    let response = call(api, "listing the nodes", "cluster/member/list", json!({})).await?;
+    let Some(id) = elements(&response["members"])
         .find(|member| member["peerURLs"][0] == peer_url(address))
         .map(|member| &member["ID"])
     else {
         return Ok(());
     };
-    change(api, "remove", json!({ "ID": id })).await.map(drop)
+    change_membership(api, "remove", json!({ "ID": id })).await.map(drop)
 }
 
-/// etcd changes its members only after they have been connected for five seconds.
-async fn change(api: &Api, how: &str, body: Value) -> Result<Value> {
-    let begun = Instant::now();
+/// Adds or removes a member, and retries while etcd finds the cluster unhealthy: etcd changes its
+/// membership only after the members have been connected for five seconds.
+async fn change_membership(api: &Api, verb: &str, body: Value) -> Result<Value> {
+    let mut wait = Wait::new(MEMBERSHIP_TIMEOUT, Duration::from_millis(250));
     loop {
-        let answer =
-            api.fetch(Method::POST, &format!("/v3/cluster/member/{how}"), Some(&body)).await?;
-        let is_early = ["unhealthy cluster", "not enough started members"]
+        let response =
+            api.fetch(Method::POST, &format!("/v3/cluster/member/{verb}"), Some(&body)).await?;
+        let is_too_early = ["unhealthy cluster", "not enough started members"]
             .iter()
-            .any(|words| answer.reason().contains(words));
-        match () {
-            () if answer.status.is_success() => return Ok(answer.body),
-            () if !is_early => return Err(api.refused("changing the members", &answer)),
-            () if begun.elapsed() < MEMBERSHIP_TIMEOUT => sleep(Duration::from_millis(250)).await,
-            () => {
-                let sentence = "etcd changes its nodes only while the others run; start or remove those that do not, then try again";
-                return Err(Error::conflict(ErrorCode::NodesMissing, sentence));
-            }
+            .any(|phrase| response.reason().contains(phrase));
+        if response.status.is_success() {
+            return Ok(response.body);
+        }
+        if !is_too_early {
+            return Err(api.refused("changing the members", &response));
+        }
+        if !wait.tick().await {
+            let message = "etcd changes its nodes only while the others run; start or remove those that do not, then try again";
+            return Err(Error::conflict(ErrorCode::NodesMissing, message));
         }
     }
 }
 
-/// The first start is without a network, so that no server ever listens before it asks for a login.
+/// Creates the data directory of a new cluster. The first start is isolated from the network, so
+/// that no server ever listens before authentication is enabled.
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     if files::is_dir(node.paths.data.join(MEMBER_DIR)) {
         return Ok(());
     }
-    let fresh = sibling(&node.paths.data, ".new");
+    let staging_dir = sibling(&node.paths.data, ".new");
     let instance = InstanceId(format!("{}.first-start", node.plan.id));
     node.runtime.remove(&instance).await?;
-    remove_dir(&fresh).await?;
-    node.put_dir(&fresh).await?;
-    let first = Node {
+    remove_dir(&staging_dir).await?;
+    node.put_dir(&staging_dir).await?;
+    let isolated = Node {
         exposure: Exposure::Isolated,
-        paths: NodePaths { data: fresh.clone(), ..node.paths.clone() },
+        paths: NodePaths { data: staging_dir.clone(), ..node.paths.clone() },
         ..node.clone()
     };
-    let made = first_start(&first, &instance).await;
+    let created = create_database(&isolated, &instance).await;
     node.runtime.remove(&instance).await?;
-    made?;
-    publish(&fresh, &node.paths.data).await
+    created?;
+    publish(&staging_dir, &node.paths.data).await
 }
 
-async fn first_start(node: &Node, instance: &InstanceId) -> Result<()> {
+/// Starts a new single-member cluster, and sets up its accounts.
+async fn create_database(node: &Node, instance: &InstanceId) -> Result<()> {
     let mut service = config::service(node, "new");
     service.spec.restarts = 0;
     node.put_files(service.files).await?;
     node.runtime.ensure_running(instance, &service.spec).await?;
-    let begun = Instant::now();
+    let mut wait = Wait::new(service.ready_within, Duration::from_millis(20));
     while probe(node, Time::default()).await.state != EngineState::Ready {
         if node.runtime.inspect(instance).await?.state != InstanceState::Running
-            || begun.elapsed() > service.ready_within
+            || !wait.tick().await
         {
             let log = node.runtime.logs(instance, 3).await.unwrap_or_default().join(" | ");
             return Err(Error::failed(
@@ -180,7 +186,6 @@ async fn first_start(node: &Node, instance: &InstanceId) -> Result<()> {
                 format!("{} could not create its database: {log}", node.plan.name),
             ));
         }
-        sleep(Duration::from_millis(20)).await;
     }
     Etcd.ensure(node).await
 }

@@ -2,9 +2,9 @@
 
 use super::{
     Etcd,
-    api::{call, root},
-    capture::{KEYS, SNAPSHOT, SUM_BYTES, capture, count},
-    config::{MEMBER_DIR, alone, peer_url},
+    api::{call, root_api},
+    capture::{CHECKSUM_BYTES, KEY_COUNT, SNAPSHOT, capture, count_keys},
+    config::{MEMBER_DIR, peer_url, single_member_cluster},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -21,7 +21,7 @@ use mainstay_engine_support::{
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
-    text::pluralize as counted,
+    text::pluralize,
 };
 use serde_json::json;
 use std::{
@@ -30,11 +30,11 @@ use std::{
     time::Duration,
 };
 
-pub(super) const TOOL: &str = "etcdutl";
-/// Added to the revision in a restore by hand, so that clients that have seen later revisions read
-/// all keys again.
+pub(super) const RESTORE_TOOL: &str = "etcdutl";
+/// The revision bump of a manual restore. It makes clients that have seen later revisions read all
+/// keys again.
 const REVISION_JUMP: u64 = 1_000_000_000;
-const STILL: Duration = Duration::from_secs(15 * 60);
+const LONG_CALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 #[async_trait]
 impl Backups for Etcd {
@@ -45,7 +45,7 @@ impl Backups for Etcd {
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let file = node.paths.data.join(SNAPSHOT);
-        if !tokio::task::spawn_blocking(move || is_whole_snapshot(&file))
+        if !tokio::task::spawn_blocking(move || is_intact_snapshot(&file))
             .await
             .map_err(Error::internal)??
         {
@@ -55,40 +55,45 @@ impl Backups for Etcd {
                 format!("{SNAPSHOT} is missing or differs from its checksum"),
             )]);
         }
-        unpack(node, facts).await?;
+        restore_snapshot(node, facts).await?;
         Ok(vec![Check::new("snapshot_file", true, "the snapshot matches its checksum")])
     }
 
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
-        let (keys, _) = count(node).await?;
-        Ok(vec![match facts.exact.get(KEYS) {
-            Some(had) => Check::new(
+        let (keys, _) = count_keys(node).await?;
+        Ok(vec![match facts.exact.get(KEY_COUNT) {
+            Some(source_keys) => Check::new(
                 "key_counts",
-                keys == *had,
-                format!("{}; the source had {had}", counted(keys, "key")),
+                keys == *source_keys,
+                format!("{}; the source had {source_keys}", pluralize(keys, "key")),
             ),
             None => Check::new(
                 "keys_read",
                 true,
                 format!(
                     "{}; the source changed meanwhile, or has keys that expire",
-                    counted(keys, "key")
+                    pluralize(keys, "key")
                 ),
             ),
         }])
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        call(&root(node).with_timeout(STILL), "reading all keys", "maintenance/hash", json!({}))
-            .await?;
+        call(
+            &root_api(node).with_timeout(LONG_CALL_TIMEOUT),
+            "reading all keys",
+            "maintenance/hash",
+            json!({}),
+        )
+        .await?;
         Ok(vec![Check::new("all_keys", true, "the server read every key and value")])
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
         ["\"level\":\"panic\"", "invalid page type", "corrupt"]
             .iter()
-            .any(|words| line.contains(words))
+            .any(|phrase| line.contains(phrase))
             && !line.contains("\"level\":\"info\"")
     }
 
@@ -110,7 +115,7 @@ impl Backups for Etcd {
                 "# etcd {version} or later; DIR is the folder to which {SNAPSHOT} was restored"
             ),
             format!(
-                "{TOOL} snapshot restore DIR/{SNAPSHOT} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"
+                "{RESTORE_TOOL} snapshot restore DIR/{SNAPSHOT} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"
             ),
             "# The user app has the password that it had at the time of the backup.".into(),
             "etcd --data-dir DIR/data".into(),
@@ -118,51 +123,56 @@ impl Backups for Etcd {
     }
 }
 
-pub(crate) fn is_whole_snapshot(path: &Path) -> std::io::Result<bool> {
+/// Whether the file ends with the SHA-256 of the bytes before it.
+pub(crate) fn is_intact_snapshot(path: &Path) -> std::io::Result<bool> {
     let size = files::metadata(path).map_or(0, |metadata| metadata.len());
-    let Some(at) = size.checked_sub(SUM_BYTES as u64) else { return Ok(false) };
-    let mut sum = [0; SUM_BYTES];
-    files::open(path)?.read_exact_at(&mut sum, at)?;
-    Ok(sum_of(path, at)? == sum)
+    let Some(data_length) = size.checked_sub(CHECKSUM_BYTES as u64) else { return Ok(false) };
+    let mut checksum = [0; CHECKSUM_BYTES];
+    files::open(path)?.read_exact_at(&mut checksum, data_length)?;
+    Ok(sum_of(path, data_length)? == checksum)
 }
 
-/// A fixed jump would give the same revisions again when a backup is restored twice. The clock
-/// counts faster than etcd writes.
+/// Derives the revision bump from the clock, which advances faster than etcd writes. A fixed bump
+/// would reuse revisions when a backup is restored twice.
 fn revision_jump(facts: &BackupMetadata) -> u64 {
     let by_clock = jiff::Timestamp::now().as_microsecond().unsigned_abs() / 10;
     by_clock.saturating_sub(facts.start.as_ref().map_or(0, |position| position.bytes)).max(1)
 }
 
-/// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a
-/// whole one gets the name.
-pub(super) async fn unpack(node: &Node, facts: &BackupMetadata) -> Result<()> {
+/// Turns the snapshot in the data directory into a member directory. A failed `etcdutl` leaves a
+/// partial directory, from which etcd would start empty, so only a complete one is moved into
+/// place.
+pub(super) async fn restore_snapshot(node: &Node, facts: &BackupMetadata) -> Result<()> {
     let data = &node.paths.data;
     let snapshot = data.join(SNAPSHOT);
-    let fresh = data.join("unpacked");
+    let staging_dir = data.join("unpacked");
     give_to(node, data).await?;
     let args = vec![
         "snapshot".into(),
         "restore".into(),
         arg(&snapshot),
-        format!("--data-dir={}", arg(&fresh)),
+        format!("--data-dir={}", arg(&staging_dir)),
         format!("--name={}", node.plan.name),
-        format!("--initial-cluster={}", alone(node)),
+        format!("--initial-cluster={}", single_member_cluster(node)),
         format!("--initial-advertise-peer-urls={}", peer_url(node.plan.address)),
-        // Nodes with the data of before then belong to another cluster.
+        // With a new token, nodes that still have the old data belong to another cluster.
         format!("--initial-cluster-token={}", hex::encode(rand::random::<[u8; 16]>())),
         format!("--bump-revision={}", revision_jump(facts)),
         "--mark-compacted".into(),
     ];
-    let exec =
-        ToolCommand { working_dir: data.clone(), timeout: STILL, ..node.tool_command(TOOL, args) };
-    let out = node.runtime.exec(exec).await?;
-    if out.status != 0 {
+    let command = ToolCommand {
+        working_dir: data.clone(),
+        timeout: LONG_CALL_TIMEOUT,
+        ..node.tool_command(RESTORE_TOOL, args)
+    };
+    let output = node.runtime.exec(command).await?;
+    if output.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("{TOOL} could not restore the snapshot: {}", last_words(&out)),
+            format!("{RESTORE_TOOL} could not restore the snapshot: {}", last_words(&output)),
         ));
     }
-    unblocked::rename(fresh.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;
-    remove_dir(&fresh).await?;
+    unblocked::rename(staging_dir.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;
+    remove_dir(&staging_dir).await?;
     remove_file(&snapshot).await
 }

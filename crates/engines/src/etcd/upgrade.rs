@@ -3,7 +3,7 @@
 
 use super::{
     Etcd,
-    api::{root, status},
+    api::{root_api, status},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -13,8 +13,8 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, ErrorCode};
 
-/// It repairs the list of members that 3.6 reads. Earlier versions leave promoted members in it as
-/// learners, and removed ones as members.
+/// This version repairs the member list that 3.6 reads. Earlier versions leave promoted members in
+/// it as learners, and removed ones as members.
 const NEEDED_BEFORE_3_6: &str = "3.5.26";
 
 #[async_trait]
@@ -28,17 +28,17 @@ impl MinorUpgrades for Etcd {
     }
 
     async fn check_upgrade(&self, node: &Node, from: &str) -> Result<Vec<String>> {
-        if let Some(first) = needed_first(from, &node.installed.version) {
-            let sentence = format!(
-                "etcd {from} cannot go straight to {}; install {first}, and run `mainstay cluster \
+        if let Some(intermediate) = intermediate_version(from, &node.installed.version) {
+            let message = format!(
+                "etcd {from} cannot go straight to {}; install {intermediate}, and run `mainstay cluster \
                  upgrade {} --to VERSION` with that version first",
                 node.installed.version, node.plan.cluster_name
             );
-            return Err(Error::conflict(ErrorCode::WrongVersion, sentence));
+            return Err(Error::conflict(ErrorCode::WrongVersion, message));
         }
-        if !status(&root(node)).await?.has_leader {
-            let sentence = format!("{} has no leader; start the other nodes", node.plan.name);
-            return Err(Error::conflict(ErrorCode::NoLeader, sentence));
+        if !status(&root_api(node)).await?.has_leader {
+            let message = format!("{} has no leader; start the other nodes", node.plan.name);
+            return Err(Error::conflict(ErrorCode::NoLeader, message));
         }
         Ok(vec![
             "etcd raises its cluster version by itself when the last node has the new version; \
@@ -49,7 +49,7 @@ impl MinorUpgrades for Etcd {
 }
 
 /// Describes the version that the cluster must run before `to`, if there is one.
-fn needed_first(from: &str, to: &str) -> Option<String> {
+fn intermediate_version(from: &str, to: &str) -> Option<String> {
     let (major, minor) = minor_series(from);
     if compare_versions(from, NEEDED_BEFORE_3_6).is_lt() {
         return Some(format!("{NEEDED_BEFORE_3_6} or a later 3.5"));
@@ -63,9 +63,12 @@ mod tests {
 
     #[test]
     fn no_minor_version_is_skipped() {
-        assert_eq!(needed_first("3.5.26", "3.6.7"), None);
-        assert_eq!(needed_first("3.6.0", "3.7.1"), None);
-        assert_eq!(needed_first("3.5.30", "3.7.0").as_deref(), Some("3.6"));
-        assert_eq!(needed_first("3.5.16", "3.6.7").as_deref(), Some("3.5.26 or a later 3.5"));
+        assert_eq!(intermediate_version("3.5.26", "3.6.7"), None);
+        assert_eq!(intermediate_version("3.6.0", "3.7.1"), None);
+        assert_eq!(intermediate_version("3.5.30", "3.7.0").as_deref(), Some("3.6"));
+        assert_eq!(
+            intermediate_version("3.5.16", "3.6.7").as_deref(),
+            Some("3.5.26 or a later 3.5")
+        );
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{
     Etcd,
-    api::{call, log_in, prefix_range, root},
+    api::{call, log_in, prefix_range, root_api},
 };
 use crate::{
     http::{Api, elements, text},
@@ -22,18 +22,19 @@ use std::collections::BTreeSet;
 /// The cluster's own user, and the name of its role.
 pub(super) const USER: &str = "app";
 const ROOT: &str = "root";
-const OWN_NAMES: [&str; 2] = [ROOT, USER];
+const RESERVED_NAMES: [&str; 2] = [ROOT, USER];
 const MAX_PREFIX_BYTES: usize = 255;
 
 #[async_trait]
 impl UserManager for Etcd {
-    /// A snapshot has users, but [`sync`] deletes those that the plan lacks, so none comes back.
+    /// A snapshot contains users, but [`sync`] deletes any user that is not in the plan, so a
+    /// restore brings none back.
     fn are_in_data(&self) -> bool {
         false
     }
 
     async fn check_new(&self, _node: &Node, user: &DbUser) -> Result<()> {
-        check(user)
+        validate_user(user)
     }
 
     async fn check_change(
@@ -42,7 +43,7 @@ impl UserManager for Etcd {
         before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
-        check(after)?;
+        validate_user(after)?;
         Ok(if before.has_same_rights(after) { vec![] } else { side_effects(node) })
     }
 
@@ -62,7 +63,8 @@ impl UserManager for Etcd {
         Ok(())
     }
 
-    /// A change of rights has made all tokens invalid, and etcd has no call that ends a watch.
+    /// Does nothing: a change of rights has invalidated all tokens, and etcd has no call that ends
+    /// a watch.
     async fn disconnect(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
@@ -78,33 +80,34 @@ fn side_effects(node: &Node) -> Vec<String> {
     ]
 }
 
-fn check(user: &DbUser) -> Result<()> {
-    check_user("etcd", &OWN_NAMES, user)?;
+fn validate_user(user: &DbUser) -> Result<()> {
+    check_user("etcd", &RESERVED_NAMES, user)?;
     if !user.databases.is_empty() {
-        let sentence = "etcd has no databases; limit the user to key prefixes instead";
-        return Err(Error::invalid("databases", sentence));
+        let message = "etcd has no databases; limit the user to key prefixes instead";
+        return Err(Error::invalid("databases", message));
     }
     for key in &user.keys {
         if !(1..=MAX_PREFIX_BYTES).contains(&key.len())
             || key.contains(char::is_control)
             || prefix(key).contains('*')
         {
-            let sentence = format!(
+            let message = format!(
                 "\"{}\" is not a valid key prefix: it needs 1 to {MAX_PREFIX_BYTES} bytes without \
                  control characters, and can have * only at its end",
                 sanitize(key)
             );
-            return Err(Error::invalid("keys", sentence));
+            return Err(Error::invalid("keys", message));
         }
     }
     Ok(())
 }
 
+/// Returns a key pattern without its optional trailing `*`.
 fn prefix(key: &str) -> &str {
     key.strip_suffix('*').unwrap_or(key)
 }
 
-/// The right to read a range of keys, whose ends are in Base64.
+/// A role's permission to read, and perhaps to write, a range of keys. The bounds are in Base64.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Permission {
     key: String,
@@ -122,56 +125,56 @@ fn permissions(user: &DbUser) -> BTreeSet<Permission> {
         .collect()
 }
 
-async fn auth(api: &Api, path: &str, body: Value) -> Result<Value> {
+async fn call_auth(api: &Api, path: &str, body: Value) -> Result<Value> {
     call(api, "setting up its users", &format!("auth/{path}"), body).await
 }
 
-/// Lists the names of one `kind`, which is `user` or `role`.
-async fn list(api: &Api, kind: &str) -> Result<Vec<String>> {
-    let all = auth(api, &format!("{kind}/list"), json!({})).await?;
-    Ok(elements(&all[format!("{kind}s")]).map(|name| text(name).to_string()).collect())
+/// Lists the names of all users or all roles. `kind` is `user` or `role`.
+async fn list_names(api: &Api, kind: &str) -> Result<Vec<String>> {
+    let response = call_auth(api, &format!("{kind}/list"), json!({})).await?;
+    Ok(elements(&response[format!("{kind}s")]).map(|name| text(name).to_string()).collect())
 }
 
-/// Deletes the logins that the plan lacks, sets up those of the user `only` or of all users, and
-/// lets clients in. A role is created before its login and deleted after it, so that
-/// [`admit_clients`] finds it also after an interruption.
-pub(super) async fn sync(node: &Node, only: Option<&str>) -> Result<()> {
-    let api = root(node);
+/// Deletes the logins that are not in the plan, sets up the logins of the user `only_user` or of
+/// all users, and admits clients. A role is created before its login and deleted after it, so that
+/// [`admit_clients`] finds the role even after an interruption.
+pub(super) async fn sync(node: &Node, only_user: Option<&str>) -> Result<()> {
+    let api = root_api(node);
     let logins = enabled_logins(node);
-    let wanted: Vec<&str> = logins.iter().map(|login| login.name).chain(OWN_NAMES).collect();
-    let users = list(&api, "user").await?;
-    let roles = list(&api, "role").await?;
+    let wanted: Vec<&str> = logins.iter().map(|login| login.name).chain(RESERVED_NAMES).collect();
+    let users = list_names(&api, "user").await?;
+    let roles = list_names(&api, "role").await?;
     for name in &users {
         if !wanted.contains(&name.as_str()) {
-            auth(&api, "user/delete", json!({ "name": name })).await?;
+            call_auth(&api, "user/delete", json!({ "name": name })).await?;
         }
     }
     for name in &roles {
         if !wanted.contains(&name.as_str()) {
-            auth(&api, "role/delete", json!({ "role": name })).await?;
+            call_auth(&api, "role/delete", json!({ "role": name })).await?;
         }
     }
     for login in &logins {
-        if only.is_some_and(|name| name != login.user.name) {
+        if only_user.is_some_and(|name| name != login.user.name) {
             continue;
         }
         if !roles.iter().any(|role| role == login.name) {
-            auth(&api, "role/add", json!({ "name": login.name })).await?;
+            call_auth(&api, "role/add", json!({ "name": login.name })).await?;
         }
         set_permissions(&api, login).await?;
         let account = json!({ "name": login.name, "password": login.password.reveal() });
         if !users.iter().any(|user| user == login.name) {
-            auth(&api, "user/add", account).await?;
+            call_auth(&api, "user/add", account).await?;
         } else if !log_in(&api, login.name, login.password).await?.status.is_success() {
-            auth(&api, "user/changepw", account).await?;
+            call_auth(&api, "user/changepw", account).await?;
         }
     }
     admit_clients(node, true).await
 }
 
 async fn set_permissions(api: &Api, login: &Login<'_>) -> Result<()> {
-    let role = auth(api, "role/get", json!({ "role": login.name })).await?;
-    let found: BTreeSet<Permission> = elements(&role["perm"])
+    let role = call_auth(api, "role/get", json!({ "role": login.name })).await?;
+    let current: BTreeSet<Permission> = elements(&role["perm"])
         .map(|permission| Permission {
             key: text(&permission["key"]).into(),
             range_end: text(&permission["range_end"]).into(),
@@ -180,31 +183,31 @@ async fn set_permissions(api: &Api, login: &Login<'_>) -> Result<()> {
         })
         .collect();
     let wanted = permissions(login.user);
-    for Permission { key, range_end, .. } in found.difference(&wanted) {
+    for Permission { key, range_end, .. } in current.difference(&wanted) {
         let range = json!({ "role": login.name, "key": key, "range_end": range_end });
-        auth(api, "role/revoke", range).await?;
+        call_auth(api, "role/revoke", range).await?;
     }
-    for Permission { key, range_end, writes } in wanted.difference(&found) {
+    for Permission { key, range_end, writes } in wanted.difference(&current) {
         let kind = if *writes { "READWRITE" } else { "READ" };
         let permission = json!({ "permType": kind, "key": key, "range_end": range_end });
-        auth(api, "role/grant", json!({ "name": login.name, "perm": permission })).await?;
+        call_auth(api, "role/grant", json!({ "name": login.name, "perm": permission })).await?;
     }
     Ok(())
 }
 
-/// Gives each login but `root` its role, or takes it away.
+/// Grants each login except `root` its role, or revokes it.
 pub(super) async fn admit_clients(node: &Node, admitted: bool) -> Result<()> {
-    let api = root(node);
-    for name in list(&api, "user").await? {
+    let api = root_api(node);
+    for name in list_names(&api, "user").await? {
         if name == ROOT {
             continue;
         }
-        let user = auth(&api, "user/get", json!({ "name": name })).await?;
+        let user = call_auth(&api, "user/get", json!({ "name": name })).await?;
         let has_role = elements(&user["roles"]).any(|role| text(role) == name);
         if admitted && !has_role {
-            auth(&api, "user/grant", json!({ "user": name, "role": name })).await?;
+            call_auth(&api, "user/grant", json!({ "user": name, "role": name })).await?;
         } else if has_role && !admitted {
-            auth(&api, "user/revoke", json!({ "name": name, "role": name })).await?;
+            call_auth(&api, "user/revoke", json!({ "name": name, "role": name })).await?;
         }
     }
     Ok(())
@@ -234,9 +237,9 @@ mod tests {
 
     #[test]
     fn a_pattern_is_no_prefix() {
-        assert!(check(&reader(&["/a b/", "ü*"])).is_ok());
+        assert!(validate_user(&reader(&["/a b/", "ü*"])).is_ok());
         for key in ["", "a*b", "**", "a\0"] {
-            assert!(check(&reader(&[key])).is_err(), "{key:?}");
+            assert!(validate_user(&reader(&[key])).is_err(), "{key:?}");
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::{
     attached::{BackupSource, CapturedFiles, checksum_step, setting, shell_quote, text_parameter},
-    etcd::restore::is_whole_snapshot,
+    etcd::restore::is_intact_snapshot,
     http::{Api, HttpTarget},
 };
 use async_trait::async_trait;
@@ -298,7 +298,7 @@ fn bootstrap_key(token: &str) -> String {
 
 /// An error unless the snapshot is whole and has the key of the token.
 fn fits(snapshot: &Path, key: &str) -> Result<()> {
-    if !is_whole_snapshot(snapshot)? {
+    if !is_intact_snapshot(snapshot)? {
         return Err(Error::integrity("the snapshot that rke2 wrote differs from its checksum"));
     }
     let mut file = files::open(snapshot)?;

@@ -8,67 +8,69 @@ use crate::http_import::source_changed;
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData, progress::Progress};
 use mainstay_model::{Error, text::pluralize};
 
-fn differs(entry: &Entry, how: &str) -> Error {
-    Error::integrity(format!("the key {} {how}; start the migration again", entry.name()))
+fn mismatch_error(entry: &Entry, problem: &str) -> Error {
+    Error::integrity(format!("the key {} {problem}; start the migration again", entry.name()))
 }
 
-fn written(entry: &Entry) -> Error {
+fn source_written_error(entry: &Entry) -> Error {
     source_changed(&format!("the key {} was written", entry.name()))
 }
 
-/// Fails if a key differs, or if the source was written to after the revision `mark`.
+/// Fails if a key differs, or if the source was written to after the revision `start_revision`.
 pub(super) async fn compare(
-    from: &mut Store<'_>,
+    source: &mut Store<'_>,
     node: &Node,
-    mark: u64,
+    start_revision: u64,
     progress: &Progress,
 ) -> Result<MigratedData> {
     let mut cluster = Store::Node(node);
     let mut source_scan = Scan::new();
     let mut cluster_scan = Scan::new();
-    let mut theirs = source_scan.next_entry(from).await?;
-    let mut ours = cluster_scan.next_entry(&mut cluster).await?;
+    let mut next_source = source_scan.next_entry(source).await?;
+    let mut next_cluster = cluster_scan.next_entry(&mut cluster).await?;
     let mut equal = 0_u64;
     let mut leased = 0_u64;
     let mut expired = 0_u64;
     loop {
-        // The smaller key is taken, or both if they are the same.
-        let is_theirs_first = match (&theirs, &ours) {
-            (Some(a), Some(b)) => (a.key != b.key).then_some(a.key < b.key),
+        // Take the entry with the smaller key, or both entries if their keys are equal.
+        let is_source_first = match (&next_source, &next_cluster) {
+            (Some(left), Some(right)) => (left.key != right.key).then_some(left.key < right.key),
             _ => None,
         };
-        let original = theirs.take_if(|_| is_theirs_first != Some(false));
-        let copied = ours.take_if(|_| is_theirs_first != Some(true));
+        let original = next_source.take_if(|_| is_source_first != Some(false));
+        let copied = next_cluster.take_if(|_| is_source_first != Some(true));
         match (&original, &copied) {
             (None, None) => break,
-            (Some(entry), _) if entry.mod_revision > mark => return Err(written(entry)),
-            (Some(a), Some(b)) if a.value == b.value && a.lease == b.lease => {
-                equal += 1;
-                leased += u64::from(a.lease.is_some());
+            (Some(entry), _) if entry.mod_revision > start_revision => {
+                return Err(source_written_error(entry));
             }
-            (Some(entry), Some(_)) => return Err(differs(entry, "differs in the cluster")),
+            (Some(left), Some(right)) if left.value == right.value && left.lease == right.lease => {
+                equal += 1;
+                leased += u64::from(left.lease.is_some());
+            }
+            (Some(entry), Some(_)) => return Err(mismatch_error(entry, "differs in the cluster")),
             (Some(entry), None) if has_expired(&mut cluster, entry).await? => expired += 1,
-            (Some(entry), None) => return Err(differs(entry, "is missing in the cluster")),
-            (None, Some(entry)) if has_expired(from, entry).await? => expired += 1,
+            (Some(entry), None) => return Err(mismatch_error(entry, "is missing in the cluster")),
+            (None, Some(entry)) if has_expired(source, entry).await? => expired += 1,
             (None, Some(entry)) => {
                 return Err(source_changed(&format!("the key {} was deleted", entry.name())));
             }
         }
         if let Some(entry) = &original {
             progress.add(entry.bytes() as u64);
-            theirs = source_scan.next_entry(from).await?;
+            next_source = source_scan.next_entry(source).await?;
         }
         if copied.is_some() {
-            ours = cluster_scan.next_entry(&mut cluster).await?;
+            next_cluster = cluster_scan.next_entry(&mut cluster).await?;
         }
     }
     // The keys that were compared first may have changed since.
-    let (keys, revision) = from.count().await?;
-    if revision != mark {
-        if let Some(entry) = from.written_after(mark).await? {
-            return Err(written(&entry));
+    let (keys, revision) = source.count().await?;
+    if revision != start_revision {
+        if let Some(entry) = source.written_after(start_revision).await? {
+            return Err(source_written_error(&entry));
         }
-        if keys < equal && count_unleased(from).await? < equal - leased {
+        if keys < equal && count_unleased(source).await? < equal - leased {
             return Err(source_changed("keys were deleted"));
         }
     }

@@ -1,8 +1,8 @@
-//! Implements `Migrator` with the modules beside this one, and checks source and target.
+//! Implements `Migrator` for etcd, including the preflight checks of the source and the target.
 
 use super::{compare::compare, copy::copy, file, keys::Store, target};
 use crate::{
-    etcd::{Etcd, api::number, config::QUOTA},
+    etcd::{Etcd, api::parse_number, config::QUOTA},
     http_import::{add_source_checks, check_url},
 };
 use async_trait::async_trait;
@@ -20,9 +20,9 @@ use mainstay_model::{Error, amount::parse_size, migration::MigrationCheck, text:
 use serde_json::json;
 use std::path::Path;
 
-const REVISIONS: &str = "the keys get new and usually lower revisions, without their history, so a \
+const REVISIONS_WARNING: &str = "the keys get new and usually lower revisions, without their history, so a \
                          watch from an old revision misses changes without an error";
-const RESTART: &str = "restart all clients when they switch, or raise the revision before that by \
+const RESTART_ADVICE: &str = "restart all clients when they switch, or raise the revision before that by \
                        restoring the backup that the migration makes";
 
 impl SourceStaysWritable for Etcd {}
@@ -34,7 +34,7 @@ impl Migrator for Etcd {
         node: &Node,
         source: Option<&SourceDatabase>,
     ) -> Result<MigrationPreflight> {
-        let empty = match Store::Node(node).count().await?.0 {
+        let target_check = match Store::Node(node).count().await?.0 {
             0 => MigrationCheck::ok("target", "the cluster has no keys"),
             keys => MigrationCheck::stop(
                 "target",
@@ -42,7 +42,10 @@ impl Migrator for Etcd {
                 "create a new cluster for the migration",
             ),
         };
-        let mut checks = vec![empty, MigrationCheck::warning("revisions", REVISIONS, RESTART)];
+        let mut checks = vec![
+            target_check,
+            MigrationCheck::warning("revisions", REVISIONS_WARNING, RESTART_ADVICE),
+        ];
         let Some(source) = source else { return Ok(only(checks)) };
         checks.extend(check_url(source, &[]));
         let settings = start_parameters::in_force(node).await?;
@@ -62,10 +65,10 @@ impl Migrator for Etcd {
         progress: &Progress,
     ) -> Result<Vec<String>> {
         self.clear_target(node).await?;
-        let mut from = Store::log_in(source).await?;
-        cancellable(progress, "copying the keys", copy(&mut from, node, progress)).await?;
-        let mut notes = vec![format!("{REVISIONS}; {RESTART}")];
-        notes.extend(from.users_note().await);
+        let mut source_store = Store::log_in(source).await?;
+        cancellable(progress, "copying the keys", copy(&mut source_store, node, progress)).await?;
+        let mut notes = vec![format!("{REVISIONS_WARNING}; {RESTART_ADVICE}")];
+        notes.extend(source_store.users_note().await);
         Ok(notes)
     }
 
@@ -79,7 +82,7 @@ impl Migrator for Etcd {
         let loading = file::load(node, dump, progress);
         let loaded = cancellable(progress, "reading the snapshot", loading).await;
         file::remove(node).await?;
-        Ok([vec![format!("{REVISIONS}; {RESTART}")], loaded?].concat())
+        Ok([vec![format!("{REVISIONS_WARNING}; {RESTART_ADVICE}")], loaded?].concat())
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
@@ -105,16 +108,16 @@ impl Migrator for Etcd {
 }
 
 async fn check_source(source: &SourceDatabase, quota: Option<u64>) -> Result<MigrationPreflight> {
-    let mut from = Store::log_in(source).await?;
-    let (keys, _) = from.count().await?;
+    let mut source_store = Store::log_in(source).await?;
+    let (keys, _) = source_store.count().await?;
     // Only `root` may ask for the status.
-    let status = from.call("asking for its size", "maintenance/status", json!({})).await;
-    let bytes = status.map_or(0, |status| number(&status["dbSizeInUse"]));
+    let status = source_store.call("asking for its size", "maintenance/status", json!({})).await;
+    let bytes = status.map_or(0, |status| parse_number(&status["dbSizeInUse"]));
     let login = MigrationCheck::ok("login", format!("the source has {}", pluralize(keys, "key")));
     Ok(MigrationPreflight { bytes, ..only(vec![login, check_quota(bytes, quota)]) })
 }
 
-/// `bytes` is 0 if the size of the source is unknown.
+/// Checks that the source's data fits into the quota. `bytes` is 0 if its size is unknown.
 fn check_quota(bytes: u64, quota: Option<u64>) -> MigrationCheck {
     let Some(quota) = quota.filter(|_| bytes > 0) else {
         return MigrationCheck::warning(
@@ -123,12 +126,12 @@ fn check_quota(bytes: u64, quota: Option<u64>) -> MigrationCheck {
             "log in as root, or compare the two by hand",
         );
     };
-    let found = format!("the source uses {} MB, and {QUOTA} is {} MB", bytes >> 20, quota >> 20);
+    let finding = format!("the source uses {} MB, and {QUOTA} is {} MB", bytes >> 20, quota >> 20);
     if bytes < quota {
-        return MigrationCheck::ok("quota", found);
+        return MigrationCheck::ok("quota", finding);
     }
     let fix = "raise that setting and restart the cluster, or compact the source";
-    MigrationCheck::stop("quota", found, fix)
+    MigrationCheck::stop("quota", finding, fix)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::etcd::{
     api::probe,
     capture::SNAPSHOT,
     config,
-    restore::{is_whole_snapshot, unpack},
+    restore::{is_intact_snapshot, restore_snapshot},
 };
 use mainstay_drivers::{
     Result,
@@ -15,6 +15,7 @@ use mainstay_drivers::{
     files,
     progress::Progress,
     runtime::{InstanceId, InstanceState},
+    wait::Wait,
 };
 use mainstay_engine_support::{
     host_files,
@@ -24,15 +25,15 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{Error, ErrorCode, Time, backup::BackupMetadata, node::EngineState};
 use std::{io::Write, path::Path, time::Duration};
-use tokio::time::{Instant, sleep};
 
-const MAKE: &str = "make a snapshot with `etcdctl snapshot save FILE`";
+const SNAPSHOT_HINT: &str = "make a snapshot with `etcdctl snapshot save FILE`";
 
-/// The temporary server has directories of its own, as its files and sockets have the same names as
-/// those of the node.
-fn reader(node: &Node) -> (Node, InstanceId) {
+/// Describes the temporary server. It has directories of its own, because its files and sockets
+/// have the same names as the node's.
+fn temporary_server(node: &Node) -> (Node, InstanceId) {
     let dir = node.paths.root.join("migration");
-    // The directory is created and removed without following links.
+    // The path is resolved first, because the directory is created and removed without following
+    // symbolic links.
     let sockets = host_files::canonicalize(&node.paths.sockets);
     let paths = NodePaths {
         root: node.paths.root.clone(),
@@ -41,92 +42,91 @@ fn reader(node: &Node) -> (Node, InstanceId) {
         log: dir,
         sockets: sockets.unwrap_or_else(|_| node.paths.sockets.clone()).join("m"),
     };
-    let mut reader = Node { paths, exposure: Exposure::Isolated, ..node.clone() };
+    let mut server = Node { paths, exposure: Exposure::Isolated, ..node.clone() };
     // The cluster's own quota may be too small for the file's history.
-    reader.plan.settings = [(config::QUOTA.to_string(), "8GB".to_string())].into();
-    (reader, InstanceId(format!("{}.migration", node.plan.id)))
+    server.plan.settings = [(config::QUOTA.to_string(), "8GB".to_string())].into();
+    (server, InstanceId(format!("{}.migration", node.plan.id)))
 }
 
 /// Copies and compares the file's keys, and returns notes. The caller calls [`remove`] afterwards.
 pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
-    let (reader, instance) = reader(node);
-    for dir in [&reader.paths.run, &reader.paths.data, &reader.paths.sockets] {
+    let (server, instance) = temporary_server(node);
+    for dir in [&server.paths.run, &server.paths.data, &server.paths.sockets] {
         node.put_dir(dir).await?;
     }
-    let from = dump.to_owned();
-    let to = reader.paths.data.join(SNAPSHOT);
-    let shared = progress.clone();
-    tokio::task::spawn_blocking(move || extract(&from, &to, &shared))
+    let dump_path = dump.to_owned();
+    let snapshot_path = server.paths.data.join(SNAPSHOT);
+    let extract_progress = progress.clone();
+    tokio::task::spawn_blocking(move || extract(&dump_path, &snapshot_path, &extract_progress))
         .await
         .map_err(Error::internal)??;
     progress.start_phase("opening the snapshot");
-    unpack(&reader, &BackupMetadata::default()).await?;
-    start(&reader, &instance).await?;
-    let mut file = Store::Node(&reader);
-    let (keys, revision) = file.count().await?;
+    restore_snapshot(&server, &BackupMetadata::default()).await?;
+    start_server(&server, &instance).await?;
+    let mut store = Store::Node(&server);
+    let (keys, revision) = store.count().await?;
     if keys == 0 {
-        let why = "the snapshot has no keys, so nothing was loaded";
-        return Err(Error::invalid("file", why).with_hint(MAKE));
+        let reason = "the snapshot has no keys, so nothing was loaded";
+        return Err(Error::invalid("file", reason).with_hint(SNAPSHOT_HINT));
     }
     progress.start_phase("copying the keys");
-    copy(&mut file, node, progress).await?;
+    copy(&mut store, node, progress).await?;
     progress.start_phase("comparing the keys");
-    let mut notes = compare(&mut file, node, revision, progress).await?.notes;
-    notes.extend(file.users_note().await);
+    let mut notes = compare(&mut store, node, revision, progress).await?.notes;
+    notes.extend(store.users_note().await);
     Ok(notes)
 }
 
-/// Writes the file without its compression, and verifies its checksum.
+/// Decompresses the dump to `snapshot`, and verifies its checksum.
 fn extract(dump: &Path, snapshot: &Path, progress: &Progress) -> Result<()> {
-    let mut from = unpacked(dump)?;
-    let mut to = files::create(snapshot)?;
+    let mut input = unpacked(dump)?;
+    let mut output = files::create(snapshot)?;
     let mut buffer = vec![0; 1 << 20];
     loop {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "the migration was cancelled"));
         }
-        let length = from.read(&mut buffer).map_err(unreadable)?;
+        let length = input.read(&mut buffer).map_err(unreadable)?;
         if length == 0 {
             break;
         }
-        to.write_all(&buffer[..length])?;
+        output.write_all(&buffer[..length])?;
         progress.add(length as u64);
     }
-    if is_whole_snapshot(snapshot)? {
+    if is_intact_snapshot(snapshot)? {
         return Ok(());
     }
-    let why = "the file does not end with its checksum: it is damaged, cut off, or not a snapshot, \
+    let reason = "the file does not end with its checksum: it is damaged, cut off, or not a snapshot, \
                such as a copy of member/snap/db";
-    Err(Error::invalid("file", why).with_hint(MAKE))
+    Err(Error::invalid("file", reason).with_hint(SNAPSHOT_HINT))
 }
 
-async fn start(reader: &Node, instance: &InstanceId) -> Result<()> {
-    let mut service = config::service(reader, "existing");
+async fn start_server(server: &Node, instance: &InstanceId) -> Result<()> {
+    let mut service = config::service(server, "existing");
     service.spec.restarts = 0;
-    reader.put_files(service.files).await?;
-    reader.runtime.ensure_running(instance, &service.spec).await?;
-    let begun = Instant::now();
-    while probe(reader, Time::default()).await.state != EngineState::Ready {
-        if reader.runtime.inspect(instance).await?.state != InstanceState::Running
-            || begun.elapsed() > STILL
+    server.put_files(service.files).await?;
+    server.runtime.ensure_running(instance, &service.spec).await?;
+    let mut wait = Wait::new(STILL, Duration::from_millis(50));
+    while probe(server, Time::default()).await.state != EngineState::Ready {
+        if server.runtime.inspect(instance).await?.state != InstanceState::Running
+            || !wait.tick().await
         {
-            let log = reader.runtime.logs(instance, 2).await.unwrap_or_default().join(" | ");
-            let version = &reader.installed.version;
-            let why = format!("etcd {version} cannot open this snapshot: {}", said(&log));
-            return Err(Error::invalid("file", why)
+            let log = server.runtime.logs(instance, 2).await.unwrap_or_default().join(" | ");
+            let version = &server.installed.version;
+            let reason = format!("etcd {version} cannot open this snapshot: {}", said(&log));
+            return Err(Error::invalid("file", reason)
                 .with_hint("use a cluster of the version that made it, or the running source"));
         }
-        sleep(Duration::from_millis(50)).await;
     }
     Ok(())
 }
 
-/// Removes the temporary server with its files, also those that a crash has left.
+/// Removes the temporary server and its files, including any that a crash has left.
 pub(super) async fn remove(node: &Node) -> Result<()> {
-    let (reader, instance) = reader(node);
+    let (server, instance) = temporary_server(node);
     node.runtime.remove(&instance).await?;
-    remove_dir(&reader.paths.sockets).await?;
-    remove_dir(&reader.paths.run).await
+    remove_dir(&server.paths.sockets).await?;
+    remove_dir(&server.paths.run).await
 }
 
 #[cfg(test)]
@@ -142,12 +142,12 @@ mod tests {
             std::fs::write(&dump, content).unwrap();
             extract(&dump, &dir.path().join(SNAPSHOT), &Progress::default()).is_ok()
         };
-        let mut whole = b"pages".to_vec();
-        whole.extend_from_slice(&Sha256::digest(b"pages"));
-        assert!(is_accepted(&whole));
-        assert!(!is_accepted(&whole[..whole.len() - 1]));
+        let mut intact = b"pages".to_vec();
+        intact.extend_from_slice(&Sha256::digest(b"pages"));
+        assert!(is_accepted(&intact));
+        assert!(!is_accepted(&intact[..intact.len() - 1]));
         assert!(!is_accepted(b"pages"));
-        whole[0] ^= 1;
-        assert!(!is_accepted(&whole));
+        intact[0] ^= 1;
+        assert!(!is_accepted(&intact));
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the keys and leases of a migration's source, or of a node.
 
 use crate::{
-    etcd::api::{call, encoded, log_in, number, range, root},
+    etcd::api::{call, encode_key, log_in, parse_number, read_range, root_api},
     http::{Api, elements, text},
     http_import::{SOURCE_READ_TIMEOUT, connect},
 };
@@ -14,9 +14,9 @@ use std::collections::VecDeque;
 
 /// The gRPC code with which a server without authentication answers a login.
 const FAILED_PRECONDITION: u64 = 9;
-/// The size that a page aims at. etcd limits only the number of keys.
+/// The target size of a page. etcd can limit only the number of keys in a response.
 const PAGE_BYTES: usize = 8 << 20;
-const MOST_KEYS_PER_PAGE: usize = 10_000;
+const MAX_KEYS_PER_PAGE: usize = 10_000;
 
 /// A server whose keys are read.
 pub(super) enum Store<'a> {
@@ -28,7 +28,7 @@ pub(super) enum Store<'a> {
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub key: Vec<u8>,
-    /// In Base64.
+    /// The value in Base64.
     pub value: String,
     /// The ID of its lease, in decimal digits.
     pub lease: Option<String>,
@@ -36,96 +36,100 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// The key as it may appear in a message.
+    /// Returns the key in a form that is safe to show in a message.
     pub fn name(&self) -> String {
         sanitize(&String::from_utf8_lossy(&self.key))
     }
 
-    /// An upper bound of its size in a request.
+    /// Returns an upper bound of the entry's size in a request.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.len() + 32
     }
 }
 
-async fn token(api: &Api, source: &SourceDatabase) -> Result<String> {
+async fn fetch_token(api: &Api, source: &SourceDatabase) -> Result<String> {
     if source.user.is_empty() {
         return Ok(String::new());
     }
     let anonymous = Api { authorization: String::new(), ..api.clone() };
-    let answer = log_in(&anonymous, &source.user, &source.password).await?;
-    if answer.status.is_success() || answer.body["code"] == FAILED_PRECONDITION {
-        Ok(text(&answer.body["token"]).into())
+    let response = log_in(&anonymous, &source.user, &source.password).await?;
+    if response.status.is_success() || response.body["code"] == FAILED_PRECONDITION {
+        Ok(text(&response.body["token"]).into())
     } else {
-        Err(api.refused("logging in", &answer))
+        Err(api.refused("logging in", &response))
     }
 }
 
-fn unexpected() -> Error {
+fn unexpected_response() -> Error {
     Error::failed(ErrorCode::UnexpectedAnswer, "the server does not answer as etcd 3.4 or later")
 }
 
 impl<'a> Store<'a> {
     pub async fn log_in(source: &'a SourceDatabase) -> Result<Store<'a>> {
         let mut api = connect(source, String::new())?;
-        api.authorization = token(&api, source).await?;
+        api.authorization = fetch_token(&api, source).await?;
         Ok(Store::Source(source, api))
     }
 
-    /// Makes a call. A source's token expires after minutes, and is then renewed.
-    pub async fn call(&mut self, doing: &str, path: &str, body: Value) -> Result<Value> {
+    /// Calls the v3 API. A source's token expires after some minutes, and is then renewed.
+    pub async fn call(&mut self, action: &str, path: &str, body: Value) -> Result<Value> {
         match self {
-            Store::Node(node) => call(&root(node), doing, path, body).await,
+            Store::Node(node) => call(&root_api(node), action, path, body).await,
             Store::Source(source, api) => {
-                let answer = api.fetch(Method::POST, &format!("/v3/{path}"), Some(&body)).await?;
-                if answer.status.is_success() {
-                    return Ok(answer.body);
+                let response = api.fetch(Method::POST, &format!("/v3/{path}"), Some(&body)).await?;
+                if response.status.is_success() {
+                    return Ok(response.body);
                 }
-                if !answer.refuses_login() {
-                    return Err(api.refused(doing, &answer));
+                if !response.refuses_login() {
+                    return Err(api.refused(action, &response));
                 }
-                api.authorization = token(api, source).await?;
-                call(api, doing, path, body).await
+                api.authorization = fetch_token(api, source).await?;
+                call(api, action, path, body).await
             }
         }
     }
 
     /// Reads the keys from `first` on, as limited by the fields of `request`.
     async fn range(&mut self, first: &[u8], mut request: Value) -> Result<Value> {
-        request["key"] = encoded(first).into();
-        request["range_end"] = encoded([0]).into();
-        let answer = if let Store::Node(node) = self {
-            range(node, request, SOURCE_READ_TIMEOUT).await?
+        request["key"] = encode_key(first).into();
+        request["range_end"] = encode_key([0]).into();
+        let response = if let Store::Node(node) = self {
+            read_range(node, request, SOURCE_READ_TIMEOUT).await?
         } else {
             self.call("reading keys", "kv/range", request).await?
         };
-        // Any other answer must not pass for a server without keys.
-        if number(&answer["header"]["revision"]) == 0 { Err(unexpected()) } else { Ok(answer) }
+        // A response without a revision is not from etcd, and must not look like an empty server.
+        if parse_number(&response["header"]["revision"]) == 0 {
+            Err(unexpected_response())
+        } else {
+            Ok(response)
+        }
     }
 
     /// Returns the number of keys and the current revision.
     pub async fn count(&mut self) -> Result<(u64, u64)> {
-        let answer = self.range(&[0], json!({ "count_only": true })).await?;
-        Ok((number(&answer["count"]), number(&answer["header"]["revision"])))
+        let response = self.range(&[0], json!({ "count_only": true })).await?;
+        Ok((parse_number(&response["count"]), parse_number(&response["header"]["revision"])))
     }
 
     /// Returns a key that was written after this revision.
     pub async fn written_after(&mut self, revision: u64) -> Result<Option<Entry>> {
         let request = json!({ "min_mod_revision": revision.saturating_add(1), "limit": 1 });
-        Ok(entries(&self.range(&[0], request).await?)?.pop_front())
+        Ok(parse_entries(&self.range(&[0], request).await?)?.pop_front())
     }
 
     /// Returns the TTL that a lease was granted with; `None` if the lease has ended.
     pub async fn lease_ttl(&mut self, id: &str) -> Result<Option<u64>> {
         let lease = self.call("reading a lease", "lease/timetolive", json!({ "ID": id })).await?;
-        Ok(Some(number(&lease["grantedTTL"])).filter(|seconds| *seconds > 0))
+        Ok(Some(parse_number(&lease["grantedTTL"])).filter(|seconds| *seconds > 0))
     }
 
-    /// Names the users other than `root`, which a migration leaves out.
+    /// Returns a note that names the users other than `root`, which a migration does not copy.
     pub async fn users_note(&mut self) -> Option<String> {
-        let which = match self.call("listing users", "auth/user/list", json!({})).await {
-            Ok(all) => {
+        let user_list = match self.call("listing users", "auth/user/list", json!({})).await {
+            Ok(response) => {
                 let names: Vec<&str> =
-                    elements(&all["users"]).map(text).filter(|name| *name != "root").collect();
+                    elements(&response["users"]).map(text).filter(|name| *name != "root").collect();
                 if names.is_empty() {
                     return None;
                 }
@@ -134,46 +138,47 @@ impl<'a> Store<'a> {
             Err(_) => "this login cannot list them".into(),
         };
         Some(format!(
-            "the source's users and roles are not copied ({which}); create users with `mainstay \
+            "the source's users and roles are not copied ({user_list}); create users with `mainstay \
              db-user create`"
         ))
     }
 }
 
-fn entries(page: &Value) -> Result<VecDeque<Entry>> {
-    let read = |found: &Value| -> Result<Entry> {
+fn parse_entries(page: &Value) -> Result<VecDeque<Entry>> {
+    let parse_entry = |pair: &Value| -> Result<Entry> {
         Ok(Entry {
-            key: STANDARD.decode(text(&found["key"])).map_err(|_| unexpected())?,
-            value: text(&found["value"]).into(),
-            lease: found["lease"].as_str().filter(|id| *id != "0").map(String::from),
-            mod_revision: number(&found["mod_revision"]),
+            key: STANDARD.decode(text(&pair["key"])).map_err(|_| unexpected_response())?,
+            value: text(&pair["value"]).into(),
+            lease: pair["lease"].as_str().filter(|id| *id != "0").map(String::from),
+            mod_revision: parse_number(&pair["mod_revision"]),
         })
     };
-    elements(&page["kvs"]).map(read).collect()
+    elements(&page["kvs"]).map(parse_entry).collect()
 }
 
 /// Reads all keys of a server in their order, page by page.
 pub(super) struct Scan {
     page: VecDeque<Entry>,
-    /// Where the next page begins; `None` after the last one.
-    next: Option<Vec<u8>>,
+    /// The first key of the next page, or `None` after the last page.
+    next_key: Option<Vec<u8>>,
     limit: usize,
 }
 
 impl Scan {
     pub fn new() -> Scan {
-        Scan { page: VecDeque::new(), next: Some(vec![0]), limit: 16 }
+        Scan { page: VecDeque::new(), next_key: Some(vec![0]), limit: 16 }
     }
 
     pub async fn next_entry(&mut self, store: &mut Store<'_>) -> Result<Option<Entry>> {
         if self.page.is_empty()
-            && let Some(first) = self.next.take()
+            && let Some(first) = self.next_key.take()
         {
-            let answer = store.range(&first, json!({ "limit": self.limit })).await?;
-            self.page = entries(&answer)?;
-            if answer["more"] == true {
+            let response = store.range(&first, json!({ "limit": self.limit })).await?;
+            self.page = parse_entries(&response)?;
+            if response["more"] == true {
                 let last = self.page.back().filter(|last| last.key >= first);
-                self.next = Some([last.ok_or_else(unexpected)?.key.as_slice(), &[0]].concat());
+                self.next_key =
+                    Some([last.ok_or_else(unexpected_response)?.key.as_slice(), &[0]].concat());
                 let bytes = self.page.iter().map(Entry::bytes).sum();
                 self.limit = next_limit(self.page.len(), bytes);
             }
@@ -182,9 +187,10 @@ impl Scan {
     }
 }
 
-/// Pages grow gradually, because the next keys may have much larger values.
+/// Returns the key limit of the next page. Pages grow gradually, because the next keys may have
+/// much larger values.
 fn next_limit(keys: usize, bytes: usize) -> usize {
-    (PAGE_BYTES * keys / bytes.max(1)).min(keys * 4).clamp(1, MOST_KEYS_PER_PAGE)
+    (PAGE_BYTES * keys / bytes.max(1)).min(keys * 4).clamp(1, MAX_KEYS_PER_PAGE)
 }
 
 #[cfg(test)]
@@ -194,7 +200,7 @@ mod tests {
     #[test]
     fn pages_grow_with_small_values_and_shrink_with_large_ones() {
         assert_eq!(next_limit(16, 1600), 64);
-        assert_eq!(next_limit(8000, 800_000), MOST_KEYS_PER_PAGE);
+        assert_eq!(next_limit(8000, 800_000), MAX_KEYS_PER_PAGE);
         assert_eq!(next_limit(16, 32 << 20), 4);
         assert_eq!(next_limit(1, 20 << 20), 1);
     }
@@ -202,7 +208,7 @@ mod tests {
     #[test]
     fn fields_that_the_server_leaves_out_are_empty() {
         let page = json!({ "kvs": [{ "key": "/wA=", "mod_revision": "7" }] });
-        let entry = &entries(&page).unwrap()[0];
+        let entry = &parse_entries(&page).unwrap()[0];
         assert_eq!(entry.key, [255, 0]);
         assert_eq!(entry.value, "");
         assert_eq!(entry.lease, None);
