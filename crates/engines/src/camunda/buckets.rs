@@ -1,5 +1,5 @@
-//! Stores on S3. The key is in a file on Mainstay's host, so that its secret is in no setting,
-//! backup or log.
+//! Reads backup stores on S3. The access key is in a file on Mainstay's host, so that its secret is
+//! in no setting, backup or log.
 
 use super::{S3_CA, S3_KEY, S3_REGION, S3_URL, setting};
 use mainstay_drivers::{
@@ -16,7 +16,7 @@ use std::{
 
 pub(super) const SCHEME: &str = "s3://";
 
-/// `location` is `BUCKET[/PATH]`, from the setting `name`.
+/// Opens a bucket. `location` is `BUCKET[/PATH]`, and comes from the setting `name`.
 pub(super) fn open(
     node: &Node,
     name: &str,
@@ -24,16 +24,16 @@ pub(super) fn open(
     open_bucket: OpenBucket,
     timeout: Duration,
 ) -> Result<Arc<dyn BucketReader>> {
-    let refuse =
-        |name: &str, why: &str| Error::invalid(&format!("settings.{name}"), why.to_string());
+    let invalid =
+        |name: &str, reason: &str| Error::invalid(&format!("settings.{name}"), reason.to_string());
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-    if !super::is_name(bucket) {
-        return Err(refuse(name, "must be s3://BUCKET or s3://BUCKET/PATH"));
+    if !super::is_safe_name(bucket) {
+        return Err(invalid(name, "must be s3://BUCKET or s3://BUCKET/PATH"));
     }
-    let given = |name| Some(setting(node, name)).filter(|value| !value.is_empty());
+    let optional = |name| Some(setting(node, name)).filter(|value| !value.is_empty());
     let required = |name| {
-        given(name).ok_or_else(|| {
-            refuse(
+        optional(name).ok_or_else(|| {
+            invalid(
                 name,
                 "is required for a store on S3; `mainstay engine show camunda` explains it",
             )
@@ -41,45 +41,46 @@ pub(super) fn open(
     };
     let endpoint = required(S3_URL)?;
     let (access_key, secret) =
-        key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
-    let ca = given(S3_CA)
+        read_key_file(&required(S3_KEY)?).map_err(|reason| invalid(S3_KEY, &reason))?;
+    let ca = optional(S3_CA)
         .map(host_files::read_to_string)
         .transpose()
-        .map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
+        .map_err(|e| invalid(S3_CA, &format!("cannot be read: {e}")))?;
     let bucket = bucket.into();
     let prefix = prefix.trim_matches('/').into();
-    let place = S3Location {
+    let s3_location = S3Location {
         endpoint,
         bucket,
         prefix,
-        s3_region: given(S3_REGION),
+        s3_region: optional(S3_REGION),
         path_style: PathStyle::Auto,
         access_key,
         ca,
         as_of: None,
     };
-    open_bucket(&place, &secret, timeout).map_err(|e| {
+    open_bucket(&s3_location, &secret, timeout).map_err(|e| {
         let name = if e.field.as_deref() == Some("ca") { S3_CA } else { S3_URL };
         e.with_field(&format!("settings.{name}"))
     })
 }
 
-/// Errors show neither the content nor the path, which may be a secret that was typed in its place.
-fn key_in_file(path: &str) -> Result<(String, Secret), String> {
-    let about = host_files::metadata(path)
+/// Reads the access key ID and the secret from a file. Errors show neither the content nor the
+/// path, because the user may have typed the secret in place of the path.
+fn read_key_file(path: &str) -> Result<(String, Secret), String> {
+    let metadata = host_files::metadata(path)
         .ok()
-        .filter(|about| path.starts_with('/') && about.is_file() && about.len() < 1 << 16);
-    if about.ok_or("must be the full path of a small file on Mainstay's host")?.mode() & 0o007 != 0
-    {
+        .filter(|file| path.starts_with('/') && file.is_file() && file.len() < 1 << 16)
+        .ok_or("must be the full path of a small file on Mainstay's host")?;
+    if metadata.mode() & 0o007 != 0 {
         return Err("is open to all users of the host; restrict it with chmod 600".into());
     }
-    let form = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and at most one aws_session_token";
-    Ok(key_in(&host_files::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?)
-        .ok_or(form)?)
+    let format_error = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and at most one aws_session_token";
+    let content = host_files::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?;
+    Ok(parse_credentials(&content).ok_or(format_error)?)
 }
 
-/// In the format of AWS's credentials file.
-fn key_in(text: &str) -> Option<(String, Secret)> {
+/// Parses an AWS credentials file that has exactly one key.
+fn parse_credentials(text: &str) -> Option<(String, Secret)> {
     let values = |name: &str| {
         let lines = text.lines().filter_map(|line| line.split_once('='));
         lines
@@ -108,7 +109,7 @@ fn key_in(text: &str) -> Option<(String, Secret)> {
     }
 }
 
-/// The objects as files, without their directories. Blocks.
+/// Lists the bucket's objects as files, without their directories. This call blocks.
 pub(super) fn items(bucket: &Arc<dyn BucketReader>) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
     let item = |(key, size): (String, u64)| {
         if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part))
@@ -125,7 +126,7 @@ pub(super) fn items(bucket: &Arc<dyn BucketReader>) -> Result<BTreeMap<PathBuf, 
             ChecksummedItem::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size },
         ))
     };
-    // Consoles make an empty object for each folder.
+    // S3 web consoles create an empty object for each folder.
     let is_folder =
         |(key, size): &(String, u64)| *size == 0 && (key.is_empty() || key.ends_with('/'));
     bucket.list()?.into_iter().filter(|object| !is_folder(object)).map(item).collect()
@@ -136,7 +137,7 @@ mod tests {
     #[test]
     fn a_key_file_has_exactly_one_key() {
         let read = |text: &str| {
-            super::key_in(text).map(|(id, secret)| format!("{id} {}", secret.reveal()))
+            super::parse_credentials(text).map(|(id, secret)| format!("{id} {}", secret.reveal()))
         };
         let good = "[default]\r\n# aws_access_key_id = old\r\naws_access_key_id = AK\r\nAWS_SECRET_ACCESS_KEY=a/b=\r\n";
         assert_eq!(read(good).as_deref(), Some("AK a/b="));

@@ -1,17 +1,17 @@
-//! One backup of all components. The order is Camunda's, and another one can lose data without a
-//! sign: pause exporting; the web applications and Optimize; the exported records; Zeebe; resume
-//! exporting.
+//! Takes one backup of all components. Camunda prescribes the order, and any other order can lose
+//! data silently: pause exporting; back up the web applications and Optimize, then the exported
+//! records, then Zeebe; resume exporting.
 //!
-//! An attempt that is interrupted is never continued: the next one has a new number, and first
-//! deletes what Mainstay made before.
+//! An interrupted attempt is never continued. The next attempt has a new backup ID, and first
+//! deletes Mainstay's earlier backups from Camunda's stores.
 
 use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR,
-    components::{Components, Search},
+    components::{Components, SearchServer},
     exporting::ExportLock,
-    is_name, setting,
-    steps::{ID, INDICES, PARTITIONS, SNAPSHOT_NAMES},
-    stores::{Stores, has_partitions, has_shards, listing},
+    is_safe_name, setting,
+    steps::{BACKUP_ID, INDEX_PATTERNS, PARTITIONS, SNAPSHOT_NAMES},
+    stores::{Stores, check_partitions, check_shards, listing},
 };
 use crate::{
     attached::CapturedFiles,
@@ -33,11 +33,12 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// In the node's directory, followed by the number: a backup that may be in Camunda's stores.
-const MADE: &str = "made-";
-/// How long a component may not know all parts of a backup that it has begun.
-const UNKNOWN_FOR: Duration = Duration::from_secs(60);
-const LIST_EVERY: Duration = Duration::from_secs(10);
+/// The name of a marker file, followed by a backup ID. Each marker in the node's directory stands
+/// for a backup that may be in Camunda's stores.
+const BACKUP_MARKER_PREFIX: &str = "made-";
+/// How long a component may report a started backup as unknown or incomplete.
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
 
 struct BackupAttempt<'a> {
     components: &'a Components,
@@ -46,12 +47,12 @@ struct BackupAttempt<'a> {
     id: u64,
 }
 
-/// What the components say of their completed parts.
+/// The components' reports about their completed parts of a backup.
 struct ComponentReports {
     zeebe_id: u64,
     zeebe: Value,
     applications: Vec<Value>,
-    /// `None` if the cluster has none.
+    /// The snapshot of the exported records, or `None` if the cluster exports none.
     records: Option<Value>,
 }
 
@@ -66,61 +67,69 @@ pub(super) async fn capture(
     open_bucket: OpenBucket,
     progress: &Progress,
 ) -> Result<CapturedFiles> {
-    let turn = ExportLock::take(node)?.ok_or_else(|| {
+    let lock = ExportLock::take(node)?.ok_or_else(|| {
         Error::unavailable(
             ErrorCode::BackupRunning,
             "an earlier backup of this cluster is still ending",
         )
     })?;
-    turn.resume(node).await?;
+    lock.resume(node).await?;
     let components = Components::find(node).await?;
-    let stores = Stores::of(node, open_bucket, Duration::from_secs(60))?;
+    let stores = Stores::for_node(node, open_bucket, Duration::from_secs(60))?;
     progress.start_phase("deleting the previous backup from Camunda's own stores");
-    let id = next_id(node, &components).await?;
+    let id = reserve_backup_id(node, &components).await?;
     let attempt = BackupAttempt { components: &components, stores: &stores, progress, id };
     let mut facts = facts_now(node);
-    let made = async { turn.pause(node).await.and(Ok(&attempt))?.back_up().await }.await;
+    let reports = async {
+        lock.pause(node).await?;
+        attempt.back_up().await
+    }
+    .await;
     progress.start_phase("resuming exporting");
-    let resumed = turn.resume(node).await;
-    let made = made?;
+    let resumed = lock.resume(node).await;
+    let reports = reports?;
     let () = resumed?;
 
-    let items = stores.items(Some(made.zeebe_id)).await?;
-    let listed = listing(&items);
-    has_partitions(&listed, &made.zeebe)?;
-    made.snapshots().try_for_each(|snapshot| has_shards(&listed, snapshot))?;
-    describe(&mut facts, node, &components, &made)?;
+    let items = stores.items(Some(reports.zeebe_id)).await?;
+    let listed_files = listing(&items);
+    check_partitions(&listed_files, &reports.zeebe)?;
+    reports.snapshots().try_for_each(|snapshot| check_shards(&listed_files, snapshot))?;
+    fill_in_metadata(&mut facts, node, &components, &reports)?;
     let finish = Box::new(move || {
-        let _until_read = &turn;
-        let changed = || {
+        // The closure owns the lock, so that it is held until the files were read.
+        let _lock = &lock;
+        let changed_error = || {
             Error::unavailable(
                 ErrorCode::StoresChanged,
                 "another program changed Camunda's backup stores while they were read",
             )
         };
-        if listing(&stores.items_now(Some(made.zeebe_id))?) == listed {
+        if listing(&stores.items_blocking(Some(reports.zeebe_id))?) == listed_files {
             Ok(())
         } else {
-            Err(changed())
+            Err(changed_error())
         }
     });
     Ok(CapturedFiles { items, facts, finish })
 }
 
-/// Greater than every number that was ever used, also by a backup that failed or was deleted. It is
-/// on disk before it is used.
-async fn next_id(node: &Node, components: &Components) -> Result<u64> {
-    let names = files::read_dir(&node.paths.data)?.flatten();
-    let file = |id| node.paths.data.join(format!("{MADE}{id}"));
-    let earlier: Vec<u64> = names
-        .filter_map(|entry| entry.file_name().to_str()?.strip_prefix(MADE)?.parse().ok())
+/// Returns a backup ID above every ID that was ever used, even by a failed or deleted backup, and
+/// deletes Mainstay's earlier backups. The ID is written to disk before it is used.
+async fn reserve_backup_id(node: &Node, components: &Components) -> Result<u64> {
+    let entries = files::read_dir(&node.paths.data)?.flatten();
+    let marker = |id| node.paths.data.join(format!("{BACKUP_MARKER_PREFIX}{id}"));
+    let earlier_ids: Vec<u64> = entries
+        .filter_map(|entry| {
+            entry.file_name().to_str()?.strip_prefix(BACKUP_MARKER_PREFIX)?.parse().ok()
+        })
         .collect();
-    let used = earlier.iter().copied().fold(components.highest_id().await?, u64::max);
-    let id = jiff::Timestamp::now().as_second().unsigned_abs().max(used.saturating_add(1));
-    node.put_files(vec![private_file(file(id), "")]).await?;
-    for id in earlier {
+    let highest_id =
+        earlier_ids.iter().copied().fold(components.highest_backup_id().await?, u64::max);
+    let id = jiff::Timestamp::now().as_second().unsigned_abs().max(highest_id.saturating_add(1));
+    node.put_files(vec![private_file(marker(id), "")]).await?;
+    for id in earlier_ids {
         match components.delete(id).await {
-            Ok(()) => remove_file(&file(id)).await?,
+            Ok(()) => remove_file(&marker(id)).await?,
             Err(e) => tracing::warn!(
                 "backup {id} stays in the stores of {} until the next one: {e}",
                 node.plan.cluster_name
@@ -135,28 +144,33 @@ impl BackupAttempt<'_> {
         let Components { zeebe, applications, search } = self.components;
         let id = self.id;
         let mut snapshots = vec![];
-        let failed = |title: &str, why: &str| {
-            Err(Error::failed(ErrorCode::ComponentFailed, format!("{title} {why}")))
+        let failed = |title: &str, reason: &str| {
+            Err(Error::failed(ErrorCode::ComponentFailed, format!("{title} {reason}")))
         };
         for application in applications {
             application.start(id).await?;
         }
         for application in applications {
             let report = self
-                .until(application.title, |is_early| application.completed(id, is_early))
+                .wait_for_report(application.title, |is_early| {
+                    application.report_if_complete(id, is_early)
+                })
                 .await?;
-            let before = snapshots.len();
+            let first_snapshot = snapshots.len();
             let names = elements(&report["details"])
                 .map(|part| text(&part["snapshotName"]))
                 .collect::<Vec<_>>();
-            if names.is_empty() || !names.iter().all(|name| is_name(name)) {
+            if names.is_empty() || !names.iter().all(|name| is_safe_name(name)) {
                 return failed(application.title, "did not name its snapshots");
             }
             for name in names {
-                snapshots.push(self.until(application.title, |_| search.completed(name)).await?);
+                snapshots.push(
+                    self.wait_for_report(application.title, |_| search.report_if_complete(name))
+                        .await?,
+                );
             }
-            // The search server calls a snapshot of nothing a success.
-            if indices_in(&snapshots[before..]).is_empty() {
+            // The search server reports a snapshot without any index as a success.
+            if indices_in(&snapshots[first_snapshot..]).is_empty() {
                 return failed(
                     application.title,
                     "made snapshots without any index; check its index prefix",
@@ -164,11 +178,14 @@ impl BackupAttempt<'_> {
             }
         }
         search.start(id).await?;
-        let name = Search::records_name(id);
-        let records = self.until("the exported records", |_| search.completed(&name)).await?;
+        let name = SearchServer::records_name(id);
+        let records = self
+            .wait_for_report("the exported records", |_| search.report_if_complete(&name))
+            .await?;
         let zeebe_id = zeebe.start(id).await?;
-        let report =
-            self.until(zeebe.title, |is_early| zeebe.completed(zeebe_id, is_early)).await?;
+        let report = self
+            .wait_for_report(zeebe.title, |is_early| zeebe.report_if_complete(zeebe_id, is_early))
+            .await?;
         if elements(&report["details"]).count() == 0 {
             return failed(zeebe.title, "did not name the partitions of its backup");
         }
@@ -176,46 +193,50 @@ impl BackupAttempt<'_> {
         Ok(ComponentReports { zeebe_id, zeebe: report, applications: snapshots, records })
     }
 
-    /// After a change of a partition's leader, a backup can stay in progress for ever. So it is
-    /// given up when nothing is written.
-    async fn until<F: Future<Output = Result<Option<Value>>>>(
+    /// Polls until a part of the backup is complete. After a partition's leader changes, a backup
+    /// can stay in progress forever, so the wait fails once the stores stop growing. `poll` is told
+    /// whether the backup may still be unknown to the component.
+    async fn wait_for_report<F: Future<Output = Result<Option<Value>>>>(
         &self,
-        what: &str,
-        ask: impl Fn(bool) -> F,
+        part: &str,
+        poll: impl Fn(bool) -> F,
     ) -> Result<Value> {
-        let mut last = 0;
-        let mut moved = Instant::now();
-        let mut listed = None::<Instant>;
-        let mut pause = Duration::from_millis(100);
-        while moved.elapsed() < STILL {
+        let mut last_bytes = 0;
+        let mut last_growth = Instant::now();
+        let mut last_listing = None::<Instant>;
+        let mut interval = Duration::from_millis(100);
+        while last_growth.elapsed() < STILL {
             if self.progress.is_cancelled() {
                 return Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"));
             }
-            if listed.is_none_or(|at| at.elapsed() > LIST_EVERY) {
-                let bytes =
-                    self.stores.items(None).await.map_or(last, |all| listing(&all).values().sum());
-                moved = if std::mem::replace(&mut last, bytes) == bytes {
-                    moved
-                } else {
-                    Instant::now()
-                };
-                listed = Some(Instant::now());
+            if last_listing.is_none_or(|time| time.elapsed() > LIST_INTERVAL) {
+                let bytes = self
+                    .stores
+                    .items(None)
+                    .await
+                    .map_or(last_bytes, |items| listing(&items).values().sum());
+                if std::mem::replace(&mut last_bytes, bytes) != bytes {
+                    last_growth = Instant::now();
+                }
+                last_listing = Some(Instant::now());
                 self.progress.start_phase(&format!(
-                    "exporting is soft-paused; backing up {what}, {} MiB so far",
+                    "exporting is soft-paused; backing up {part}, {} MiB so far",
                     bytes >> 20
                 ));
             }
-            match ask(moved.elapsed() < UNKNOWN_FOR).await {
+            match poll(last_growth.elapsed() < GRACE_PERIOD).await {
                 Ok(Some(report)) => return Ok(report),
-                Err(e) if !e.is_transient() || moved.elapsed() > UNKNOWN_FOR => return Err(e),
-                _ => sleep(pause).await,
+                Err(e) if !e.is_transient() || last_growth.elapsed() > GRACE_PERIOD => {
+                    return Err(e);
+                }
+                _ => sleep(interval).await,
             }
-            pause = (pause * 2).min(Duration::from_secs(2));
+            interval = (interval * 2).min(Duration::from_secs(2));
         }
         Err(Error::failed(
             ErrorCode::ComponentFailed,
             format!(
-                "the backup of {what} has written nothing for {} s and was given up",
+                "the backup of {part} has written nothing for {} s and was given up",
                 STILL.as_secs()
             ),
         ))
@@ -226,34 +247,35 @@ fn indices_in(snapshots: &[Value]) -> Vec<&str> {
     snapshots.iter().flat_map(|snapshot| elements(&snapshot["indices"]).map(text)).collect()
 }
 
-fn describe(
+/// Records what a manual restore needs: the version, the settings, and the names of all parts.
+fn fill_in_metadata(
     facts: &mut BackupMetadata,
     node: &Node,
     components: &Components,
-    made: &ComponentReports,
+    reports: &ComponentReports,
 ) -> Result<()> {
-    let version = elements(&made.zeebe["details"])
+    let version = elements(&reports.zeebe["details"])
         .map(|partition| text(&partition["brokerVersion"]))
-        .find(|version| is_name(version));
+        .find(|version| is_safe_name(version));
     facts.engine_version = version.map_or(facts.engine_version.clone(), Into::into);
     let titles = components
         .all()
         .map(|component| component.title)
-        .chain(made.records.as_ref().map(|_| "exported records"));
+        .chain(reports.records.as_ref().map(|_| "exported records"));
     facts.contents = Some(titles.collect::<Vec<_>>().join(", "));
-    let names: Vec<_> = made.snapshots().map(|snapshot| text(&snapshot["snapshot"])).collect();
-    let patterns = components
-        .search
-        .selection
-        .to_delete(&indices_in(&made.applications), &indices_in(made.records.as_slice()))?;
+    let names: Vec<_> = reports.snapshots().map(|snapshot| text(&snapshot["snapshot"])).collect();
+    let patterns = components.search.selection.patterns_to_delete(
+        &indices_in(&reports.applications),
+        &indices_in(reports.records.as_slice()),
+    )?;
     let settings =
         [URL_SETTING, SEARCH_URL, REPOSITORY, REPOSITORY_DIR, STORE_DIR, S3_URL, S3_REGION, S3_CA];
     facts.names.extend(settings.map(|name| (name.into(), setting(node, name))));
     facts.names.extend([
-        (ID.into(), made.zeebe_id.to_string()),
-        (PARTITIONS.into(), elements(&made.zeebe["details"]).count().to_string()),
+        (BACKUP_ID.into(), reports.zeebe_id.to_string()),
+        (PARTITIONS.into(), elements(&reports.zeebe["details"]).count().to_string()),
         (SNAPSHOT_NAMES.into(), names.join(",")),
-        (INDICES.into(), Vec::from_iter(patterns).join(",")),
+        (INDEX_PATTERNS.into(), Vec::from_iter(patterns).join(",")),
     ]);
     Ok(())
 }

@@ -2,7 +2,8 @@
 //! backup. All parts share one backup ID, unless Zeebe assigns its own IDs.
 
 use super::{
-    NEEDS_SEARCH, REPOSITORY, SEARCH_CA, SEARCH_URL, indices::Selection, setting, tenants,
+    REPOSITORY, SEARCH_CA, SEARCH_REQUIRED_HINT, SEARCH_URL, indices::IndexSelection, setting,
+    tenants,
 };
 use crate::http::{Api, HttpTarget, basic_auth, elements, text};
 use mainstay_drivers::{Result, attached::URL_SETTING, engine::Node};
@@ -12,11 +13,12 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Up to 8.7, and in applications that run by themselves.
-const BACKUPS: &str = "/actuator/backups";
-const RUNTIME: &str = "/actuator/backupRuntime";
-const HISTORY: &str = "/actuator/backupHistory";
+/// The backup endpoint up to Camunda 8.7, and of standalone applications.
+const BACKUPS_PATH: &str = "/actuator/backups";
+const RUNTIME_PATH: &str = "/actuator/backupRuntime";
+const HISTORY_PATH: &str = "/actuator/backupHistory";
 
+/// Zeebe or a web application, with the path of its backup endpoint.
 pub(super) struct Component {
     pub title: &'static str,
     pub api: Api,
@@ -25,72 +27,79 @@ pub(super) struct Component {
 
 pub(super) struct Components {
     pub zeebe: Component,
-    /// They write snapshots of their own indices.
+    /// The web applications and Optimize. Each writes snapshots of its own indices.
     pub applications: Vec<Component>,
-    pub search: Search,
+    pub search: SearchServer,
 }
 
-pub(super) struct Search {
+/// The Elasticsearch or OpenSearch server, and Camunda's snapshot repository in it.
+pub(super) struct SearchServer {
     api: Api,
     repository: String,
     /// The repository's type and settings.
     pub description: Value,
-    pub selection: Selection,
+    pub selection: IndexSelection,
     is_opensearch: bool,
 }
 
-pub(super) fn api(node: &Node, title: &str, url: &str) -> Api {
-    let url = setting(node, url);
+/// Returns a client for the management API whose URL is in the setting `url_setting`.
+pub(super) fn api(node: &Node, title: &str, url_setting: &str) -> Api {
+    let url = setting(node, url_setting);
     Api::new(&format!("{title} at {url}"), HttpTarget::Remote(url, None), String::new())
 }
 
 impl Components {
-    /// An error if a component is not set up for backups, or has data that no backup would have.
+    /// Finds the cluster's components. Fails if one is not set up for backups, or if a backup would
+    /// miss some of the data.
     pub async fn find(node: &Node) -> Result<Components> {
         let gateway = api(node, "Zeebe", URL_SETTING);
-        let is_unified = gateway.fetch(Method::GET, RUNTIME, None).await?.status != 404;
+        let is_unified = gateway.fetch(Method::GET, RUNTIME_PATH, None).await?.status != 404;
         if is_unified {
             tenants::check_cluster(&gateway).await?;
         }
         let has_history =
-            is_unified && gateway.fetch(Method::GET, HISTORY, None).await?.status != 404;
+            is_unified && gateway.fetch(Method::GET, HISTORY_PATH, None).await?.status != 404;
         let zeebe = Component {
             title: "Zeebe",
             api: gateway.clone(),
-            path: if is_unified { RUNTIME } else { BACKUPS },
+            path: if is_unified { RUNTIME_PATH } else { BACKUPS_PATH },
         };
         let mut applications = Vec::from_iter(has_history.then_some(Component {
             title: "Operate and Tasklist",
             api: gateway,
-            path: HISTORY,
+            path: HISTORY_PATH,
         }));
-        for (title, url) in
+        for (title, url_setting) in
             [("Operate", "operate_url"), ("Tasklist", "tasklist_url"), ("Optimize", "optimize_url")]
         {
-            if (!has_history || title == "Optimize") && !setting(node, url).is_empty() {
-                applications.push(Component { title, api: api(node, title, url), path: BACKUPS });
+            if (!has_history || title == "Optimize") && !setting(node, url_setting).is_empty() {
+                applications.push(Component {
+                    title,
+                    api: api(node, title, url_setting),
+                    path: BACKUPS_PATH,
+                });
             }
         }
         if is_unified && applications.iter().all(|application| application.title == "Optimize") {
-            let why = format!(
-                "has no {HISTORY}; if Operate and Tasklist run by themselves, set operate_url and tasklist_url"
+            let reason = format!(
+                "has no {HISTORY_PATH}; if Operate and Tasklist run by themselves, set operate_url and tasklist_url"
             );
-            return Err(Error::invalid("settings.url", why).with_hint(NEEDS_SEARCH));
+            return Err(Error::invalid("settings.url", reason).with_hint(SEARCH_REQUIRED_HINT));
         }
-        let search = Search::find(node).await?;
+        let search = SearchServer::find(node).await?;
         search.selection.check(
             &search.indices().await?,
             &applications.iter().map(|application| application.title).collect::<Vec<_>>(),
         )?;
-        let found = Components { zeebe, applications, search };
-        found.highest_id().await.map(|_| found)
+        let components = Components { zeebe, applications, search };
+        components.highest_backup_id().await.map(|_| components)
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Component> {
         self.applications.iter().chain([&self.zeebe])
     }
 
-    pub async fn highest_id(&self) -> Result<u64> {
+    pub async fn highest_backup_id(&self) -> Result<u64> {
         let mut highest = 0;
         for component in self.all() {
             highest = elements(&component.backups().await?)
@@ -100,18 +109,20 @@ impl Components {
         Ok(highest)
     }
 
-    /// Absent is done.
+    /// Deletes a backup from all components. A part that does not exist counts as deleted.
     pub async fn delete(&self, id: u64) -> Result<()> {
-        let own = self.all().map(|component| (&component.api, format!("{}/{id}", component.path)));
-        for (api, path) in
-            own.chain([(&self.search.api, self.search.records_path(id))]).collect::<Vec<_>>()
+        let component_paths =
+            self.all().map(|component| (&component.api, format!("{}/{id}", component.path)));
+        for (api, path) in component_paths
+            .chain([(&self.search.api, self.search.records_path(id))])
+            .collect::<Vec<_>>()
         {
-            let answer = api
+            let response = api
                 .with_timeout(mainstay_engine_support::staged::STILL)
                 .fetch(Method::DELETE, &path, None)
                 .await?;
-            if !answer.status.is_success() && answer.status != 404 {
-                return Err(api.refused("deleting an earlier backup", &answer));
+            if !response.status.is_success() && response.status != 404 {
+                return Err(api.refused("deleting an earlier backup", &response));
             }
         }
         Ok(())
@@ -120,7 +131,7 @@ impl Components {
 
 impl Component {
     pub async fn backups(&self) -> Result<Value> {
-        let needs = |e: Error| {
+        let add_version_hint = |e: Error| {
             if e.is_transient() {
                 e
             } else {
@@ -129,44 +140,48 @@ impl Component {
                 )
             }
         };
-        self.api.call("listing its backups", Method::GET, self.path, None).await.map_err(needs)
+        self.api
+            .call("listing its backups", Method::GET, self.path, None)
+            .await
+            .map_err(add_version_hint)
     }
 
-    /// Returns the number of the backup. With scheduled or continuous backups, Zeebe refuses any
-    /// number but its own.
+    /// Starts the component's backup, and returns the backup ID. With scheduled or continuous
+    /// backups, Zeebe refuses `id`, and assigns an ID itself.
     pub async fn start(&self, id: u64) -> Result<u64> {
-        let answer =
+        let response =
             self.api.fetch(Method::POST, self.path, Some(&json!({ "backupId": id }))).await?;
-        if answer.status.is_success() {
+        if response.status.is_success() {
             return Ok(id);
         }
-        let own = if answer.status == 400 && self.path == RUNTIME {
-            Some(self.api.fetch(Method::POST, RUNTIME, None).await?)
+        let retry = if response.status == 400 && self.path == RUNTIME_PATH {
+            Some(self.api.fetch(Method::POST, RUNTIME_PATH, None).await?)
         } else {
             None
         };
-        let own = own.filter(|own| own.status != 400).unwrap_or(answer);
-        own.body["backupId"]
+        let response = retry.filter(|retry| retry.status != 400).unwrap_or(response);
+        response.body["backupId"]
             .as_u64()
-            .filter(|_| own.status.is_success())
-            .ok_or_else(|| self.api.refused("starting its backup", &own))
+            .filter(|_| response.status.is_success())
+            .ok_or_else(|| self.api.refused("starting its backup", &response))
     }
 
-    /// Its report, once it is complete.
-    pub async fn completed(&self, id: u64, may_be_unknown: bool) -> Result<Option<Value>> {
-        let answer = self.api.fetch(Method::GET, &format!("{}/{id}", self.path), None).await?;
-        match text(&answer.body["state"]) {
-            "COMPLETED" | "COMPLETE" => Ok(Some(answer.body)),
+    /// Returns the backup's report, or `None` while the backup is in progress.
+    pub async fn report_if_complete(&self, id: u64, may_be_unknown: bool) -> Result<Option<Value>> {
+        let response = self.api.fetch(Method::GET, &format!("{}/{id}", self.path), None).await?;
+        match text(&response.body["state"]) {
+            "COMPLETED" | "COMPLETE" => Ok(Some(response.body)),
             "IN_PROGRESS" => Ok(None),
-            // Until every partition has heard of it, or between two snapshots.
+            // A running backup has these states until every partition knows of it, and between two
+            // snapshots.
             "INCOMPLETE" | "DOES_NOT_EXIST" if may_be_unknown => Ok(None),
-            _ if answer.status == 404 && may_be_unknown || answer.status.is_server_error() => {
+            _ if response.status == 404 && may_be_unknown || response.status.is_server_error() => {
                 Ok(None)
             }
-            "" => Err(self.api.refused("asking for its backup", &answer)),
+            "" => Err(self.api.refused("asking for its backup", &response)),
             state => {
-                let why = Some(text(&answer.body["failureReason"]))
-                    .filter(|why| !why.is_empty())
+                let reason = Some(text(&response.body["failureReason"]))
+                    .filter(|reason| !reason.is_empty())
                     .unwrap_or("its log may say why");
                 Err(Error::failed(
                     ErrorCode::ComponentFailed,
@@ -174,7 +189,7 @@ impl Component {
                         "the backup of {} is {}: {}",
                         self.title,
                         sanitize(state),
-                        why.chars().take(300).collect::<String>()
+                        reason.chars().take(300).collect::<String>()
                     ),
                 ))
             }
@@ -182,8 +197,8 @@ impl Component {
     }
 }
 
-impl Search {
-    async fn find(node: &Node) -> Result<Search> {
+impl SearchServer {
+    async fn find(node: &Node) -> Result<SearchServer> {
         let url = setting(node, SEARCH_URL);
         let repository = setting(node, REPOSITORY);
         let login = &node.plan.accounts.user;
@@ -195,12 +210,13 @@ impl Search {
                 "must be one name of letters, digits, -, _ and .",
             ));
         }
-        let unread = |e| Error::invalid("settings.search_ca_file", format!("cannot be read: {e}"));
+        let unreadable =
+            |e| Error::invalid("settings.search_ca_file", format!("cannot be read: {e}"));
         let ca = Some(setting(node, SEARCH_CA))
             .filter(|file| !file.is_empty())
             .map(host_files::read)
             .transpose()
-            .map_err(unread)?;
+            .map_err(unreadable)?;
         let authorization = if login.user.is_empty() {
             String::new()
         } else {
@@ -211,8 +227,8 @@ impl Search {
             HttpTarget::Remote(url, ca),
             authorization,
         );
-        let about = api.fetch(Method::GET, "/", None).await?;
-        if about.refuses_login() {
+        let server_info = api.fetch(Method::GET, "/", None).await?;
+        if server_info.refuses_login() {
             return Err(Error::invalid(
                 "user",
                 format!(
@@ -221,7 +237,7 @@ impl Search {
                 ),
             ));
         }
-        let found = api
+        let repositories = api
             .call(
                 "looking for the snapshot repository",
                 Method::GET,
@@ -229,31 +245,33 @@ impl Search {
                 None,
             )
             .await?;
-        Ok(Search {
+        Ok(SearchServer {
             api,
-            description: found[&repository].clone(),
+            description: repositories[&repository].clone(),
             repository,
-            selection: Selection::of(node),
-            is_opensearch: about.body["version"]["distribution"] == "opensearch",
+            selection: IndexSelection::for_node(node),
+            is_opensearch: server_info.body["version"]["distribution"] == "opensearch",
         })
     }
 
     async fn indices(&self) -> Result<Vec<String>> {
-        let all = self
+        let indices = self
             .api
             .call("listing its indices", Method::GET, "/_cat/indices?format=json&h=index", None)
             .await?;
-        Ok(elements(&all).map(|index| text(&index["index"]).to_string()).collect())
+        Ok(elements(&indices).map(|index| text(&index["index"]).to_string()).collect())
     }
 
+    /// Returns the name of the snapshot of the exported records.
     pub fn records_name(id: u64) -> String {
         format!("camunda_zeebe_records_backup_{id}")
     }
 
     fn records_path(&self, id: u64) -> String {
-        format!("/_snapshot/{}/{}", self.repository, Search::records_name(id))
+        format!("/_snapshot/{}/{}", self.repository, SearchServer::records_name(id))
     }
 
+    /// Starts the snapshot of the exported records.
     pub async fn start(&self, id: u64) -> Result<()> {
         let mut request =
             json!({ "indices": self.selection.records(), "include_global_state": false });
@@ -271,8 +289,8 @@ impl Search {
             .map(drop)
     }
 
-    /// What it says of a snapshot, once that has all of its shards.
-    pub async fn completed(&self, name: &str) -> Result<Option<Value>> {
+    /// Returns a snapshot's report, or `None` while it is in progress. Fails if any shard failed.
+    pub async fn report_if_complete(&self, name: &str) -> Result<Option<Value>> {
         let path = format!("/_snapshot/{}/{name}", self.repository);
         let snapshot = self
             .api

@@ -2,7 +2,7 @@
 //! the other modules.
 
 use super::{
-    Camunda, NEEDS_SEARCH, REPOSITORY, REPOSITORY_DIR, SEARCH_URL, STORE_DIR, capture,
+    Camunda, REPOSITORY, REPOSITORY_DIR, SEARCH_REQUIRED_HINT, SEARCH_URL, STORE_DIR, capture,
     components::{self, Components},
     exporting, parameters, setting, steps, stores,
 };
@@ -56,11 +56,12 @@ impl BackupSource for Camunda {
     }
 
     async fn find_problem(&self, node: &Node) -> Result<Option<String>> {
-        // Also if Camunda does not answer: this is what makes Mainstay try again.
+        // This comes before the health request, which may fail: only a reported problem makes
+        // Mainstay try to resume again.
         if exporting::is_left_paused(node)? {
-            let sentence = "exporting may still be paused after an interrupted backup, so the disks of the brokers fill up; Mainstay \
+            let message = "exporting may still be paused after an interrupted backup, so the disks of the brokers fill up; Mainstay \
                             keeps trying to resume it";
-            return Ok(Some(sentence.into()));
+            return Ok(Some(message.into()));
         }
         let zeebe =
             components::api(node, "Zeebe", URL_SETTING).with_timeout(Duration::from_millis(2500));
@@ -72,8 +73,8 @@ impl BackupSource for Camunda {
 
     async fn clean_up(&self, node: &Node) -> Result<()> {
         match exporting::ExportLock::take(node)? {
-            Some(turn) => turn.resume(node).await,
-            // The backup that is under way does it.
+            Some(lock) => lock.resume(node).await,
+            // A backup is running, and resumes exporting itself.
             None => Ok(()),
         }
     }
@@ -89,29 +90,30 @@ impl AttachedBackups for Camunda {
         let mut missing = [URL_SETTING, STORE_DIR, SEARCH_URL, REPOSITORY, REPOSITORY_DIR].to_vec();
         missing.retain(|name| setting(node, name).is_empty());
         if let Some(first) = missing.first() {
-            let sentence = format!(
+            let message = format!(
                 "required settings are missing: {}; `mainstay engine show camunda` explains them",
                 missing.join(", ")
             );
-            let refusal = Error::invalid(&format!("settings.{first}"), sentence);
+            let refusal = Error::invalid(&format!("settings.{first}"), message);
             return Err(if missing.contains(&SEARCH_URL) {
-                refusal.with_hint(NEEDS_SEARCH)
+                refusal.with_hint(SEARCH_REQUIRED_HINT)
             } else {
                 refusal
             });
         }
         let components = Components::find(node).await?;
-        stores::is_readable(node, &components.search.description)?;
-        // A user is waiting, so the limit is shorter than for a backup.
-        let items = stores::Stores::of(node, self.open_bucket, Duration::from_secs(15))?
+        stores::check_repository(node, &components.search.description)?;
+        // A user is waiting, so the timeout is shorter than in a backup.
+        let items = stores::Stores::for_node(node, self.open_bucket, Duration::from_secs(15))?
             .items(None)
             .await?;
-        // Zeebe does not say where its store is, but a backup that it has shows it.
+        // Zeebe does not report where its store is, so the setting is checked by looking for
+        // Zeebe's newest backup there.
         let backups = components.zeebe.backups().await?;
         let newest = elements(&backups)
             .filter(|backup| backup["state"] == "COMPLETED")
             .max_by_key(|backup| backup["backupId"].as_u64());
-        newest.map_or(Ok(()), |backup| stores::has_partitions(&stores::listing(&items), backup))
+        newest.map_or(Ok(()), |backup| stores::check_partitions(&stores::listing(&items), backup))
     }
 
     fn restore_steps(&self, facts: &BackupMetadata) -> Vec<RestoreStep> {

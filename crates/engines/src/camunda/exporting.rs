@@ -15,21 +15,22 @@ use std::{
     path::PathBuf,
 };
 
-fn marker(node: &Node) -> PathBuf {
+fn marker_path(node: &Node) -> PathBuf {
     node.paths.data.join("exporting-paused")
 }
 
+/// Whether an interrupted backup may have left exporting paused.
 pub(super) fn is_left_paused(node: &Node) -> Result<bool> {
-    Ok(files::exists(marker(node)) && ExportLock::take(node)?.is_some())
+    Ok(files::exists(marker_path(node)) && ExportLock::take(node)?.is_some())
 }
 
-/// The right to pause and to resume.
+/// The file lock whose holder may pause and resume exporting.
 pub(super) struct ExportLock {
     _locked: File,
 }
 
 impl ExportLock {
-    /// `None` while another one has it.
+    /// Takes the lock, or returns `None` if it is held already.
     pub fn take(node: &Node) -> Result<Option<ExportLock>> {
         let file = files::open(&node.paths.data)?;
         match file.try_lock() {
@@ -39,30 +40,31 @@ impl ExportLock {
         }
     }
 
-    /// Records go on being exported; only their position is not confirmed.
+    /// Soft-pauses exporting: records are still exported, but their position is not acknowledged.
     pub async fn pause(&self, node: &Node) -> Result<()> {
-        node.put_files(vec![private_file(marker(node), "")]).await?;
-        tell(node, "pausing exporting", "pause?soft=true").await
+        node.put_files(vec![private_file(marker_path(node), "")]).await?;
+        call_exporting(node, "pausing exporting", "pause?soft=true").await
     }
 
-    /// A pause that is not Mainstay's stays.
+    /// Resumes exporting, but only if Mainstay paused it.
     pub async fn resume(&self, node: &Node) -> Result<()> {
-        if files::exists(marker(node)) {
-            tell(node, "resuming exporting", "resume").await?;
+        if files::exists(marker_path(node)) {
+            call_exporting(node, "resuming exporting", "resume").await?;
         }
-        remove_file(&marker(node)).await
+        remove_file(&marker_path(node)).await
     }
 }
 
-/// The HTTP status is 200 also for a failure; the body has the real one.
-async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
+/// Calls the exporting endpoint. The HTTP status is 200 even for a failure, and the body has the
+/// real status.
+async fn call_exporting(node: &Node, action: &str, verb: &str) -> Result<()> {
     let zeebe = api(node, "Zeebe", URL_SETTING);
-    let answer = zeebe.fetch(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
-    match answer.status.as_u16() {
+    let response = zeebe.fetch(Method::POST, &format!("/actuator/exporting/{verb}"), None).await?;
+    match response.status.as_u16() {
         204 => Ok(()),
-        200 if answer.body["status"] == 204 => Ok(()),
+        200 if response.body["status"] == 204 => Ok(()),
         200 => {
-            let why: String = answer.body["body"]["message"]
+            let reason: String = response.body["body"]["message"]
                 .as_str()
                 .unwrap_or("its log may say why")
                 .chars()
@@ -70,9 +72,9 @@ async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
                 .collect();
             Err(Error::failed(
                 ErrorCode::EngineRefused,
-                format!("{} refused while Mainstay was {doing}: {why}", zeebe.name),
+                format!("{} refused while Mainstay was {action}: {reason}", zeebe.name),
             ))
         }
-        _ => Err(zeebe.refused(doing, &answer)),
+        _ => Err(zeebe.refused(action, &response)),
     }
 }

@@ -1,15 +1,15 @@
-//! Which indices of a search server are this cluster's. Their prefixes are free, and several
-//! installations may share one server.
+//! Decides which indices of a search server belong to this cluster. Their prefixes are
+//! configurable, and several installations may share one server.
 //!
 //! The names are `PREFIX_TYPE_8.8.0_DATE` for exported records, `PREFIX-NAME-8.3.0_[DATE]` for
 //! Operate and Tasklist, and `PREFIX-NAME_v8[-000001]` for Optimize.
 
-use super::{OTHERS, RECORDS, USUAL_RECORDS, setting};
+use super::{DEFAULT_RECORD_INDICES, OTHER_INDICES, RECORD_INDICES, setting};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, error::sanitize};
 use std::collections::BTreeSet;
 
-const IF_FOREIGN: &str =
+const FOREIGN_INDEX_HINT: &str =
     "if that index belongs to another installation, list its indices in the setting other_indices";
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -18,101 +18,112 @@ enum Owner {
     Application(&'static str),
 }
 
-/// Two lists of patterns, with commas.
-pub(super) struct Selection {
+/// Two comma-separated lists of index patterns: this cluster's exported records, and the indices of
+/// other installations.
+pub(super) struct IndexSelection {
     records: String,
     others: String,
 }
 
-impl Selection {
-    pub fn of(node: &Node) -> Selection {
-        let [records, others] = [RECORDS, OTHERS].map(|name| setting(node, name).replace(' ', ""));
-        Selection { records, others }
+impl IndexSelection {
+    pub fn for_node(node: &Node) -> IndexSelection {
+        let [records, others] =
+            [RECORD_INDICES, OTHER_INDICES].map(|name| setting(node, name).replace(' ', ""));
+        IndexSelection { records, others }
     }
 
-    /// As the search server takes it.
+    /// Returns the patterns of the exported records, in the search server's multi-target syntax.
     pub fn records(&self) -> String {
         self.others
             .split(',')
             .filter(|other| !other.is_empty())
-            .fold(self.records.clone(), |all, other| format!("{all},-{other}"))
+            .fold(self.records.clone(), |patterns, other| format!("{patterns},-{other}"))
     }
 
-    /// An error if a backup of these applications and the records would lack some of `all`, or take
-    /// another installation's.
-    pub fn check(&self, all: &[String], applications: &[&str]) -> Result<()> {
-        let refuse = |name: &str, why: String| {
-            Err(Error::invalid(&format!("settings.{name}"), why).with_hint(IF_FOREIGN))
+    /// Fails if a backup of these applications and the exported records would miss some of
+    /// `indices`, or include another installation's indices.
+    pub fn check(&self, indices: &[String], applications: &[&str]) -> Result<()> {
+        let refuse = |name: &str, reason: String| {
+            Err(Error::invalid(&format!("settings.{name}"), reason).with_hint(FOREIGN_INDEX_HINT))
         };
-        let own: Vec<&str> =
-            all.iter().map(String::as_str).filter(|index| !selects(&self.others, index)).collect();
-        for index in &own {
-            match owner(index) {
+        let own_indices: Vec<&str> = indices
+            .iter()
+            .map(String::as_str)
+            .filter(|index| !selects(&self.others, index))
+            .collect();
+        for index in &own_indices {
+            match guess_owner(index) {
                 Some(Owner::Application(title))
                     if !applications.iter().any(|application| application.contains(title)) =>
                 {
-                    let why = format!(
+                    let reason = format!(
                         "is missing, but the search server has indices of {title}, such as {}",
                         sanitize(index)
                     );
                     return refuse(
                         &format!("{}_url", title.to_lowercase()),
-                        why + ", which the backup would lack",
+                        reason + ", which the backup would lack",
                     );
                 }
                 Some(Owner::Records) if !selects(&self.records, index) => {
-                    let why = format!(
+                    let reason = format!(
                         "does not match {}, so the backup would lack these exported records",
                         sanitize(index)
                     );
                     return refuse(
-                        RECORDS,
-                        format!("{why}; set it to {}_*", sanitize(record_prefix(index))),
+                        RECORD_INDICES,
+                        format!("{reason}; set it to {}_*", sanitize(record_prefix(index))),
                     );
                 }
                 _ => {}
             }
         }
         for pattern in self.records.split(',').filter(|pattern| !pattern.starts_with('-')) {
-            let mut found =
-                own.iter().filter(|index| matches(pattern, index) && selects(&self.records, index));
-            let Some(first) = found.next() else {
+            let mut matching = own_indices
+                .iter()
+                .filter(|index| matches(pattern, index) && selects(&self.records, index));
+            let Some(first) = matching.next() else {
                 // From 8.8 on, a cluster without Optimize needs no exported records.
-                if pattern == USUAL_RECORDS {
+                if pattern == DEFAULT_RECORD_INDICES {
                     continue;
                 }
-                let why = format!(
+                let reason = format!(
                     "{} matches no index; correct it, or remove the setting if no records are exported",
                     sanitize(pattern)
                 );
-                return Err(Error::invalid(&format!("settings.{RECORDS}"), why));
+                return Err(Error::invalid(&format!("settings.{RECORD_INDICES}"), reason));
             };
-            if let Some(other) = found.find(|index| record_prefix(index) != record_prefix(first)) {
-                let why = format!(
+            if let Some(other) = matching.find(|index| record_prefix(index) != record_prefix(first))
+            {
+                let reason = format!(
                     "matches both {} and {}; name each prefix of this cluster as PREFIX_*",
                     sanitize(first),
                     sanitize(other)
                 );
-                return refuse(RECORDS, why);
+                return refuse(RECORD_INDICES, reason);
             }
         }
         Ok(())
     }
 
-    /// Patterns for what must go before a restore: the indices of the backup, and those that the
-    /// cluster adds to them later.
-    pub fn to_delete(&self, applications: &[&str], records: &[&str]) -> Result<BTreeSet<String>> {
+    /// Returns patterns for the indices to delete before a restore: those in the backup, and those
+    /// that the cluster creates later with the same names and another suffix.
+    pub fn patterns_to_delete(
+        &self,
+        applications: &[&str],
+        records: &[&str],
+    ) -> Result<BTreeSet<String>> {
         if let Some(index) = applications.iter().find(|index| selects(&self.others, index)) {
             return Err(Error::invalid(
-                &format!("settings.{OTHERS}"),
+                &format!("settings.{OTHER_INDICES}"),
                 format!("matches {}, which is this cluster's own", sanitize(index)),
             ));
         }
-        let usual = USUAL_RECORDS.replace('*', "_");
+        let default_record_index = DEFAULT_RECORD_INDICES.replace('*', "_");
         let records = records
             .iter()
             .copied()
-            .chain(Some(&*usual).filter(|index| selects(&self.records(), index)));
+            .chain(Some(&*default_record_index).filter(|index| selects(&self.records(), index)));
         let mut patterns: BTreeSet<_> = records
             .map(|index| {
                 index.split_once('_').map_or(index.into(), |(prefix, _)| format!("{prefix}_*"))
@@ -140,29 +151,29 @@ impl Selection {
     }
 }
 
-/// The exporter allows no `_` in it.
+/// Returns the index prefix of exported records. The exporter allows no `_` in a prefix.
 fn record_prefix(index: &str) -> &str {
     index.split('_').next().unwrap_or(index)
 }
 
-fn owner(index: &str) -> Option<Owner> {
-    let is_number = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
+/// Guesses from an index's name which part of Camunda writes it.
+fn guess_owner(index: &str) -> Option<Owner> {
+    let starts_with_digit = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
     let has_word = |word: &str| format!("-{index}").contains(&format!("-{word}-"));
     let has_index =
-        |name: &str| index.split_once(name).is_some_and(|(_, version)| is_number(version));
+        |name: &str| index.split_once(name).is_some_and(|(_, version)| starts_with_digit(version));
     let parts: Vec<_> = index.split('_').collect();
-    let is_dated = parts
-        .windows(2)
-        .skip(2)
-        .any(|two| two.iter().all(|part| is_number(part)) && two[0].matches('.').count() == 2);
+    let is_dated = parts.windows(2).skip(2).any(|pair| {
+        pair.iter().all(|part| starts_with_digit(part)) && pair[0].matches('.').count() == 2
+    });
     let is_like_optimize = index
         .rsplit_once("_v")
-        .is_some_and(|(_, version)| is_number(version) && !version.contains('.'));
+        .is_some_and(|(_, version)| starts_with_digit(version) && !version.contains('.'));
     Some(match () {
         () if index.starts_with('.') => return None,
         () if is_dated
             || parts.len() > 1
-                && ["zeebe", "zeebe-record"].iter().any(|usual| parts[0].ends_with(usual)) =>
+                && ["zeebe", "zeebe-record"].iter().any(|prefix| parts[0].ends_with(prefix)) =>
         {
             Owner::Records
         }
@@ -180,7 +191,8 @@ fn owner(index: &str) -> Option<Owner> {
     })
 }
 
-/// A pattern with a leading `-` takes back what those before it have selected.
+/// Whether a comma-separated list of patterns selects the index. A pattern with a leading `-`
+/// excludes indices that earlier patterns have selected.
 fn selects(patterns: &str, index: &str) -> bool {
     patterns.split(',').fold(false, |selected, pattern| match pattern.strip_prefix('-') {
         Some(excluded) => selected && !matches(excluded, index),
@@ -188,9 +200,10 @@ fn selects(patterns: &str, index: &str) -> bool {
     })
 }
 
+/// Whether the index's name matches one pattern with `*` wildcards.
 fn matches(pattern: &str, index: &str) -> bool {
-    let Some((most, last)) = pattern.rsplit_once('*') else { return pattern == index };
-    let mut parts = most.split('*');
+    let Some((head, last)) = pattern.rsplit_once('*') else { return pattern == index };
+    let mut parts = head.split('*');
     let inside = parts.next().and_then(|first| index.strip_prefix(first)?.strip_suffix(last));
     inside
         .and_then(|inside| parts.try_fold(inside, |rest, part| Some(rest.split_once(part)?.1)))
@@ -202,15 +215,20 @@ mod tests {
     use super::*;
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-    fn selection(records: &str, others: &str) -> Selection {
-        Selection { records: records.into(), others: others.into() }
+    fn selection(records: &str, others: &str) -> IndexSelection {
+        IndexSelection { records: records.into(), others: others.into() }
     }
 
-    /// The setting that is refused.
-    fn refused(records: &str, others: &str, all: &[&str], applications: &[&str]) -> Option<String> {
-        let all: Vec<_> = all.iter().map(ToString::to_string).collect();
+    /// Returns the name of the setting that the check refuses.
+    fn refused(
+        records: &str,
+        others: &str,
+        indices: &[&str],
+        applications: &[&str],
+    ) -> Option<String> {
+        let indices: Vec<_> = indices.iter().map(ToString::to_string).collect();
         selection(records, others)
-            .check(&all, applications)
+            .check(&indices, applications)
             .err()
             .map(|e| e.field.unwrap().replace("settings.", ""))
     }
@@ -225,16 +243,16 @@ mod tests {
             ("custom-optimize-metadata_v3", "optimize_url"),
             ("reports-process-definition_v6", "optimize_url"),
             ("optimize-process-instance-operate-crane_v8", "optimize_url"),
-            ("custom-zeebe_job_8.8.0_2025-06-03", RECORDS),
-            ("optimize-feed_process-instance_8.5.12_2025-06-03_10", RECORDS),
+            ("custom-zeebe_job_8.8.0_2025-06-03", RECORD_INDICES),
+            ("optimize-feed_process-instance_8.5.12_2025-06-03_10", RECORD_INDICES),
         ] {
             assert_eq!(
-                refused(USUAL_RECORDS, "", &[index], &[]).as_deref(),
+                refused(DEFAULT_RECORD_INDICES, "", &[index], &[]).as_deref(),
                 Some(missing),
                 "{index}"
             );
             assert_eq!(
-                refused(USUAL_RECORDS, &format!("x*,{}*", &index[..3]), &[index], &[]),
+                refused(DEFAULT_RECORD_INDICES, &format!("x*,{}*", &index[..3]), &[index], &[]),
                 None,
                 "{index}"
             );
@@ -246,12 +264,12 @@ mod tests {
             ".operate-x",
             "cooperate-1",
         ];
-        assert_eq!(refused(USUAL_RECORDS, "", &foreign, &[]), None);
+        assert_eq!(refused(DEFAULT_RECORD_INDICES, "", &foreign, &[]), None);
     }
 
     #[test]
     fn a_pattern_of_records_matches_one_prefix() {
-        let all = [
+        let indices = [
             "acme_job_8.8.0_2025-06-03",
             "acme-test_job_8.8.0_2025-06-03",
             "acme-operate-list-view-8.3.0_",
@@ -264,7 +282,7 @@ mod tests {
             ("acme_*,amce_*", "acme-test_*", false),
         ] {
             assert_eq!(
-                refused(records, others, &all, &["Operate and Tasklist"]).is_none(),
+                refused(records, others, &indices, &["Operate and Tasklist"]).is_none(),
                 is_good,
                 "{records} without {others}"
             );
@@ -279,7 +297,7 @@ mod tests {
             "acme-o-process-instance-a_b_v8",
         ];
         let patterns = selection("acme_*", "")
-            .to_delete(&applications, &["acme_job_8.8.0_2025-06-03"])
+            .patterns_to_delete(&applications, &["acme_job_8.8.0_2025-06-03"])
             .unwrap();
         let is_deleted = |index: &&str| patterns.iter().any(|pattern| matches(pattern, index));
         let later = [
@@ -296,12 +314,17 @@ mod tests {
             "acme",
         ];
         assert!(!others.iter().any(is_deleted), "{patterns:?}");
-        assert!(selection("acme_*", "acme-*").to_delete(&applications, &[]).is_err());
+        assert!(selection("acme_*", "acme-*").patterns_to_delete(&applications, &[]).is_err());
         assert_eq!(
-            selection(USUAL_RECORDS, "").to_delete(&[], &[]).unwrap(),
+            selection(DEFAULT_RECORD_INDICES, "").patterns_to_delete(&[], &[]).unwrap(),
             ["zeebe-record_*".to_string()].into()
         );
-        assert!(selection(USUAL_RECORDS, "zeebe*").to_delete(&[], &[]).unwrap().is_empty());
+        assert!(
+            selection(DEFAULT_RECORD_INDICES, "zeebe*")
+                .patterns_to_delete(&[], &[])
+                .unwrap()
+                .is_empty()
+        );
     }
 
     #[test]
@@ -309,23 +332,25 @@ mod tests {
         fn by_definition(pattern: &[char], index: &[char]) -> bool {
             match pattern {
                 [] => index.is_empty(),
-                ['*', rest @ ..] => (0..=index.len()).any(|at| by_definition(rest, &index[at..])),
+                ['*', rest @ ..] => {
+                    (0..=index.len()).any(|start| by_definition(rest, &index[start..]))
+                }
                 [first, rest @ ..] => {
                     index.first() == Some(first) && by_definition(rest, &index[1..])
                 }
             }
         }
         let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed());
-        let mut word = |of: &[char]| {
+        let mut word = |alphabet: &[char]| {
             (0..random.random_range(0..7))
-                .map(|_| of[random.random_range(0..of.len())])
+                .map(|_| alphabet[random.random_range(0..alphabet.len())])
                 .collect::<Vec<_>>()
         };
         for _ in 0..20_000 {
             let pattern = word(&['a', 'é', '*']);
             let index = word(&['a', 'é']);
-            let found = matches(&String::from_iter(&pattern), &String::from_iter(&index));
-            assert_eq!(found, by_definition(&pattern, &index), "{pattern:?} {index:?}");
+            let is_match = matches(&String::from_iter(&pattern), &String::from_iter(&index));
+            assert_eq!(is_match, by_definition(&pattern, &index), "{pattern:?} {index:?}");
         }
     }
 }

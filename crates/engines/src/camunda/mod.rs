@@ -24,14 +24,14 @@ const SEARCH_URL: &str = "search_url";
 const SEARCH_CA: &str = "search_ca_file";
 const REPOSITORY: &str = "repository";
 const REPOSITORY_DIR: &str = "repository_dir";
-const RECORDS: &str = "record_indices";
-const USUAL_RECORDS: &str = "zeebe-record*";
-const OTHERS: &str = "other_indices";
+const RECORD_INDICES: &str = "record_indices";
+const DEFAULT_RECORD_INDICES: &str = "zeebe-record*";
+const OTHER_INDICES: &str = "other_indices";
 const S3_URL: &str = "s3_url";
 const S3_KEY: &str = "s3_key_file";
 const S3_REGION: &str = "s3_region";
 const S3_CA: &str = "s3_ca_file";
-const NEEDS_SEARCH: &str = "Mainstay backs up only clusters whose secondary storage is Elasticsearch or OpenSearch, not a relational database";
+const SEARCH_REQUIRED_HINT: &str = "Mainstay backs up only clusters whose secondary storage is Elasticsearch or OpenSearch, not a relational database";
 
 pub(crate) struct Camunda {
     pub open_bucket: OpenBucket,
@@ -41,7 +41,8 @@ pub(crate) fn setting(node: &Node, name: &str) -> String {
     crate::attached::setting(&parameters(), node, name)
 }
 
-fn is_name(name: &str) -> bool {
+/// Whether the name can be used in a URL or a path without escaping.
+fn is_safe_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
@@ -78,9 +79,9 @@ fn parameters() -> Vec<Parameter> {
             "",
             "File on Mainstay's host with the CA certificate of the search server.",
         ),
-        text_parameter(RECORDS, USUAL_RECORDS, "Indices of the exported records."),
+        text_parameter(RECORD_INDICES, DEFAULT_RECORD_INDICES, "Indices of the exported records."),
         text_parameter(
-            OTHERS,
+            OTHER_INDICES,
             "",
             "Indices of other installations on the same search server, such as test-*,zeebe-test_*.",
         ),

@@ -3,28 +3,30 @@
 
 use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR, buckets,
-    stores::{SNAPSHOTS, ZEEBE},
+    stores::{SNAPSHOTS_DIR, ZEEBE_DIR},
 };
 use crate::attached::{checksum_step, shell_quote};
 use mainstay_drivers::attached::URL_SETTING;
 use mainstay_model::backup::{BackupMetadata, RestoreStep};
 
-/// In the names of the facts, beside the settings.
-pub(super) const ID: &str = "backup_id";
+/// The keys in a backup's `names`, which also has the settings.
+pub(super) const BACKUP_ID: &str = "backup_id";
 pub(super) const PARTITIONS: &str = "partitions";
 pub(super) const SNAPSHOT_NAMES: &str = "snapshots";
-pub(super) const INDICES: &str = "index_patterns";
-/// In its place in older backups: only the first word of the names.
-const FIRST_WORDS: &str = "indices";
+pub(super) const INDEX_PATTERNS: &str = "index_patterns";
+/// Older backups have this key in place of [`INDEX_PATTERNS`]. Its patterns have only the first
+/// word of the index names.
+const LEGACY_INDEX_PATTERNS: &str = "indices";
 
-fn fact<'a>(facts: &'a BackupMetadata, key: &str) -> &'a str {
+/// Returns a value from the backup's `names` without a trailing slash, or else an empty text.
+fn recorded<'a>(facts: &'a BackupMetadata, key: &str) -> &'a str {
     facts.names.get(key).map_or("", |value| value.trim_end_matches('/'))
 }
 
 pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
-    let name = |key: &str| fact(facts, key);
+    let value = |key: &str| recorded(facts, key);
     let version = &facts.engine_version;
-    let partitions = name(PARTITIONS);
+    let partitions = value(PARTITIONS);
     let prepare = RestoreStep::new(
         "Prepare the cluster, then stop Camunda",
         format!(
@@ -39,23 +41,23 @@ pub(super) fn steps(facts: &BackupMetadata) -> Vec<RestoreStep> {
         "On each broker, move its data directory away, then run this in Camunda's directory. In a container, set ZEEBE_RESTORE=true, \
          ZEEBE_RESTORE_FROM_BACKUP_ID and, from Camunda 8.8 on, SPRING_PROFILES_ACTIVE=restore instead, and remove them after that one \
          start. Wait for \"Successfully restored broker from backup\".",
-        [format!("bin/restore --backupId={}", shell_quote(name(ID)))],
+        [format!("bin/restore --backupId={}", shell_quote(value(BACKUP_ID)))],
     );
     let start = RestoreStep::new(
         "Start Camunda and resume exporting",
         "The backup was made while exporting was paused. The first answer must have \"status\":204, the second \"UP\". Then start a process \
          instance, see that Operate shows it, and resume the backup schedule.",
-        [("-X POST ", "exporting/resume"), ("", "health")].map(|(how, path)| {
+        [("-X POST ", "exporting/resume"), ("", "health")].map(|(method, path)| {
             format!(
-                "curl -sS {how}{}",
-                shell_quote(&format!("{}/actuator/{path}", name(URL_SETTING)))
+                "curl -sS {method}{}",
+                shell_quote(&format!("{}/actuator/{path}", value(URL_SETTING)))
             )
         }),
     );
     vec![
         checksum_step(),
         prepare,
-        put_back(facts),
+        copy_files_back(facts),
         delete_indices(facts),
         restore_snapshots(facts),
         brokers,
@@ -67,69 +69,70 @@ fn curl(method: &str, path: &str) -> String {
     format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", shell_quote(path))
 }
 
-/// Of what the stores have now, only the repository's list of snapshots is deleted: the search
-/// server would take the newest one.
-fn put_back(facts: &BackupMetadata) -> RestoreStep {
-    let is_bucket = |store: &str| fact(facts, store).starts_with(buckets::SCHEME);
+/// Returns the step that copies the files into both stores. It deletes only the repository's
+/// `index-N` files, which list the snapshots, because the search server would use the newest one.
+fn copy_files_back(facts: &BackupMetadata) -> RestoreStep {
+    let is_bucket = |store: &str| recorded(facts, store).starts_with(buckets::SCHEME);
     let options = [("--endpoint-url", S3_URL), ("--region", S3_REGION), ("--ca-bundle", S3_CA)];
-    let options = options.iter().filter(|(_, key)| !fact(facts, key).is_empty());
-    let aws: String = options
-        .map(|(option, key)| format!(" {option} {}", shell_quote(fact(facts, key))))
+    let options = options.iter().filter(|(_, key)| !recorded(facts, key).is_empty());
+    let aws_options: String = options
+        .map(|(option, key)| format!(" {option} {}", shell_quote(recorded(facts, key))))
         .collect();
-    let copy = |from: &str, store: &str| match shell_quote(&format!("{}/", fact(facts, store))) {
+    let copy = |from: &str, store: &str| match shell_quote(&format!("{}/", recorded(facts, store)))
+    {
         to if is_bucket(store) => {
-            format!("aws{aws} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}")
+            format!("aws{aws_options} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}")
         }
         to => format!(
             "cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"
         ),
     };
-    let forget = match shell_quote(&format!("{}/", fact(facts, REPOSITORY_DIR))) {
-        at if is_bucket(REPOSITORY_DIR) => format!(
-            "aws{aws} s3 rm --recursive --only-show-errors {at} --exclude '*' --include 'index-*'"
+    let delete_index_files = match shell_quote(&format!("{}/", recorded(facts, REPOSITORY_DIR))) {
+        repository if is_bucket(REPOSITORY_DIR) => format!(
+            "aws{aws_options} s3 rm --recursive --only-show-errors {repository} --exclude '*' --include 'index-*'"
         ),
-        at => format!("find {at} -maxdepth 1 -name 'index-*' -delete"),
+        repository => format!("find {repository} -maxdepth 1 -name 'index-*' -delete"),
     };
-    let registered = format!("/_snapshot/{}", fact(facts, REPOSITORY));
+    let repository_path = format!("/_snapshot/{}", recorded(facts, REPOSITORY));
     let commands = [
-        format!("SEARCH={} LOGIN=''", shell_quote(fact(facts, SEARCH_URL))),
-        curl("GET", &registered)
+        format!("SEARCH={} LOGIN=''", shell_quote(recorded(facts, SEARCH_URL))),
+        curl("GET", &repository_path)
             + " | sed 's/^{\"[^\"]*\"://; s/}$//; s/\"uuid\":\"[^\"]*\",//' > \"$DIR/repository.json\"",
-        curl("DELETE", &registered),
-        forget,
-        copy(SNAPSHOTS, REPOSITORY_DIR),
-        copy(ZEEBE, STORE_DIR),
-        curl("PUT", &registered)
+        curl("DELETE", &repository_path),
+        delete_index_files,
+        copy(SNAPSHOTS_DIR, REPOSITORY_DIR),
+        copy(ZEEBE_DIR, STORE_DIR),
+        curl("PUT", &repository_path)
             + " -H 'Content-Type: application/json' -d @\"$DIR/repository.json\"",
     ];
-    let key = if is_bucket(STORE_DIR) || is_bucket(REPOSITORY_DIR) {
+    let key_note = if is_bucket(STORE_DIR) || is_bucket(REPOSITORY_DIR) {
         " The AWS CLI needs a key that may write and delete."
     } else {
         ""
     };
     let text = format!(
         "The repository loses all snapshots that are newer than the backup. For another cluster, change the address and the stores. If \
-         the search server needs a login, set LOGIN to curl's options for it, such as --netrc.{key}"
+         the search server needs a login, set LOGIN to curl's options for it, such as --netrc.{key_note}"
     );
     RestoreStep::new("Put the files back into Camunda's stores", text, commands)
 }
 
 fn delete_indices(facts: &BackupMetadata) -> RestoreStep {
-    let (patterns, warning) = match facts.names.get(INDICES) {
+    let (patterns, warning) = match facts.names.get(INDEX_PATTERNS) {
         Some(patterns) => (patterns.as_str(), ""),
         None => (
-            fact(facts, FIRST_WORDS),
+            recorded(facts, LEGACY_INDEX_PATTERNS),
             " For this older backup, the list may have indices of other installations on the same server.",
         ),
     };
-    let plain = |c: char| match c {
+    let to_regex = |c: char| match c {
         '*' => ".*".into(),
         _ if c.is_alphanumeric() || "-_".contains(c) => c.to_string(),
         '.' | '+' | '(' | ')' | '{' | '}' | '$' => format!("[{c}]"),
         _ => ".".into(),
     };
     let choices: Vec<String> =
-        patterns.split(',').map(|pattern| pattern.chars().map(plain).collect()).collect();
+        patterns.split(',').map(|pattern| pattern.chars().map(to_regex).collect()).collect();
     let filter = shell_quote(&format!("$1 ~ /^({})$/ {{ print $1 }}", choices.join("|")));
     let list =
         format!("{} | awk {filter} | tee \"$DIR/indices\"", curl("GET", "/_cat/indices?h=index"));
@@ -148,11 +151,11 @@ fn restore_snapshots(facts: &BackupMetadata) -> RestoreStep {
             "POST",
             &format!(
                 "/_snapshot/{}/{name}/_restore?wait_for_completion=true",
-                fact(facts, REPOSITORY)
+                recorded(facts, REPOSITORY)
             ),
         )
     };
-    let names = fact(facts, SNAPSHOT_NAMES).split(',').filter(|name| !name.is_empty());
+    let names = recorded(facts, SNAPSHOT_NAMES).split(',').filter(|name| !name.is_empty());
     RestoreStep::new(
         "Restore every snapshot",
         "Each answer must have \"failed\":0.",

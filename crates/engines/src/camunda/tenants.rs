@@ -8,31 +8,35 @@ use reqwest::Method;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// An error if the cluster's topology lists several tenants. A cluster may hide its topology;
-/// [`check_backup`] then finds them.
+/// Fails if the cluster's topology lists several tenants. If a cluster hides its topology,
+/// [`check_backup`] finds them.
 pub(super) async fn check_cluster(gateway: &Api) -> Result<()> {
-    let answer = gateway.fetch(Method::GET, "/actuator/cluster", None).await?;
-    if answer.status.is_server_error() {
-        return Err(gateway.refused("asking for its physical tenants", &answer));
+    let response = gateway.fetch(Method::GET, "/actuator/cluster", None).await?;
+    if response.status.is_server_error() {
+        return Err(gateway.refused("asking for its physical tenants", &response));
     }
-    if lists_several(&answer.body) { Err(refusal()) } else { Ok(()) }
+    if lists_several_tenants(&response.body) { Err(several_tenants_error()) } else { Ok(()) }
 }
 
-/// An error if Zeebe's report of a backup is about several tenants. Each numbers its partitions
-/// from 1.
+/// Fails if Zeebe's backup report covers several tenants. Each tenant numbers its partitions from
+/// 1.
 pub(super) fn check_backup(report: &Value) -> Result<()> {
     let mut numbers = BTreeSet::new();
-    let repeats = elements(&report["details"])
+    let has_duplicate = elements(&report["details"])
         .filter_map(|partition| partition["partitionId"].as_u64())
         .any(|number| !numbers.insert(number));
-    if repeats || lists_several(report) { Err(refusal()) } else { Ok(()) }
+    if has_duplicate || lists_several_tenants(report) {
+        Err(several_tenants_error())
+    } else {
+        Ok(())
+    }
 }
 
-fn lists_several(answer: &Value) -> bool {
-    elements(&answer["physicalTenants"]).count() > 1
+fn lists_several_tenants(response: &Value) -> bool {
+    elements(&response["physicalTenants"]).count() > 1
 }
 
-fn refusal() -> Error {
+fn several_tenants_error() -> Error {
     Error::conflict(
         ErrorCode::NotSupported,
         "the cluster has several physical tenants, and a backup by Mainstay would have only one of \

@@ -20,49 +20,52 @@ use std::time::Duration;
 
 pub(super) type Rows = Vec<Vec<String>>;
 
+/// Returns a client for the node's HTTP interface with this login.
 pub(super) async fn api(node: &Node, user: &str, password: &Secret) -> Result<Api> {
     let address = (netns::address(node), config::port(node)).into();
-    let at = if node.exposure == Exposure::Served {
+    let target = if node.exposure == Exposure::Served {
         HttpTarget::Tcp(address)
     } else {
         HttpTarget::Isolated(address, netns::process(node).await?)
     };
-    Ok(Api::new(&node.plan.name, at, basic_auth(user, password.reveal())))
+    Ok(Api::new(&node.plan.name, target, basic_auth(user, password.reveal())))
 }
 
-/// Without `wait_end_of_query`, an error may follow the status 200.
-async fn query(api: &Api, doing: &str, sql: &str, settings: &str) -> Result<Rows> {
+/// Runs a statement, and returns its rows. Without `wait_end_of_query`, an error could follow the
+/// status 200.
+async fn query(api: &Api, action: &str, sql: &str, settings: &str) -> Result<Rows> {
     let path = format!("/?default_format=JSONCompactStrings&wait_end_of_query=1{settings}");
-    let answer = api.fetch(Method::POST, &path, Some(&sql.into())).await?;
-    if !answer.status.is_success() || answer.body.get("exception").is_some() {
-        return Err(api.refused(doing, &answer));
+    let response = api.fetch(Method::POST, &path, Some(&sql.into())).await?;
+    if !response.status.is_success() || response.body.get("exception").is_some() {
+        return Err(api.refused(action, &response));
     }
-    Ok(elements(&answer.body["data"])
+    Ok(elements(&response.body["data"])
         .map(|row| elements(row).map(|value| text(value).to_string()).collect())
         .collect())
 }
 
-pub(super) async fn rows(node: &Node, doing: &str, sql: &str) -> Result<Rows> {
-    rows_within(node, doing, sql, STILL).await
+/// Runs a statement as Mainstay's administrative user.
+pub(super) async fn query_rows(node: &Node, action: &str, sql: &str) -> Result<Rows> {
+    query_rows_with_timeout(node, action, sql, STILL).await
 }
 
-pub(super) async fn rows_within(
+pub(super) async fn query_rows_with_timeout(
     node: &Node,
-    doing: &str,
+    action: &str,
     sql: &str,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Rows> {
-    query(&api(node, ADMIN, &node.plan.accounts.admin).await?.with_timeout(within), doing, sql, "")
-        .await
+    let api = api(node, ADMIN, &node.plan.accounts.admin).await?.with_timeout(timeout);
+    query(&api, action, sql, "").await
 }
 
-/// As a string with `'`, or as a name with `` ` ``.
+/// Quotes a string literal with `'`, or an identifier with `` ` ``.
 pub(super) fn quoted(quote: char, text: &str) -> String {
     format!("{quote}{}{quote}", text.replace('\\', "\\\\").replace(quote, &format!("\\{quote}")))
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    match rows_within(
+    match query_rows_with_timeout(
         node,
         "asking for its status",
         "SELECT 1",
@@ -90,24 +93,25 @@ impl AssertionQueries for ClickHouse {
         "one SELECT, without FORMAT"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, sql: &str, timeout: Duration) -> Result<String> {
         let user = &node.plan.accounts.user;
-        let question = question.trim().trim_end_matches(';');
+        let sql = sql.trim().trim_end_matches(';');
         let limits = format!(
             "&max_execution_time={}&max_result_bytes={MAX_RESULT_BYTES}&readonly=1",
-            within.as_secs().max(1)
+            timeout.as_secs().max(1)
         );
-        let api = api(node, &user.user, &user.password).await?.with_timeout(2 * within);
-        match query(&api, "asking", &format!("SELECT * FROM (\n{question}\n)"), &limits).await {
+        let api = api(node, &user.user, &user.password).await?.with_timeout(2 * timeout);
+        match query(&api, "asking", &format!("SELECT * FROM (\n{sql}\n)"), &limits).await {
             Ok(rows) => Ok(rows
                 .iter()
                 .map(|row| row.join("\t").replace("ᴺᵁᴸᴸ", ""))
                 .collect::<Vec<_>>()
                 .join("\n")),
+            // These codes mean an unknown identifier, table or database.
             Err(e)
                 if ["Code: 47.", "Code: 60.", "Code: 81."]
                     .iter()
-                    .any(|unknown| e.message.contains(unknown)) =>
+                    .any(|code| e.message.contains(code)) =>
             {
                 Err(e.with_code(NOT_THERE))
             }

@@ -1,9 +1,9 @@
-//! `BACKUP` into a directory beside the data, and `RESTORE` from there into an empty server. Each
-//! table is consistent by itself.
+//! Backs up with `BACKUP` into a directory beside the data, and restores with `RESTORE` into an
+//! empty server. Each table is consistent, but the tables are not consistent with each other.
 
 use super::{
     ClickHouse,
-    api::{quoted, rows, rows_within},
+    api::{query_rows, query_rows_with_timeout, quoted},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -30,47 +30,47 @@ use std::{
     time::Duration,
 };
 
-const DIR: &str = "backup";
-const ROWS: &str = "rows.";
-/// In the names of the facts. Backups without it have deleted rows in their counts.
+const BACKUP_DIR: &str = "backup";
+const ROWS_PREFIX: &str = "rows.";
+/// A key in a backup's `names`. The row counts of a backup without it include deleted rows.
 const WITHOUT_DELETED: &str = "rows_without_deleted";
 
-/// The tables of customers, without those that views have made for themselves.
-const TABLES: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND position(t.engine_full, 'TTL') = 0, p.rows, p.parts, \
+/// Lists the users' tables, without the inner tables of materialized views.
+const TABLES_QUERY: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND position(t.engine_full, 'TTL') = 0, p.rows, p.parts, \
     t.engine LIKE '%MergeTree', extract(t.create_table_query, '^CREATE TABLE (.*?) [(]') FROM system.tables AS t LEFT JOIN (SELECT \
     database, table, sum(rows) AS rows, sum(cityHash64(name)) AS parts FROM system.parts WHERE active GROUP BY database, table) AS p \
     ON p.database = t.database AND p.table = t.name \
     WHERE lower(t.database) NOT IN ('system', 'information_schema') AND NOT t.is_temporary AND NOT startsWith(t.name, '.')";
-const VIEWS: &str =
+const VIEWS_QUERY: &str =
     "SELECT create_table_query FROM system.tables WHERE engine = 'MaterializedView'";
 
 #[derive(PartialEq)]
 struct Table {
-    /// With deleted rows that no merge has dropped yet. `None` where merges, views or time change
-    /// what a query finds.
+    /// The row count, including deleted rows that no merge has dropped yet. It is `None` if merges,
+    /// views or a TTL change the table's rows without a client's write.
     stored_rows: Option<u64>,
-    /// Changes with every write.
-    parts: String,
+    /// A hash of the names of the active parts, which changes with every write.
+    parts_hash: String,
     has_checksums: bool,
 }
 
-/// By their quoted names.
-async fn tables(node: &Node) -> Result<BTreeMap<String, Table>> {
-    // A refreshable view writes as soon as it is restored, and other views may pass that on.
-    let views = rows(node, "listing views", VIEWS).await?.concat();
-    let any_refreshes = views.iter().any(|view| view.contains(" REFRESH "));
-    let table = |row: Vec<String>| {
-        let [database, name, is_steady, rows, parts, has_checksums, as_in_sql] =
+/// Returns the users' tables by their quoted names.
+async fn list_tables(node: &Node) -> Result<BTreeMap<String, Table>> {
+    // A refreshable view writes as soon as it is restored, and other views may pass those rows on.
+    let views = query_rows(node, "listing views", VIEWS_QUERY).await?.concat();
+    let has_refreshable_view = views.iter().any(|view| view.contains(" REFRESH "));
+    let parse_row = |row: Vec<String>| {
+        let [database, name, has_stable_rows, rows, parts_hash, has_checksums, sql_name] =
             <[String; 7]>::try_from(row).ok()?;
-        let is_refreshed =
-            any_refreshes && views.iter().any(|view| view.contains(&format!(" TO {as_in_sql} ")));
-        let stored_rows = rows.parse().ok().filter(|_| is_steady == "1" && !is_refreshed);
-        let table = Table { stored_rows, parts, has_checksums: has_checksums == "1" };
+        let is_refreshed = has_refreshable_view
+            && views.iter().any(|view| view.contains(&format!(" TO {sql_name} ")));
+        let stored_rows = rows.parse().ok().filter(|_| has_stable_rows == "1" && !is_refreshed);
+        let table = Table { stored_rows, parts_hash, has_checksums: has_checksums == "1" };
         Some((format!("{}.{}", quoted('`', &database), quoted('`', &name)), table))
     };
-    let all: Option<_> =
-        rows(node, "counting rows", TABLES).await?.into_iter().map(table).collect();
-    all.ok_or_else(|| {
+    let tables: Option<_> =
+        query_rows(node, "counting rows", TABLES_QUERY).await?.into_iter().map(parse_row).collect();
+    tables.ok_or_else(|| {
         Error::failed(
             ErrorCode::EngineRefused,
             format!("{} did not list its tables as expected", node.plan.name),
@@ -79,11 +79,11 @@ async fn tables(node: &Node) -> Result<BTreeMap<String, Table>> {
 }
 
 async fn count_rows(node: &Node, table: &str) -> Result<u64> {
-    let found = rows(node, "counting rows", &format!("SELECT count() FROM {table}"))
+    let count = query_rows(node, "counting rows", &format!("SELECT count() FROM {table}"))
         .await?
         .concat()
         .concat();
-    found.parse().map_err(|_| {
+    count.parse().map_err(|_| {
         Error::failed(
             ErrorCode::EngineRefused,
             format!("{} did not count the rows of {}", node.plan.name, sanitize(table)),
@@ -91,24 +91,26 @@ async fn count_rows(node: &Node, table: &str) -> Result<u64> {
     })
 }
 
+/// Compares the restored tables and their row counts with the backup's metadata.
 async fn compare_rows(node: &Node, facts: &BackupMetadata) -> Result<Check> {
-    let now = tables(node).await?;
+    let restored = list_tables(node).await?;
     let mut compared = 0;
     let mut differences = vec![];
     for key in facts.estimates.keys() {
-        let name = key.trim_start_matches(ROWS);
-        match (now.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
+        let name = key.trim_start_matches(ROWS_PREFIX);
+        match (restored.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
             (None, _) => differences.push(format!("{} is missing", sanitize(name))),
-            (Some(Some(stored)), Some(had)) => {
-                let has = if facts.names.contains_key(WITHOUT_DELETED) {
+            (Some(Some(stored)), Some(expected)) => {
+                let actual = if facts.names.contains_key(WITHOUT_DELETED) {
                     count_rows(node, name).await?
                 } else {
                     stored
                 };
                 compared += 1;
                 differences.extend(
-                    (has != *had)
-                        .then(|| format!("{} has {has} rows, but had {had}", sanitize(name))),
+                    (actual != *expected).then(|| {
+                        format!("{} has {actual} rows, but had {expected}", sanitize(name))
+                    }),
                 );
             }
             _ => {}
@@ -118,34 +120,34 @@ async fn compare_rows(node: &Node, facts: &BackupMetadata) -> Result<Check> {
         true => Check::new(
             "row_counts",
             true,
-            format!("{} restored; rows compared in {compared}", pluralize(now.len(), "table")),
+            format!("{} restored; rows compared in {compared}", pluralize(restored.len(), "table")),
         ),
         false => Check::new("row_counts", false, differences.join("; ")),
     })
 }
 
-/// Runs a `BACKUP` or a `RESTORE` in the server's background, as long as something is written below
-/// `writes`.
-async fn run(
+/// Runs a `BACKUP` or `RESTORE` with `ASYNC`, and waits for it as long as the directory
+/// `output_dir` keeps growing.
+async fn run_in_background(
     node: &Node,
     statement: &str,
     settings: &str,
-    writes: &Path,
+    output_dir: &Path,
     progress: &Progress,
 ) -> Result<()> {
     const ACTION: &str = "copying its data";
     let id = hex::encode(rand::random::<[u8; 8]>());
-    rows(node, ACTION, &format!("{statement} SETTINGS id = '{id}'{settings} ASYNC")).await?;
-    let until_ended = async {
+    query_rows(node, ACTION, &format!("{statement} SETTINGS id = '{id}'{settings} ASYNC")).await?;
+    let completion = async {
         loop {
-            let found = rows(
+            let row = query_rows(
                 node,
                 ACTION,
                 &format!("SELECT status, error FROM system.backups WHERE id = '{id}'"),
             )
             .await?
             .concat();
-            match found.first().map(String::as_str) {
+            match row.first().map(String::as_str) {
                 Some("BACKUP_CREATED" | "RESTORED") => return Ok(()),
                 Some("CREATING_BACKUP" | "RESTORING") => {
                     tokio::time::sleep(Duration::from_millis(100)).await
@@ -153,7 +155,7 @@ async fn run(
                 Some(_) => {
                     return Err(Error::failed(
                         ErrorCode::EngineRefused,
-                        found.join(": ").chars().take(600).collect::<String>(),
+                        row.join(": ").chars().take(600).collect::<String>(),
                     ));
                 }
                 None => {
@@ -165,7 +167,7 @@ async fn run(
             }
         }
     };
-    while_it_grows(until_ended, writes, progress).await
+    while_it_grows(completion, output_dir, progress).await
 }
 
 #[async_trait]
@@ -178,61 +180,68 @@ impl Backups for ClickHouse {
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-        let staged = StagingDirectory::new(node).await?;
+        let staging = StagingDirectory::new(node).await?;
         let mut facts = facts_now(node);
-        let before = tables(node).await?;
-        let to = quoted('\'', &arg(&staged.0.join(DIR)));
-        run(
+        let tables_before = list_tables(node).await?;
+        let destination = quoted('\'', &arg(&staging.0.join(BACKUP_DIR)));
+        run_in_background(
             node,
-            &format!("BACKUP ALL EXCEPT DATABASES system, information_schema, INFORMATION_SCHEMA TO File({to})"),
+            &format!("BACKUP ALL EXCEPT DATABASES system, information_schema, INFORMATION_SCHEMA TO File({destination})"),
             "",
-            &staged.0,
+            &staging.0,
             progress,
         )
         .await?;
-        let mut counted = BTreeMap::new();
-        for (name, table) in &before {
-            // It may have been dropped since.
+        let mut row_counts = BTreeMap::new();
+        for (name, table) in &tables_before {
+            // The count fails if the table was dropped in the meantime.
             if table.stored_rows.is_some()
                 && let Ok(rows) = count_rows(node, name).await
             {
-                counted.insert(name, rows);
+                row_counts.insert(name, rows);
             }
         }
-        for (name, table) in
-            tables(node).await?.into_iter().filter(|(name, _)| before.contains_key(name))
+        for (name, table) in list_tables(node)
+            .await?
+            .into_iter()
+            .filter(|(name, _)| tables_before.contains_key(name))
         {
-            let rows = counted.get(&name).copied();
+            let rows = row_counts.get(&name).copied();
             facts.exact.extend(
-                rows.filter(|_| before[&name] == table).map(|rows| (format!("{ROWS}{name}"), rows)),
+                rows.filter(|_| tables_before[&name] == table)
+                    .map(|rows| (format!("{ROWS_PREFIX}{name}"), rows)),
             );
-            facts.estimates.insert(format!("{ROWS}{name}"), rows.unwrap_or(0));
+            facts.estimates.insert(format!("{ROWS_PREFIX}{name}"), rows.unwrap_or(0));
         }
         facts.names.insert(WITHOUT_DELETED.into(), "true".into());
-        staged.source(facts)
+        staging.source(facts)
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
-        let checked = checksummed_source::verify(&node.paths.data).await?;
+        let checksum_check = checksummed_source::verify(&node.paths.data).await?;
         self.bootstrap(node).await?;
-        give_to(node, &node.paths.data).await.map(|()| vec![checked])
+        give_to(node, &node.paths.data).await.map(|()| vec![checksum_check])
     }
 
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let data = &node.paths.data;
         let progress = Progress::default();
-        let restore = format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(DIR))));
-        run(node, &restore, ", allow_different_database_def = 1", data, &progress).await?;
+        let restore =
+            format!("RESTORE ALL FROM File({})", quoted('\'', &arg(&data.join(BACKUP_DIR))));
+        run_in_background(node, &restore, ", allow_different_database_def = 1", data, &progress)
+            .await?;
         Ok(vec![compare_rows(node, facts).await?])
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let mut all = tables(node).await?;
-        all.retain(|_, table| table.has_checksums);
-        for name in all.keys() {
+        let mut tables = list_tables(node).await?;
+        tables.retain(|_, table| table.has_checksums);
+        for name in tables.keys() {
             let check = format!("CHECK TABLE {name} SETTINGS check_query_single_value_result = 1");
-            if rows_within(node, "checking a table", &check, 24 * STILL).await?.concat() != ["1"] {
+            if query_rows_with_timeout(node, "checking a table", &check, 24 * STILL).await?.concat()
+                != ["1"]
+            {
                 return Ok(vec![Check::new(
                     "check_table",
                     false,
@@ -243,18 +252,18 @@ impl Backups for ClickHouse {
         Ok(vec![Check::new(
             "check_table",
             true,
-            format!("CHECK TABLE read {}", pluralize(all.len(), "table")),
+            format!("CHECK TABLE read {}", pluralize(tables.len(), "table")),
         )])
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
         ["CHECKSUM_DOESNT_MATCH", "CORRUPTED_DATA", "Detaching broken part"]
             .iter()
-            .any(|words| line.contains(words))
+            .any(|phrase| line.contains(phrase))
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
-        remove_dir(&node.paths.data.join(DIR)).await
+        remove_dir(&node.paths.data.join(BACKUP_DIR)).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -269,7 +278,7 @@ impl Backups for ClickHouse {
             format!(
                 "# Start an empty ClickHouse {version} or later with <backups><allowed_path>DIR</allowed_path></backups>."
             ),
-            format!("clickhouse-client --query \"RESTORE ALL FROM File('DIR/{DIR}')\""),
+            format!("clickhouse-client --query \"RESTORE ALL FROM File('DIR/{BACKUP_DIR}')\""),
         ]
     }
 }

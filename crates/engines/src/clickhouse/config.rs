@@ -1,4 +1,4 @@
-//! The process of a node, its parameters and its accounts.
+//! The parameters of a ClickHouse node, its process, and its `server.xml` and `users.xml`.
 
 use super::grants;
 use crate::login_rules::second_login;
@@ -46,7 +46,8 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
-/// In the data directory, so that a server that has lost its data does not start.
+/// Returns the path of `users.xml`. It is in the data directory, so that a server that has lost its
+/// data does not start.
 pub(super) fn users_path(node: &Node) -> PathBuf {
     node.paths.data.join("users.xml")
 }
@@ -55,63 +56,73 @@ pub(super) fn port(node: &Node) -> u16 {
     if node.exposure == Exposure::Served { node.plan.port } else { 28123 }
 }
 
-fn tag(name: &str, inside: impl std::fmt::Display) -> String {
-    format!("<{name}>{inside}</{name}>\n")
+fn tag(name: &str, content: impl std::fmt::Display) -> String {
+    format!("<{name}>{content}</{name}>\n")
 }
 
-fn path(path: &std::path::Path) -> String {
+fn xml_path(path: &std::path::Path) -> String {
     arg(path).replace('&', "&amp;").replace('<', "&lt;")
 }
 
-/// Without `queries`, the user has all rights.
-fn user(name: &str, login: &str, from: &str, queries: &[String]) -> String {
-    let queries: String = queries.iter().map(|query| tag("query", query)).collect();
-    let rights = if queries.is_empty() { queries } else { tag("grants", queries) };
-    let network = tag("networks", tag("ip", from));
+/// Returns a user's element of `users.xml`. A user without `grants` has all privileges.
+fn user_element(name: &str, authentication: &str, allowed_ips: &str, grants: &[String]) -> String {
+    let grants: String = grants.iter().map(|grant| tag("query", grant)).collect();
+    let rights = if grants.is_empty() { grants } else { tag("grants", grants) };
+    let network = tag("networks", tag("ip", allowed_ips));
     tag(
         name,
-        format!("{login}{network}{}{}{rights}", tag("profile", "default"), tag("quota", "default")),
+        format!(
+            "{authentication}{network}{}{}{rights}",
+            tag("profile", "default"),
+            tag("quota", "default")
+        ),
     )
 }
 
-/// Without a password, the hash is one that no password has.
-fn login(password: Option<&Secret>) -> String {
+/// Returns the element with a password's hash. Without a password, no login matches the hash.
+fn password_element(password: Option<&Secret>) -> String {
     let hash = password
         .map_or_else(|| "0".repeat(64), |password| hex::encode(Sha256::digest(password.reveal())));
     tag("password_sha256_hex", hash)
 }
 
-pub(super) fn users(node: &Node, with_clients: bool) -> String {
+pub(super) fn users_xml(node: &Node, with_clients: bool) -> String {
     let version = &node.installed.version;
     let accounts = &node.plan.accounts;
-    let mut all = user(ADMIN, &login(Some(&accounts.admin)), "::/0", &[]);
-    // A dictionary over a local table logs in as this user, from an address that no connection has.
-    let reads_all = ["GRANT SELECT, dictGet ON *.*".to_string()];
-    all += &user("default", &tag("no_password", ""), "0.0.0.0", &reads_all);
+    let mut elements = user_element(ADMIN, &password_element(Some(&accounts.admin)), "::/0", &[]);
+    // A dictionary over a local table logs in as `default`. No client connects from the only
+    // address that this user is allowed.
+    let read_grants = ["GRANT SELECT, dictGet ON *.*".to_string()];
+    elements += &user_element("default", &tag("no_password", ""), "0.0.0.0", &read_grants);
     if with_clients {
         let password = Some(&accounts.user.password);
-        all += &user(USER, &login(password), "::/0", &grants::cluster_user(version));
+        elements += &user_element(
+            USER,
+            &password_element(password),
+            "::/0",
+            &grants::cluster_user(version),
+        );
     }
     for account in &accounts.users {
-        let queries = grants::additional_user(version, &account.user);
+        let grants = grants::additional_user(version, &account.user);
         let is_admitted = with_clients && !account.user.disabled;
-        // A login that is not in use keeps its rights, because views may have it as their definer.
+        // An unused login keeps its privileges, because it may be the definer of views.
         for name in [account.user.name.clone(), second_login(&account.user.name)] {
             let password = account.password_of(&name).filter(|_| is_admitted);
-            all += &user(&name, &login(password), "::/0", &queries);
+            elements += &user_element(&name, &password_element(password), "::/0", &grants);
         }
     }
     tag(
         "clickhouse",
         tag("profiles", tag("default", ""))
             + &tag("quotas", tag("default", ""))
-            + &tag("users", all),
+            + &tag("users", elements),
     )
 }
 
 pub(super) fn service(node: &Node) -> ServiceSpec {
-    let all = parameters();
-    let data = path(&node.paths.data);
+    let parameters = parameters();
+    let data = xml_path(&node.paths.data);
     let mut settings = vec![
         tag("logger", tag("level", "warning") + &tag("console", 1)),
         tag("listen_host", netns::address(node)),
@@ -119,12 +130,12 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
         tag("path", format!("{data}/server/")),
         tag("tmp_path", format!("{data}/server/tmp/")),
         tag("user_files_path", format!("{data}/server/user_files/")),
-        tag("user_directories", tag("users_xml", tag("path", path(&users_path(node))))),
-        tag("backups", tag("allowed_path", format!("{}/", path(&node.paths.root)))),
+        tag("user_directories", tag("users_xml", tag("path", xml_path(&users_path(node))))),
+        tag("backups", tag("allowed_path", format!("{}/", xml_path(&node.paths.root)))),
         // Some system tables show the queries of other users.
         tag("access_control_improvements", tag("select_from_system_db_requires_grant", true)),
         tag("send_crash_reports", tag("enabled", false)),
-        // Empty: no host is allowed.
+        // An empty list allows no host.
         tag("remote_url_allow_hosts", ""),
     ];
     // The port is open even while the extra endpoint is off, so that turning that on needs no
@@ -132,39 +143,40 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     if node.exposure == Exposure::Served {
         settings.push(tag("tcp_port", extra_endpoint::node_port(node.plan.port)));
     }
-    // A merge drops deleted rows, which older backups have in their counts.
-    let merges = if node.exposure == Exposure::Isolated {
+    // An isolated server must not merge parts: a merge drops deleted rows, which the row counts of
+    // older backups include.
+    let merge_limit = if node.exposure == Exposure::Isolated {
         tag("max_bytes_to_merge_at_max_space_in_pool", 0)
     } else {
         String::new()
     };
-    settings.extend(start_parameters::wanted(&all, node).map(|(parameter, value)| {
+    settings.extend(start_parameters::wanted(&parameters, node).map(|(parameter, value)| {
         match &*parameter.name {
             FSYNC => tag(
                 "merge_tree",
                 [FSYNC, "fsync_part_directory"]
                     .map(|name| tag(name, u8::from(value == "on")))
                     .concat()
-                    + &merges,
+                    + &merge_limit,
             ),
             name => tag(name, start_parameters::plain(parameter, value)),
         }
     }));
-    let main =
+    let server_xml =
         private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));
     let spec = InstanceSpec {
-        // The watchdog would be a second process that restarts the first.
+        // ClickHouse's watchdog would be a second process that restarts the server.
         env: [("CLICKHOUSE_WATCHDOG_ENABLE".to_string(), "0".to_string())].into(),
         ..node.instance_spec(
             super::NAME,
-            vec!["server".into(), format!("--config-file={}", arg(&main.path))],
+            vec!["server".into(), format!("--config-file={}", arg(&server_xml.path))],
             "clickhouse.log",
         )
     };
     let files = vec![
-        main,
-        private_file(users_path(node), users(node, true)),
-        start_parameters::file(&all, node),
+        server_xml,
+        private_file(users_path(node), users_xml(node, true)),
+        start_parameters::file(&parameters, node),
     ];
     ServiceSpec { files, spec, ready_within: Duration::from_secs(120) }
 }

@@ -40,7 +40,7 @@ impl Engine for ClickHouse {
             other_parameters: Some(
                 "settings of a query or a table are set with its SETTINGS clause",
             ),
-            // Each reads the files of all that came before it.
+            // Each version reads the files of all earlier versions.
             series_numbers: 0,
             wire: WireProtocol::HTTP,
             extra_endpoint: Some(native::ENDPOINT),
@@ -51,15 +51,15 @@ impl Engine for ClickHouse {
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let read = |said: &str| {
-            let version = said
+        let parse_version = |output: &str| {
+            let version = output
                 .strip_prefix("ClickHouse server version ")?
                 .split_whitespace()
                 .next()?
                 .trim_end_matches('.');
             (version_key(version) >= vec![24, 8]).then(|| version.to_string())
         };
-        programs(runtime, extra, (NAME, &["server", "--version"]), read).await
+        programs(runtime, extra, (NAME, &["server", "--version"]), parse_version).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
@@ -110,7 +110,7 @@ impl ManagedServer for ClickHouse {
         1
     }
 
-    /// The server makes its files itself.
+    /// Writes only the accounts. The server creates its other files at its first start.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         node.put_dir(&node.paths.data).await?;
         users::write_accounts(node, true).await
@@ -131,6 +131,6 @@ impl AccountManager for ClickHouse {
         users::load_accounts(node, false).await?;
         let mut names = vec![config::USER];
         names.extend(node.plan.accounts.users.iter().map(|account| account.user.name.as_str()));
-        users::end_queries(node, &names).await
+        users::kill_queries(node, &names).await
     }
 }

@@ -14,12 +14,12 @@ impl HealthChecks for ClickHouse {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
         let client = api(node, USER, &node.plan.accounts.user.password).await?;
         let query = Value::from("SELECT 1");
-        let answer = client.fetch(Method::POST, "/", Some(&query)).await?;
-        // The query needs no right, so both statuses are about the login.
-        let warnings = match answer.status.as_u16() {
+        let response = client.fetch(Method::POST, "/", Some(&query)).await?;
+        // The query needs no privilege, so both 401 and 403 mean that the login failed.
+        let warnings = match response.status.as_u16() {
             200 => vec![],
             401 | 403 => vec![login_refused(node, USER)],
-            _ => return Err(client.refused("trying a login", &answer)),
+            _ => return Err(client.refused("trying a login", &response)),
         };
         Ok(HealthReport { warnings, ..HealthReport::default() })
     }

@@ -1,5 +1,5 @@
-//! ClickHouse as one node, through its HTTP interface. Accounts are in a file, so they are in no
-//! backup.
+//! ClickHouse as a single node, managed through its HTTP interface. Its accounts are in
+//! `users.xml`, so backups do not contain them.
 
 mod api;
 mod backups;

@@ -1,4 +1,4 @@
-//! The native protocol, as far as the gateway needs it to refuse a client.
+//! The part of ClickHouse's native protocol that the gateway needs to refuse a client.
 
 use mainstay_drivers::engine::{ExtraEndpoint, WireProtocol};
 
@@ -12,15 +12,16 @@ pub(super) const ENDPOINT: ExtraEndpoint = ExtraEndpoint {
 };
 
 const EXCEPTION_PACKET: u8 = 2;
-/// With the code of a failed login, `clickhouse-client` would ask for a password.
+/// The error code of a refusal. The code of a failed login would make `clickhouse-client` ask for a
+/// password.
 const ACCESS_DENIED: i32 = 497;
 
-/// The packet that a server sends in place of its hello.
-fn exception(why: &str) -> Vec<u8> {
+/// Builds the exception packet that a server sends in place of its hello packet.
+fn exception(reason: &str) -> Vec<u8> {
     let mut packet = vec![EXCEPTION_PACKET];
     packet.extend(ACCESS_DENIED.to_le_bytes());
     // The last string is the stack trace.
-    for text in ["DB::Exception", why, ""] {
+    for text in ["DB::Exception", reason, ""] {
         push_string(&mut packet, text);
     }
     // No nested exception follows.
@@ -28,7 +29,7 @@ fn exception(why: &str) -> Vec<u8> {
     packet
 }
 
-/// The length comes first, in groups of seven bits.
+/// Appends a string after its length, which is a LEB128 varint.
 fn push_string(packet: &mut Vec<u8>, text: &str) {
     let mut length = text.len();
     while length >= 0x80 {

@@ -1,9 +1,9 @@
-//! Additional users, limited to databases. They are in the file of the accounts, which is written
+//! Additional users, which can be limited to databases. They are in `users.xml`, which is written
 //! from the plan.
 
 use super::{
     ClickHouse,
-    api::{quoted, rows},
+    api::{query_rows, quoted},
     config::{self, USER},
     grants,
 };
@@ -17,8 +17,8 @@ use mainstay_model::{
     error::sanitize,
 };
 
-/// The server takes an element `include` for an instruction, and would not start.
-const OWN_NAMES: [&str; 3] = [USER, "default", "include"];
+/// The server treats an XML element `include` as an instruction, and would not start.
+const RESERVED_NAMES: [&str; 3] = [USER, "default", "include"];
 
 #[async_trait]
 impl UserManager for ClickHouse {
@@ -27,7 +27,7 @@ impl UserManager for ClickHouse {
     }
 
     async fn check_new(&self, _node: &Node, user: &DbUser) -> Result<()> {
-        check(user)
+        validate_user(user)
     }
 
     async fn check_change(
@@ -36,14 +36,15 @@ impl UserManager for ClickHouse {
         _before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
-        check(after).map(|()| vec![])
+        validate_user(after).map(|()| vec![])
     }
 
     async fn second_login(&self, _node: &Node, name: &str) -> Result<Option<String>> {
         Ok(Some(second_login(name)))
     }
 
-    /// A view fails without its definer, and so does each insert that feeds it.
+    /// Refuses to delete the definer of a view: the view would fail, and so would each insert that
+    /// feeds it.
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
         let definer = format!(" DEFINER = `?({name}|{})(:definer)?`? ", second_login(name));
         let sql = format!(
@@ -51,13 +52,13 @@ impl UserManager for ClickHouse {
              WHERE match(create_table_query, {}) LIMIT 5",
             quoted('\'', &definer)
         );
-        let views = rows(node, "looking for the user's views", &sql).await?.concat();
+        let views = query_rows(node, "looking for the user's views", &sql).await?.concat();
         if views.is_empty() {
             return Ok(vec![]);
         }
         let views: Vec<String> = views.iter().map(|view| sanitize(view)).collect();
-        let sentence = format!("{name} is the definer of the views {}", views.join(", "));
-        Err(Error::invalid("name", sentence)
+        let message = format!("{name} is the definer of the views {}", views.join(", "));
+        Err(Error::invalid("name", message)
             .with_hint(format!("create them again as {USER}, or disable the user instead")))
     }
 
@@ -66,11 +67,11 @@ impl UserManager for ClickHouse {
     }
 
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
-        // A node that has lost its data is recognized by the lack of this file.
+        // A missing file shows that the node has lost its data, so it must not be created here.
         if !files::is_file(config::users_path(node)) {
             return Ok(());
         }
-        unless_stopped(load_accounts(node, true).await)?;
+        ignore_stopped_server(load_accounts(node, true).await)?;
         if node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled) {
             return Ok(());
         }
@@ -78,59 +79,59 @@ impl UserManager for ClickHouse {
     }
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
-        unless_stopped(end_queries(node, &[name]).await)
+        ignore_stopped_server(kill_queries(node, &[name]).await)
     }
 }
 
-/// The databases need not exist, as the server grants rights by name.
-fn check(user: &DbUser) -> Result<()> {
-    check_user("ClickHouse", &OWN_NAMES, user)?;
+/// Validates a user. Its databases need not exist, because the server grants privileges by name.
+fn validate_user(user: &DbUser) -> Result<()> {
+    check_user("ClickHouse", &RESERVED_NAMES, user)?;
     if !user.keys.is_empty() {
-        let sentence = "ClickHouse has no keys; limit the user to databases instead";
-        return Err(Error::invalid("keys", sentence));
+        let message = "ClickHouse has no keys; limit the user to databases instead";
+        return Err(Error::invalid("keys", message));
     }
     // Not every version checks the rights on the destination of a `Buffer` table.
     if user.access == DbAccess::Owner && !user.databases.is_empty() {
-        let sentence = "an owner in ClickHouse cannot be limited to databases, because its tables \
+        let message = "an owner in ClickHouse cannot be limited to databases, because its tables \
              could reach other databases; use the access read-write, or leave the limit out";
-        return Err(Error::invalid("access", sentence));
+        return Err(Error::invalid("access", message));
     }
-    let Some(name) = user.databases.iter().find(|name| !grants::is_database(name)) else {
+    let Some(name) = user.databases.iter().find(|name| !grants::is_grantable_database(name)) else {
         return Ok(());
     };
-    let sentence = format!(
+    let message = format!(
         "a user cannot be limited to the database \"{}\"; name one that is not the server's own, \
          and has only letters, digits, _ and -",
         sanitize(name)
     );
-    Err(Error::invalid("databases", sentence))
+    Err(Error::invalid("databases", message))
 }
 
 /// A server that is stopped has no queries, and reads its accounts when it starts.
-fn unless_stopped(done: Result<()>) -> Result<()> {
-    done.or_else(|e| if e.code == ErrorCode::NoServer { Ok(()) } else { Err(e) })
+fn ignore_stopped_server(result: Result<()>) -> Result<()> {
+    result.or_else(|e| if e.code == ErrorCode::NoServer { Ok(()) } else { Err(e) })
 }
 
-/// Writes the file of the accounts.
+/// Writes `users.xml`.
 pub(super) async fn write_accounts(node: &Node, with_clients: bool) -> Result<()> {
-    let file = private_file(config::users_path(node), config::users(node, with_clients));
+    let file = private_file(config::users_path(node), config::users_xml(node, with_clients));
     node.put_files(vec![file]).await
 }
 
-/// Writes the file of the accounts, and has the running server read it.
+/// Writes `users.xml`, and makes the running server reload it.
 pub(super) async fn load_accounts(node: &Node, with_clients: bool) -> Result<()> {
     write_accounts(node, with_clients).await?;
-    rows(node, "setting up its accounts", "SYSTEM RELOAD USERS").await.map(drop)
+    query_rows(node, "setting up its accounts", "SYSTEM RELOAD USERS").await.map(drop)
 }
 
 /// Ends the running queries of both logins of these users.
-pub(super) async fn end_queries(node: &Node, users: &[&str]) -> Result<()> {
+pub(super) async fn kill_queries(node: &Node, users: &[&str]) -> Result<()> {
     let logins: Vec<String> = users
         .iter()
         .flat_map(|name| [quoted('\'', name), quoted('\'', &second_login(name))])
         .collect();
     let sql = format!("KILL QUERY WHERE user IN ({}) SYNC", logins.join(", "));
-    match rows(node, "ending queries", &sql).await {
+    match query_rows(node, "ending queries", &sql).await {
         Err(e) if !e.message.contains("NOTHING_TO_KILL") => Err(e),
         _ => Ok(()),
     }
@@ -143,13 +144,13 @@ mod tests {
 
     #[test]
     fn limits_that_would_not_hold_are_refused() {
-        let refused_field = |user: &DbUser| check(user).err().and_then(|e| e.field);
+        let refused_field = |user: &DbUser| validate_user(user).err().and_then(|e| e.field);
         let owner = DbUser::new("web".into(), DbAccess::Owner, Time(0));
-        assert!(check(&owner).is_ok());
+        assert!(validate_user(&owner).is_ok());
         let with_keys = DbUser { keys: vec!["shop".into()], ..owner.clone() };
         assert_eq!(refused_field(&with_keys).as_deref(), Some("keys"));
         let limited = DbUser { databases: vec!["shop".into()], ..owner };
         assert_eq!(refused_field(&limited).as_deref(), Some("access"));
-        assert!(check(&DbUser { access: DbAccess::ReadWrite, ..limited }).is_ok());
+        assert!(validate_user(&DbUser { access: DbAccess::ReadWrite, ..limited }).is_ok());
     }
 }

@@ -62,13 +62,14 @@ impl BackupSource for Rke2 {
         of rke2's commands, on one server.";
     const CAVEAT: &'static str = "A backup has all Kubernetes objects and the server token, but no data of persistent volumes.";
 
-    /// Its own version is in each backup: rke2 is upgraded without Mainstay.
+    /// Reports only `1.x`, because rke2 is upgraded without Mainstay. Each backup records the exact
+    /// version.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let found = programs(runtime, extra, (NAME, &["--version"]), |said| {
-            version_in(said).map(|_| "1.x".into())
+        let programs = programs(runtime, extra, (NAME, &["--version"]), |output| {
+            parse_version(output).map(|_| "1.x".into())
         })
         .await;
-        found.into_iter().map(|installed| InstalledEngine { user: None, ..installed }).collect()
+        programs.into_iter().map(|installed| InstalledEngine { user: None, ..installed }).collect()
     }
 
     fn parameters(&self) -> Vec<Parameter> {
@@ -80,7 +81,7 @@ impl BackupSource for Rke2 {
 
     async fn find_problem(&self, node: &Node) -> Result<Option<String>> {
         let url = setting(&self.parameters(), node, URL_SETTING);
-        let ca = self.server_file(node, "tls/server-ca.crt")?;
+        let ca = self.read_server_file(node, "tls/server-ca.crt")?;
         let api =
             Api::new(&format!("rke2 at {url}"), HttpTarget::Remote(url, Some(ca)), String::new())
                 .with_timeout(Duration::from_millis(2500));
@@ -89,24 +90,25 @@ impl BackupSource for Rke2 {
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<CapturedFiles> {
         progress.start_phase("waiting for rke2 to save a snapshot");
-        let staged = StagingDirectory::new(node).await?;
+        let staging = StagingDirectory::new(node).await?;
         let mut facts = facts_now(node);
-        let token = self.server_file(node, TOKEN)?;
-        let said = self.run(node, &["--version".into()]).await?;
+        let token = self.read_server_file(node, TOKEN)?;
+        let output = self.run_rke2(node, &["--version".into()]).await?;
         facts.engine_version =
-            version_in(&String::from_utf8_lossy(&said.stdout)).unwrap_or(facts.engine_version);
+            parse_version(&String::from_utf8_lossy(&output.stdout)).unwrap_or(facts.engine_version);
         facts.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
         facts.names.insert(BIN_DIR.into(), arg(&node.installed.bin_dir));
-        let snapshot = staged.0.join(SNAPSHOT);
-        self.save(node, &snapshot).await?;
+        let snapshot = staging.0.join(SNAPSHOT);
+        self.save_snapshot(node, &snapshot).await?;
         let key = bootstrap_key(&String::from_utf8_lossy(&token));
-        tokio::task::spawn_blocking(move || fits(&snapshot, &key))
+        tokio::task::spawn_blocking(move || verify_snapshot(&snapshot, &key))
             .await
             .map_err(Error::internal)??;
-        let mut items = below(&staged.0)?;
+        let mut items = below(&staging.0)?;
         items.insert(TOKEN.into(), ChecksummedItem::Bytes(token));
         let finish = Box::new(move || {
-            let _until_read = &staged;
+            // The closure owns the directory, so that it exists until the files were read.
+            let _staging = &staging;
             Ok(())
         });
         Ok(CapturedFiles { items, facts, finish })
@@ -114,7 +116,7 @@ impl BackupSource for Rke2 {
 }
 
 impl Rke2 {
-    fn server_file(&self, node: &Node, name: &str) -> Result<Vec<u8>> {
+    fn read_server_file(&self, node: &Node, name: &str) -> Result<Vec<u8>> {
         let path =
             Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server").join(name);
         let hint = "Mainstay must run as root on a server of the cluster, not on an agent";
@@ -124,47 +126,55 @@ impl Rke2 {
         })
     }
 
-    async fn run(&self, node: &Node, args: &[String]) -> Result<ToolOutput> {
-        let out = node
+    async fn run_rke2(&self, node: &Node, args: &[String]) -> Result<ToolOutput> {
+        let output = node
             .runtime
             .exec(ToolCommand {
                 timeout: STILL,
                 ..ToolCommand::new(node.installed.bin_dir.join(NAME), args)
             })
             .await?;
-        if out.status == 0 {
-            Ok(out)
+        if output.status == 0 {
+            Ok(output)
         } else {
             Err(Error::failed(
                 ErrorCode::ToolFailed,
-                format!("rke2 {} failed: {}", args[0], last_words(&out)),
+                format!("rke2 {} failed: {}", args[0], last_words(&output)),
             ))
         }
     }
 
+    /// Runs `rke2 etcd-snapshot VERB`.
     async fn etcd_snapshot(
         &self,
         node: &Node,
         verb: &str,
-        more: Vec<String>,
+        extra_args: Vec<String>,
     ) -> Result<ToolOutput> {
         let [data_dir, url] =
             [DATA_DIR, URL_SETTING].map(|name| setting(&self.parameters(), node, name));
-        let fixed = ["etcd-snapshot", verb, &format!("--data-dir={data_dir}"), "--etcd-s3=false"]
-            .map(String::from);
-        // Older versions lack the flag, and need no address.
-        let server = Some(url.trim_end_matches('/'))
+        let common_args =
+            ["etcd-snapshot", verb, &format!("--data-dir={data_dir}"), "--etcd-s3=false"]
+                .map(String::from);
+        // Older versions lack this flag, so it is passed only for an address other than the
+        // default.
+        let server_arg = Some(url.trim_end_matches('/'))
             .filter(|url| *url != DEFAULT_URL)
             .map(|url| format!("--etcd-server={url}"));
-        self.run(node, &fixed.into_iter().chain(server).chain(more).collect::<Vec<_>>()).await
+        self.run_rke2(
+            node,
+            &common_args.into_iter().chain(server_arg).chain(extra_args).collect::<Vec<_>>(),
+        )
+        .await
     }
 
-    /// The snapshot goes through the server's own directory: told another one, the server unlists
-    /// all snapshots that are not there.
+    /// Has rke2 save a snapshot, and links or copies it to `destination`. It is saved in the
+    /// server's own snapshot directory: given another one, the server unlists all snapshots that
+    /// are not there.
     #[allow(clippy::disallowed_methods, reason = "no engine's user owns either directory")]
-    async fn save(&self, node: &Node, to: &Path) -> Result<()> {
-        let ours = format!("mainstay-{}-", node.plan.id).replace('_', "-").to_lowercase();
-        let name = format!("{ours}{}", hex::encode(rand::random::<[u8; 4]>()));
+    async fn save_snapshot(&self, node: &Node, destination: &Path) -> Result<()> {
+        let prefix = format!("mainstay-{}-", node.plan.id).replace('_', "-").to_lowercase();
+        let name = format!("{prefix}{}", hex::encode(rand::random::<[u8; 4]>()));
         let saved = self
             .etcd_snapshot(
                 node,
@@ -173,54 +183,57 @@ impl Rke2 {
             )
             .await;
         let files = match self.etcd_snapshot(node, "ls", vec![]).await {
-            Ok(listed) => files_in(&String::from_utf8_lossy(&listed.stdout), &ours),
+            Ok(listing) => parse_snapshot_list(&String::from_utf8_lossy(&listing.stdout), &prefix),
             Err(e) => return saved.and(Err(e)),
         };
-        let kept = async {
-            let missing = || {
+        let copy = async {
+            let not_listed = || {
                 Error::failed(
                     ErrorCode::SnapshotFailed,
                     "rke2 reported a snapshot, but does not list it; its log may say why",
                 )
             };
             let (_, file) = saved.and(
-                files.iter().find(|(listed, _)| listed.starts_with(&name)).ok_or_else(missing),
+                files
+                    .iter()
+                    .find(|(listed_name, _)| listed_name.starts_with(&name))
+                    .ok_or_else(not_listed),
             )?;
-            if tokio::fs::hard_link(file, to).await.is_err() {
-                let reading = |e| Error::from(e).context(format!("copying {}", file.display()));
-                tokio::fs::copy(file, to).await.map_err(|e| {
-                    reading(e).with_hint("url must be the address of the server on this host")
+            if tokio::fs::hard_link(file, destination).await.is_err() {
+                let copy_error = |e| Error::from(e).context(format!("copying {}", file.display()));
+                tokio::fs::copy(file, destination).await.map_err(|e| {
+                    copy_error(e).with_hint("url must be the address of the server on this host")
                 })?;
             }
             Ok(())
         };
-        let kept: Result<()> = kept.await;
-        // Also those of interrupted backups.
+        let copied: Result<()> = copy.await;
+        // This also deletes the snapshots of interrupted backups.
         let names: Vec<_> = files.into_keys().collect();
         if !names.is_empty()
             && let Err(e) = self.etcd_snapshot(node, "delete", names).await
         {
             tracing::warn!("rke2 keeps the snapshot {name} until the next backup: {e}");
         }
-        kept
+        copied
     }
 }
 
-/// The local snapshots whose names begin with `prefix`, from lines of
-/// `NAME file://DIR/NAME SIZE CREATED`.
-fn files_in(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
-    let file = |line: &str| {
+/// Returns the local snapshots whose names start with `prefix`. Each line of the table is `NAME
+/// file://DIR/NAME SIZE CREATED`.
+fn parse_snapshot_list(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
+    let parse_line = |line: &str| {
         let (name, location) = line.split_once(" file://")?;
         let name = Some(name.trim()).filter(|name| name.starts_with(prefix))?;
         Some((name.to_string(), Path::new(location.rsplit_once(name)?.0).join(name)))
     };
-    table.lines().filter_map(file).collect()
+    table.lines().filter_map(parse_line).collect()
 }
 
 #[async_trait]
 impl AttachedBackups for Rke2 {
     async fn check_ready(&self, node: &Node) -> Result<()> {
-        self.server_file(node, TOKEN)?;
+        self.read_server_file(node, TOKEN)?;
         if !host_files::is_dir(
             Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd"),
         ) {
@@ -280,24 +293,22 @@ impl AttachedBackups for Rke2 {
     }
 }
 
-/// `rke2 version v1.31.1+rke2r1 (909d…)`
-fn version_in(said: &str) -> Option<String> {
-    Some(said.strip_prefix("rke2 version v")?.split_whitespace().next()?.into())
+/// Parses a line such as `rke2 version v1.31.1+rke2r1 (909d…)`.
+fn parse_version(output: &str) -> Option<String> {
+    Some(output.strip_prefix("rke2 version v")?.split_whitespace().next()?.into())
 }
 
-/// Where rke2 keeps its certificates in etcd. A token is a password, or
+/// Returns the etcd key under which rke2 stores its certificates. A token is a password, or
 /// `K10<hash of the CA>::server:<password>`.
 fn bootstrap_key(token: &str) -> String {
     let login =
         token.trim().strip_prefix("K10").and_then(|rest| rest.split_once("::")?.1.split_once(':'));
-    format!(
-        "/bootstrap/{}",
-        &hex::encode(Sha256::digest(login.map_or(token.trim(), |(_, password)| password)))[..12]
-    )
+    let password = login.map_or(token.trim(), |(_, password)| password);
+    format!("/bootstrap/{}", &hex::encode(Sha256::digest(password))[..12])
 }
 
-/// An error unless the snapshot is whole and has the key of the token.
-fn fits(snapshot: &Path, key: &str) -> Result<()> {
+/// Fails unless the snapshot matches its checksum and contains the token's bootstrap key.
+fn verify_snapshot(snapshot: &Path, key: &str) -> Result<()> {
     if !is_intact_snapshot(snapshot)? {
         return Err(Error::integrity("the snapshot that rke2 wrote differs from its checksum"));
     }
@@ -321,7 +332,7 @@ mod tests {
     fn only_our_local_snapshots_are_taken_from_the_list() {
         let table = "Name Location Size Created\nours-1  file:///a b/ours-1 5 2025\nours-2 s3://b/ours-2 5 2025\nown-1   file:///a/own-1 5 2025";
         assert_eq!(
-            super::files_in(table, "ours-"),
+            super::parse_snapshot_list(table, "ours-"),
             [("ours-1".to_string(), "/a b/ours-1".into())].into()
         );
     }
