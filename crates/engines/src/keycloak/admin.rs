@@ -3,7 +3,7 @@
 //! identifies the password that Mainstay set last, so a password that the owner sets in Keycloak
 //! stays until the cluster gets a new one.
 
-use super::database::database;
+use super::database::postgres_node;
 use aws_lc_rs::pbkdf2;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{Result, engine::Node};
@@ -14,68 +14,77 @@ use std::num::NonZeroU32;
 
 pub(crate) const USER: &str = "admin";
 const ACTION: &str = "setting the password of Keycloak's administrator";
-/// Keycloak's own number for this algorithm. It hashes the password in its usual way at the first
-/// login.
-const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).unwrap();
+/// Keycloak's default for PBKDF2 with SHA-512. At the first login, Keycloak hashes the password
+/// again with the realm's own algorithm.
+const PBKDF2_ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).unwrap();
 
+/// Whether the administrator has the cluster's password, according to the marker.
 #[derive(PartialEq)]
-pub(super) enum Password {
-    /// The server has never run.
+pub(super) enum PasswordState {
+    /// The server has never run, or has not yet upgraded an imported schema.
     NoSchema,
-    Other,
+    /// Mainstay last set another password.
+    Outdated,
+    /// Mainstay has set the cluster's current password.
     Set,
 }
 
-/// Reads the marker. It has no row before the schema exists.
-pub(super) const MARK: &str = "SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass('public.credential')";
+/// Reads the marker, which is the comment of the table `credential`. The query returns no row
+/// before the schema exists.
+pub(super) const MARKER_QUERY: &str = "SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass('public.credential')";
 
-pub(super) fn mark(node: &Node) -> String {
+/// Returns the marker of the cluster's current password, which does not reveal the password.
+pub(super) fn password_marker(node: &Node) -> String {
     hex::encode(derived(node, &format!("password {}", node.plan.accounts.user.password.reveal())))
 }
 
-pub(crate) async fn password(node: &Node) -> Result<Password> {
-    let found: Option<Option<String>> =
-        as_owner(&database(node)).await?.query_opt_scalar(MARK, &[]).await.map_err(sql(ACTION))?;
-    Ok(match found {
-        None | Some(None) => Password::NoSchema,
-        Some(Some(set)) if set == mark(node) => Password::Set,
-        Some(Some(_)) => Password::Other,
+pub(crate) async fn password_state(node: &Node) -> Result<PasswordState> {
+    let marker: Option<Option<String>> = as_owner(&postgres_node(node))
+        .await?
+        .query_opt_scalar(MARKER_QUERY, &[])
+        .await
+        .map_err(sql(ACTION))?;
+    Ok(match marker {
+        None | Some(None) => PasswordState::NoSchema,
+        Some(Some(stored)) if stored == password_marker(node) => PasswordState::Set,
+        Some(Some(_)) => PasswordState::Outdated,
     })
 }
 
-/// Also removes second factors and required actions, as the owner has no other way in after losing
-/// a factor. A server that has looked the user up before would go on with what it
-/// remembers.
+/// Sets the administrator's password. It also removes second factors and required actions, because
+/// the owner has no other way to log in after losing a factor. A running server that has cached the
+/// user would not see the change.
 pub(super) async fn set_password(node: &Node) -> Result<()> {
     let salt = rand::random::<[u8; 16]>();
     let mut hash = [0; 64];
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA512,
-        ROUNDS,
+        PBKDF2_ROUNDS,
         &salt,
         node.plan.accounts.user.password.reveal().as_bytes(),
         &mut hash,
     );
     let secret = json!({ "value": STANDARD.encode(hash), "salt": STANDARD.encode(salt), "additionalParameters": {} });
-    let how = json!({ "hashIterations": ROUNDS, "algorithm": "pbkdf2-sha512", "additionalParameters": {} });
-    let master = "(SELECT id FROM realm WHERE name = 'master')";
+    let method = json!({ "hashIterations": PBKDF2_ROUNDS, "algorithm": "pbkdf2-sha512", "additionalParameters": {} });
+    let master_realm = "(SELECT id FROM realm WHERE name = 'master')";
     let now = jiff::Timestamp::now().as_millisecond();
-    let mark = mark(node);
-    let user =
-        format!("(SELECT id FROM user_entity WHERE realm_id = {master} AND username = '{USER}')");
-    // One request is one transaction.
+    let marker = password_marker(node);
+    let user_id = format!(
+        "(SELECT id FROM user_entity WHERE realm_id = {master_realm} AND username = '{USER}')"
+    );
+    // The statements of one simple query run in one transaction.
     let statements = format!(
         "INSERT INTO user_entity (id, email_constraint, realm_id, username, created_timestamp)
-           VALUES (gen_random_uuid(), gen_random_uuid(), {master}, '{USER}', {now}) ON CONFLICT DO NOTHING;
-         UPDATE user_entity SET enabled = true WHERE id = {user};
+           VALUES (gen_random_uuid(), gen_random_uuid(), {master_realm}, '{USER}', {now}) ON CONFLICT DO NOTHING;
+         UPDATE user_entity SET enabled = true WHERE id = {user_id};
          INSERT INTO user_role_mapping (role_id, user_id)
-           SELECT id, {user} FROM keycloak_role WHERE realm_id = {master} AND name = 'admin' AND NOT client_role ON CONFLICT DO NOTHING;
-         DELETE FROM user_attribute WHERE user_id = {user} AND name = 'is_temporary_admin';
-         DELETE FROM user_required_action WHERE user_id = {user};
-         DELETE FROM credential WHERE user_id = {user};
+           SELECT id, {user_id} FROM keycloak_role WHERE realm_id = {master_realm} AND name = 'admin' AND NOT client_role ON CONFLICT DO NOTHING;
+         DELETE FROM user_attribute WHERE user_id = {user_id} AND name = 'is_temporary_admin';
+         DELETE FROM user_required_action WHERE user_id = {user_id};
+         DELETE FROM credential WHERE user_id = {user_id};
          INSERT INTO credential (id, type, user_id, created_date, secret_data, credential_data, priority)
-           VALUES (gen_random_uuid(), 'password', {user}, {now}, '{secret}', '{how}', 10);
-         COMMENT ON TABLE credential IS '{mark}'"
+           VALUES (gen_random_uuid(), 'password', {user_id}, {now}, '{secret}', '{method}', 10);
+         COMMENT ON TABLE credential IS '{marker}'"
     );
-    as_owner(&database(node)).await?.batch_execute(&statements).await.map_err(sql(ACTION))
+    as_owner(&postgres_node(node)).await?.batch_execute(&statements).await.map_err(sql(ACTION))
 }

@@ -3,7 +3,7 @@
 
 use super::{
     Keycloak, NAME,
-    database::{POSTGRES, database},
+    database::{POSTGRES, postgres_node},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -26,37 +26,41 @@ use std::{
     time::Duration,
 };
 
-/// In the tools of the facts: the version of the database.
-const DATABASE: &str = "database";
+/// The key of PostgreSQL's version in a backup's `tools`.
+const POSTGRES_VERSION_KEY: &str = "database";
 
-struct RelabeledSource(Box<dyn SnapshotSource>, String);
+/// A PostgreSQL backup whose metadata names Keycloak and its version.
+struct RelabeledSource {
+    inner: Box<dyn SnapshotSource>,
+    version: String,
+}
 
 impl SnapshotSource for RelabeledSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        self.0.next()
+        self.inner.next()
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let mut facts = BackupMetadata { engine: NAME.into(), ..self.0.finish()? };
-        facts
-            .tools
-            .insert(DATABASE.into(), std::mem::replace(&mut facts.engine_version, self.1.clone()));
+        let mut facts = BackupMetadata { engine: NAME.into(), ..self.inner.finish()? };
+        let postgres_version = std::mem::replace(&mut facts.engine_version, self.version.clone());
+        facts.tools.insert(POSTGRES_VERSION_KEY.into(), postgres_version);
         Ok(facts)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
-        self.0.expected_bytes()
+        self.inner.expected_bytes()
     }
 
-    fn offer_reflinker(&mut self, keeper: Arc<dyn storage::Reflinker>) {
-        self.0.offer_reflinker(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn storage::Reflinker>) {
+        self.inner.offer_reflinker(reflinker);
     }
 }
 
-fn of_database(facts: &BackupMetadata) -> BackupMetadata {
+/// Turns a Keycloak backup's metadata back into that of its PostgreSQL backup.
+fn postgres_metadata(facts: &BackupMetadata) -> BackupMetadata {
     BackupMetadata {
         engine: "postgres".into(),
-        engine_version: facts.tools.get(DATABASE).cloned().unwrap_or_default(),
+        engine_version: facts.tools.get(POSTGRES_VERSION_KEY).cloned().unwrap_or_default(),
         ..facts.clone()
     }
 }
@@ -64,30 +68,31 @@ fn of_database(facts: &BackupMetadata) -> BackupMetadata {
 #[async_trait]
 impl Backups for Keycloak {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-        Ok(Box::new(RelabeledSource(
-            POSTGRES.capture(&database(node), progress).await?,
-            node.installed.version.clone(),
-        )))
+        Ok(Box::new(RelabeledSource {
+            inner: POSTGRES.capture(&postgres_node(node), progress).await?,
+            version: node.installed.version.clone(),
+        }))
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let made = &facts.engine_version;
-        let here = &node.installed.version;
-        if made != here {
-            let sentence = format!(
-                "the backup needs exactly Keycloak {made}, but {} has {here}; restore it to a new cluster",
+        let backup_version = &facts.engine_version;
+        let node_version = &node.installed.version;
+        if backup_version != node_version {
+            let message = format!(
+                "the backup needs exactly Keycloak {backup_version}, but {} has {node_version}; restore it to a new cluster",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::VersionMismatch, sentence));
+            return Err(Error::conflict(ErrorCode::VersionMismatch, message));
         }
-        POSTGRES.prepare_restore(&database(node), &of_database(facts)).await
+        POSTGRES.prepare_restore(&postgres_node(node), &postgres_metadata(facts)).await
     }
 
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         const COUNT: &str =
             "SELECT (SELECT count(*) FROM realm), (SELECT count(*) FROM user_entity)";
-        let mut checks = POSTGRES.check_restore(&database(node), &of_database(facts)).await?;
-        let row = as_owner(&database(node))
+        let mut checks =
+            POSTGRES.check_restore(&postgres_node(node), &postgres_metadata(facts)).await?;
+        let row = as_owner(&postgres_node(node))
             .await?
             .query_one(COUNT, &[])
             .await
@@ -103,7 +108,7 @@ impl Backups for Keycloak {
     }
 
     async fn run_test_checks(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        POSTGRES.run_test_checks(&database(node), &of_database(facts)).await
+        POSTGRES.run_test_checks(&postgres_node(node), &postgres_metadata(facts)).await
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
@@ -111,7 +116,7 @@ impl Backups for Keycloak {
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
-        POSTGRES.finish_restore(&database(node)).await
+        POSTGRES.finish_restore(&postgres_node(node)).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -120,10 +125,10 @@ impl Backups for Keycloak {
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         let (server, postgres) = version.split_once(".pg").unwrap_or((version, ""));
-        let last = format!(
+        let last_step = format!(
             "# Set a password for the role keycloak, then start exactly Keycloak {server} with the database keycloak."
         );
-        POSTGRES.manual_steps(postgres).into_iter().chain([last]).collect()
+        POSTGRES.manual_steps(postgres).into_iter().chain([last_step]).collect()
     }
 }
 
@@ -134,7 +139,7 @@ impl WriteBarrier for Keycloak {
     }
 
     async fn hold_writes(&self, node: &Node, at_most: Duration) -> Result<Box<dyn WriteHold>> {
-        POSTGRES.hold_writes(&database(node), at_most).await
+        POSTGRES.hold_writes(&postgres_node(node), at_most).await
     }
 
     async fn capture_at_gate(
@@ -143,10 +148,10 @@ impl WriteBarrier for Keycloak {
         gate: Arc<dyn CaptureGate>,
         progress: &Progress,
     ) -> Result<Box<dyn SnapshotSource>> {
-        Ok(Box::new(RelabeledSource(
-            POSTGRES.capture_at_gate(&database(node), gate, progress).await?,
-            node.installed.version.clone(),
-        )))
+        Ok(Box::new(RelabeledSource {
+            inner: POSTGRES.capture_at_gate(&postgres_node(node), gate, progress).await?,
+            version: node.installed.version.clone(),
+        }))
     }
 }
 
@@ -158,11 +163,11 @@ impl WalArchiver for Keycloak {
         spool: &Path,
         fresh: bool,
     ) -> Result<Option<WalReceiver>> {
-        POSTGRES.ensure_archiving(&database(node), spool, fresh).await
+        POSTGRES.ensure_archiving(&postgres_node(node), spool, fresh).await
     }
 
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
-        POSTGRES.spool_end(&database(node), spool).await
+        POSTGRES.spool_end(&postgres_node(node), spool).await
     }
 
     fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
@@ -170,7 +175,7 @@ impl WalArchiver for Keycloak {
     }
 
     async fn retain_wal(&self, node: &Node, from: u64) -> Result<()> {
-        POSTGRES.retain_wal(&database(node), from).await
+        POSTGRES.retain_wal(&postgres_node(node), from).await
     }
 
     async fn resume_archiving(
@@ -179,18 +184,18 @@ impl WalArchiver for Keycloak {
         spool: &Path,
         after: &mainstay_drivers::wal_archive::WalArchiveEnd,
     ) -> Result<Option<String>> {
-        POSTGRES.resume_archiving(&database(node), spool, after).await
+        POSTGRES.resume_archiving(&postgres_node(node), spool, after).await
     }
 
     async fn release_wal(&self, node: &Node) -> Result<()> {
-        POSTGRES.release_wal(&database(node)).await
+        POSTGRES.release_wal(&postgres_node(node)).await
     }
 
     async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
-        POSTGRES.prepare_replay(&database(node), fetched, until).await
+        POSTGRES.prepare_replay(&postgres_node(node), fetched, until).await
     }
 
-    async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
-        POSTGRES.finish_replay(&database(node), goal).await
+    async fn finish_replay(&self, node: &Node, target: ReplayTarget) -> Result<Check> {
+        POSTGRES.finish_replay(&postgres_node(node), target).await
     }
 }

@@ -16,55 +16,60 @@ use mainstay_postgres::Postgres;
 use std::{path::Path, time::Duration};
 
 pub(super) const POSTGRES: Postgres = Postgres::PLAIN;
-/// At each node's own address.
+/// PostgreSQL's port, at each node's own address.
 pub(super) const PORT: u16 = 25432;
-/// Of the database and of its owner.
+/// The name of the database, and of the role that owns it.
 pub(super) const OWNER: &str = "keycloak";
-/// In [`InstalledEngine::env`].
+/// The keys in [`InstalledEngine::env`].
 pub(super) const HOME: &str = "KEYCLOAK_HOME";
 pub(super) const JAVA: &str = "KEYCLOAK_JAVA";
 const POSTGRES_VERSION: &str = "POSTGRES_VERSION";
-const BETWEEN: &str = ".pg";
-const SCHEMA: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
+const VERSION_SEPARATOR: &str = ".pg";
+const SCHEMA_NOTE: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
 
-pub(super) fn pair(
+/// Combines an installed Keycloak, a Java and an installed PostgreSQL into one installed engine.
+pub(super) fn pair_with_postgres(
     version: &str,
     home: &Path,
     java: &Path,
     postgres: &InstalledEngine,
 ) -> InstalledEngine {
-    let mut both = InstalledEngine {
-        version: format!("{version}{BETWEEN}{}", version_key(&postgres.version)[0]),
+    let mut installed = InstalledEngine {
+        version: format!("{version}{VERSION_SEPARATOR}{}", version_key(&postgres.version)[0]),
         ..postgres.clone()
     };
-    both.env.extend([
+    installed.env.extend([
         (HOME.into(), arg(home)),
         (JAVA.into(), arg(java)),
         (POSTGRES_VERSION.into(), postgres.version.clone()),
     ]);
-    both
+    installed
 }
 
-pub(super) fn database(node: &Node) -> Node {
+/// Returns the node as the PostgreSQL engine sees it.
+pub(super) fn postgres_node(node: &Node) -> Node {
     let mut inner = node.clone();
     let version = node.installed.env.get(POSTGRES_VERSION).cloned().unwrap_or_default();
     let plan = &mut inner.plan;
-    (plan.engine, plan.port, plan.settings, plan.version) =
-        ("postgres".into(), PORT, Default::default(), version.clone());
+    plan.engine = "postgres".into();
+    plan.port = PORT;
+    plan.settings = Default::default();
+    plan.version = version.clone();
     let password = Secret::new(hex::encode(derived(node, "database")));
     plan.accounts.user = Credentials { user: OWNER.into(), password, database: Some(OWNER.into()) };
     inner.installed.version = version;
     inner
 }
 
-/// The version of Keycloak alone, such as `26.7.3`.
+/// Returns Keycloak's version without PostgreSQL's, such as `26.7.3`.
 pub(super) fn server_version(node: &Node) -> &str {
-    let both = node.installed.version.as_str();
-    both.split_once(BETWEEN).map_or(both, |(server, _)| server)
+    let version = node.installed.version.as_str();
+    version.split_once(VERSION_SEPARATOR).map_or(version, |(server, _)| server)
 }
 
-pub(super) fn upstream_database(upstream: &ClusterPeer) -> ClusterPeer {
-    ClusterPeer { port: PORT, ..upstream.clone() }
+/// Returns a peer with the port of its PostgreSQL.
+pub(super) fn postgres_peer(peer: &ClusterPeer) -> ClusterPeer {
+    ClusterPeer { port: PORT, ..peer.clone() }
 }
 
 pub(super) fn is_primary(node: &Node) -> bool {
@@ -77,22 +82,22 @@ impl AssertionQueries for Keycloak {
         "one SELECT in Keycloak's database, such as SELECT count(*) FROM user_entity"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        POSTGRES.run_query(&database(node), question, within).await
+    async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
+        POSTGRES.run_query(&postgres_node(node), query, timeout).await
     }
 }
 
 #[async_trait]
 impl Upgrades for Keycloak {
-    async fn obstacles(&self, node: &Node, to: &Node) -> Result<Vec<String>> {
-        let [(_, has), (server, wanted)] =
-            [node, to].map(|node| node.installed.version.split_once(BETWEEN).unwrap_or_default());
-        let database = (has != wanted).then(|| {
+    async fn obstacles(&self, node: &Node, target: &Node) -> Result<Vec<String>> {
+        let [(_, old_postgres), (server, new_postgres)] = [node, target]
+            .map(|node| node.installed.version.split_once(VERSION_SEPARATOR).unwrap_or_default());
+        let obstacle = (old_postgres != new_postgres).then(|| {
             format!(
-                "its PostgreSQL stays at version {has}; choose the version {server}{BETWEEN}{has}"
+                "its PostgreSQL stays at version {old_postgres}; choose the version {server}{VERSION_SEPARATOR}{old_postgres}"
             )
         });
-        Ok(database.into_iter().chain([SCHEMA.into()]).collect())
+        Ok(obstacle.into_iter().chain([SCHEMA_NOTE.into()]).collect())
     }
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
@@ -100,6 +105,6 @@ impl Upgrades for Keycloak {
     }
 
     async fn finish(&self, _node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
-        Ok(vec![Check::skipped("schema", SCHEMA)])
+        Ok(vec![Check::skipped("schema", SCHEMA_NOTE)])
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Keycloak,
-    database::{POSTGRES, database},
+    database::{POSTGRES, postgres_node},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -26,10 +26,10 @@ impl DiskLimits for Keycloak {
         node: &Node,
         request: &LimitRequest<'_>,
     ) -> Result<Option<String>> {
-        POSTGRES.apply_limits(&database(node), request).await
+        POSTGRES.apply_limits(&postgres_node(node), request).await
     }
 
     async fn cancel_spilling_query(&self, node: &Node) -> Result<bool> {
-        POSTGRES.cancel_spilling_query(&database(node)).await
+        POSTGRES.cancel_spilling_query(&postgres_node(node)).await
     }
 }

@@ -4,7 +4,7 @@
 use super::{
     Keycloak, NAME,
     admin::USER,
-    database::{self, POSTGRES, database, upstream_database},
+    database::{self, POSTGRES, postgres_node, postgres_peer},
     server,
 };
 use crate::java;
@@ -65,7 +65,7 @@ impl Engine for Keycloak {
             public_url_setting: Some(server::HOSTNAME),
             modes: postgres.modes,
             peer_ports: Some(PeerPorts {
-                addresses: |_, at| PeerPorts::on_ip_of(at, [database::PORT]),
+                addresses: |_, address| PeerPorts::on_ip_of(address, [database::PORT]),
                 require_auth: true,
             }),
             chunking: postgres.chunking,
@@ -101,40 +101,46 @@ impl Engine for Keycloak {
             return vec![];
         }
         let databases = POSTGRES.discover(runtime, extra).await;
-        let mut found = vec![];
+        let mut installed = vec![];
         for (version, home) in &servers {
-            for java in server::javas(home, extra) {
-                found.extend(
-                    databases.iter().map(|postgres| database::pair(version, home, &java, postgres)),
+            for java in server::java_programs(home, extra) {
+                installed.extend(
+                    databases.iter().map(|postgres| {
+                        database::pair_with_postgres(version, home, &java, postgres)
+                    }),
                 );
             }
         }
-        newest_first(found)
+        newest_first(installed)
     }
 
-    /// The state is that of the database, which can be backed up and promoted whatever the server
-    /// does.
+    /// Reports the state of the database, which can be backed up and promoted whatever the state of
+    /// Keycloak's server is.
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
-        let database = database(node);
+        let postgres = postgres_node(node);
         let is_served = node.exposure == Exposure::Served;
-        let (seen, post_start_problem) = tokio::join!(POSTGRES.probe(&database, now), async {
-            if is_served { server::trouble(node).await } else { None }
-        });
-        if !is_served || seen.state != EngineState::Ready || seen.role != Some(NodeRole::Primary) {
-            return NodeObservation { pending_settings: vec![], ..seen };
+        let (observation, post_start_problem) =
+            tokio::join!(POSTGRES.probe(&postgres, now), async {
+                if is_served { server::find_problem(node).await } else { None }
+            });
+        if !is_served
+            || observation.state != EngineState::Ready
+            || observation.role != Some(NodeRole::Primary)
+        {
+            return NodeObservation { pending_settings: vec![], ..observation };
         }
         NodeObservation {
-            post_start_problem: server::explain(node, post_start_problem).await,
+            post_start_problem: server::explain_problem(node, post_start_problem).await,
             pending_settings: start_parameters::waiting(&server::parameters(), node)
                 .await
                 .unwrap_or_default(),
-            ..seen
+            ..observation
         }
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        POSTGRES.after_start(&database(node)).await?;
-        if database::is_primary(node) { server::serve(node).await } else { Ok(()) }
+        POSTGRES.after_start(&postgres_node(node)).await?;
+        if database::is_primary(node) { server::ensure_serving(node).await } else { Ok(()) }
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -177,7 +183,7 @@ impl SettingsManager for Keycloak {
     }
 
     async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
-        if server::runs(node).await? {
+        if server::is_running(node).await? {
             start_parameters::configure(&server::parameters(), node).await
         } else {
             Ok(ConfigureOutcome::Unchanged)
@@ -197,26 +203,26 @@ impl ManagedServer for Keycloak {
     }
 
     fn service(&self, node: &Node) -> ServiceSpec {
-        POSTGRES.service(&database(node))
+        POSTGRES.service(&postgres_node(node))
     }
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        POSTGRES.bootstrap(&database(node)).await
+        POSTGRES.bootstrap(&postgres_node(node)).await
     }
 
     async fn before_stop(&self, node: &Node) -> Result<()> {
-        POSTGRES.before_stop(&database(node)).await
+        POSTGRES.before_stop(&postgres_node(node)).await
     }
 }
 
 #[async_trait]
 impl Replicas for Keycloak {
     async fn join(&self, node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
-        POSTGRES.join(&database(node), &upstream_database(upstream), progress).await
+        POSTGRES.join(&postgres_node(node), &postgres_peer(upstream), progress).await
     }
 
     async fn remove_replica(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
-        POSTGRES.remove_replica(&database(node), &upstream_database(leaving)).await
+        POSTGRES.remove_replica(&postgres_node(node), &postgres_peer(leaving)).await
     }
 }
 
@@ -227,8 +233,8 @@ impl AccountManager for Keycloak {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        POSTGRES.ensure(&database(node)).await?;
-        if database::is_primary(node) { server::serve(node).await } else { Ok(()) }
+        POSTGRES.ensure(&postgres_node(node)).await?;
+        if database::is_primary(node) { server::ensure_serving(node).await } else { Ok(()) }
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {

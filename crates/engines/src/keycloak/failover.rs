@@ -3,7 +3,7 @@
 
 use super::{
     Keycloak,
-    database::{POSTGRES, database, upstream_database},
+    database::{POSTGRES, postgres_node, postgres_peer},
     server,
 };
 use async_trait::async_trait;
@@ -19,19 +19,19 @@ use std::{path::Path, time::Duration};
 #[async_trait]
 impl FailoverControl for Keycloak {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        POSTGRES.position(&database(node)).await
+        POSTGRES.position(&postgres_node(node)).await
     }
 
     async fn prepare_stop(&self, node: &Node) -> Result<()> {
-        POSTGRES.prepare_stop(&database(node)).await
+        POSTGRES.prepare_stop(&postgres_node(node)).await
     }
 
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
-        POSTGRES.stop_writes(&database(node)).await
+        POSTGRES.stop_writes(&postgres_node(node)).await
     }
 
     async fn resume_writes(&self, node: &Node) -> Result<()> {
-        POSTGRES.resume_writes(&database(node)).await
+        POSTGRES.resume_writes(&postgres_node(node)).await
     }
 
     async fn wait_for_position(
@@ -40,27 +40,27 @@ impl FailoverControl for Keycloak {
         position: &WalPosition,
         timeout: Duration,
     ) -> Result<()> {
-        POSTGRES.wait_for_position(&database(node), position, timeout).await
+        POSTGRES.wait_for_position(&postgres_node(node), position, timeout).await
     }
 
     async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()> {
         POSTGRES
-            .promote(&database(node), &replicas.iter().map(upstream_database).collect::<Vec<_>>())
+            .promote(&postgres_node(node), &replicas.iter().map(postgres_peer).collect::<Vec<_>>())
             .await?;
-        server::serve(node).await
+        server::ensure_serving(node).await
     }
 
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         server::stop(node).await?;
-        POSTGRES.follow(&database(node), &upstream_database(upstream)).await
+        POSTGRES.follow(&postgres_node(node), &postgres_peer(upstream)).await
     }
 
     async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
-        POSTGRES.salvage_wal(&database(node), lost).await
+        POSTGRES.salvage_wal(&postgres_node(node), lost).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
-        POSTGRES.read_disk_state(&database(node)).await
+        POSTGRES.read_disk_state(&postgres_node(node)).await
     }
 }
 
@@ -73,17 +73,17 @@ impl SyncReplication for Keycloak {
     ) -> Result<WalPosition> {
         POSTGRES
             .set_sync_replicas(
-                &database(node),
-                &replicas.iter().map(upstream_database).collect::<Vec<_>>(),
+                &postgres_node(node),
+                &replicas.iter().map(postgres_peer).collect::<Vec<_>>(),
             )
             .await
     }
 
     async fn open_monitor(&self, node: &Node) -> Result<Box<dyn ReplicationMonitor>> {
-        POSTGRES.open_monitor(&database(node)).await
+        POSTGRES.open_monitor(&postgres_node(node)).await
     }
 
     async fn confirmed_position(&self, node: &Node) -> Result<WalPosition> {
-        POSTGRES.confirmed_position(&database(node)).await
+        POSTGRES.confirmed_position(&postgres_node(node)).await
     }
 }

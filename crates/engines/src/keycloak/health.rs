@@ -1,10 +1,10 @@
-//! Reports that Keycloak refuses the login that Mainstay prints. The check reads the database and
-//! never logs in, so it causes no lock-out, session or line in the log.
+//! Checks whether Keycloak would refuse the login that Mainstay shows. The check reads the database
+//! and never logs in, so it causes no lockout, session or log entry.
 
 use super::{
     Keycloak,
-    admin::{MARK, USER, mark},
-    database::{self, database},
+    admin::{MARKER_QUERY, USER, password_marker},
+    database::{self, postgres_node},
     password_hash,
 };
 use async_trait::async_trait;
@@ -20,7 +20,7 @@ use std::{collections::HashMap, sync::LazyLock};
 
 const ACTION: &str = "checking the login of Keycloak's administrator";
 
-const ADMINISTRATOR: &str = "
+const ADMIN_QUERY: &str = "
 SELECT u.enabled,
        EXISTS (SELECT FROM user_required_action WHERE user_id = u.id),
        c.secret_data, c.credential_data
@@ -31,13 +31,14 @@ SELECT u.enabled,
 /// The result of comparing a password with a stored hash.
 #[derive(Clone, Copy)]
 struct Comparison {
-    /// Identifies both without revealing them.
+    /// Identifies the password and the hash without revealing them.
     inputs: [u8; 32],
     matches: Option<bool>,
 }
 
-/// Hashing is slow by design, so each node's last comparison is kept.
-static COMPARED: LazyLock<Mutex<HashMap<NodeId, Comparison>>> = LazyLock::new(Mutex::default);
+/// Caches each node's last comparison, because hashing is slow by design.
+static LAST_COMPARISONS: LazyLock<Mutex<HashMap<NodeId, Comparison>>> =
+    LazyLock::new(Mutex::default);
 
 #[async_trait]
 impl HealthChecks for Keycloak {
@@ -45,10 +46,10 @@ impl HealthChecks for Keycloak {
         if !database::is_primary(node) {
             return Ok(HealthReport::default());
         }
-        let warning = refusal(node).await?.map(|why| EngineWarning {
+        let warning = refusal_reason(node).await?.map(|reason| EngineWarning {
             kind: EngineWarningKind::LoginRefused,
             sentence: format!(
-                "Keycloak refuses the cluster's login, because the user {USER} {why}; \
+                "Keycloak refuses the cluster's login, because the user {USER} {reason}; \
                  `mainstay cluster rotate {}` resets that user and removes its second factors",
                 node.plan.cluster_name
             ),
@@ -57,17 +58,18 @@ impl HealthChecks for Keycloak {
     }
 }
 
-/// Says why the cluster's user and password are refused. A second factor is no fault.
-async fn refusal(node: &Node) -> Result<Option<&'static str>> {
-    let session = as_owner(&database(node)).await?;
-    let marked: Option<Option<String>> =
-        session.query_opt_scalar(MARK, &[]).await.map_err(sql(ACTION))?;
-    if marked.flatten() != Some(mark(node)) {
-        let sentence = format!("{} has not set the password of {USER} yet", node.plan.name);
-        return Err(Error::unavailable(ErrorCode::EngineLogin, sentence));
+/// Returns the reason why Keycloak would refuse the cluster's login. A second factor is not a
+/// reason.
+async fn refusal_reason(node: &Node) -> Result<Option<&'static str>> {
+    let session = as_owner(&postgres_node(node)).await?;
+    let marker: Option<Option<String>> =
+        session.query_opt_scalar(MARKER_QUERY, &[]).await.map_err(sql(ACTION))?;
+    if marker.flatten() != Some(password_marker(node)) {
+        let message = format!("{} has not set the password of {USER} yet", node.plan.name);
+        return Err(Error::unavailable(ErrorCode::EngineLogin, message));
     }
-    let found = session.query_opt(ADMINISTRATOR, &[&USER]).await.map_err(sql(ACTION))?;
-    let Some(row) = found else { return Ok(Some("was deleted or renamed")) };
+    let admin = session.query_opt(ADMIN_QUERY, &[&USER]).await.map_err(sql(ACTION))?;
+    let Some(row) = admin else { return Ok(Some("was deleted or renamed")) };
     let is_enabled: bool = row.try_get(0).map_err(sql(ACTION))?;
     let has_required_action: bool = row.try_get(1).map_err(sql(ACTION))?;
     let secret: Option<String> = row.try_get(2).map_err(sql(ACTION))?;
@@ -87,19 +89,19 @@ async fn refusal(node: &Node) -> Result<Option<&'static str>> {
 async fn has_password(node: &Node, secret: String, method: String) -> Result<bool> {
     let password = node.plan.accounts.user.password.reveal().to_string();
     let inputs = derived(node, &format!("comparison {password} {secret} {method}"));
-    let known = COMPARED.lock().get(&node.plan.id).copied();
-    let matches = match known.filter(|known| known.inputs == inputs) {
-        Some(known) => known.matches,
+    let cached = LAST_COMPARISONS.lock().get(&node.plan.id).copied();
+    let matches = match cached.filter(|cached| cached.inputs == inputs) {
+        Some(cached) => cached.matches,
         None => {
             let compare = move || password_hash::matches(&password, &secret, &method);
             tokio::task::spawn_blocking(compare).await.map_err(Error::internal)?
         }
     };
-    COMPARED.lock().insert(node.plan.id.clone(), Comparison { inputs, matches });
+    LAST_COMPARISONS.lock().insert(node.plan.id.clone(), Comparison { inputs, matches });
     matches.ok_or_else(|| {
-        let sentence = format!(
+        let message = format!(
             "the password of {USER} cannot be checked, as its hash is of an unknown or costly kind"
         );
-        Error::failed(ErrorCode::EngineLogin, sentence)
+        Error::failed(ErrorCode::EngineLogin, message)
     })
 }

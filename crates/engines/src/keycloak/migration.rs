@@ -6,8 +6,8 @@
 
 use super::{
     Keycloak,
-    database::{OWNER, POSTGRES, database},
-    import_checks::{self, Survey, TARGET},
+    database::{OWNER, POSTGRES, postgres_node},
+    import_checks::{self, Inspection, TARGET_CHECK},
     import_state::ImportState,
     server,
 };
@@ -43,29 +43,31 @@ impl Migrator for Keycloak {
                 "name Keycloak's database, as in postgresql://keycloak@db.example.com/keycloak",
             )]));
         }
-        let mut found = POSTGRES.check(&database(node), source).await?;
-        found.checks.retain(|c| c.name != TARGET && !LIVE_CHECKS.contains(&c.name.as_str()));
-        // The source's tables can be read only if PostgreSQL's checks have passed. A user may
-        // overrule the check of the tools, which says nothing about the source.
-        let is_readable = found
+        let mut preflight = POSTGRES.check(&postgres_node(node), source).await?;
+        preflight
+            .checks
+            .retain(|c| c.name != TARGET_CHECK && !LIVE_CHECKS.contains(&c.name.as_str()));
+        // The source's tables can be read only if PostgreSQL's checks have passed. The `tools`
+        // check does not count: a user may override it, and it says nothing about the source.
+        let is_readable = preflight
             .checks
             .iter()
             .all(|c| c.result != MigrationCheckResult::Stop || c.name == "tools");
-        found.checks.insert(0, import_checks::unused_target(node).await?);
+        preflight.checks.insert(0, import_checks::check_target_unused(node).await?);
         if source.is_some() && is_readable {
-            found.checks.extend(import_checks::survey(node, source).await?.checks);
-            found.checks.push(MigrationCheck::warning(
+            preflight.checks.extend(import_checks::inspect_database(node, source).await?.checks);
+            preflight.checks.push(MigrationCheck::warning(
                 "logins",
                 "logins at the old Keycloak fail as soon as its database is read-only",
                 "stop the old Keycloak's servers first, and leave its database running",
             ));
         }
-        found.checks.extend(import_checks::general_warnings(node));
-        Ok(MigrationPreflight { supports_live: false, ..found })
+        preflight.checks.extend(import_checks::general_warnings(node));
+        Ok(MigrationPreflight { supports_live: false, ..preflight })
     }
 
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
-        POSTGRES.stop_writes(&database(node), source).await
+        POSTGRES.stop_writes(&postgres_node(node), source).await
     }
 
     async fn copy(
@@ -75,7 +77,7 @@ impl Migrator for Keycloak {
         progress: &Progress,
     ) -> Result<Vec<String>> {
         keep_server_stopped(node).await?;
-        POSTGRES.copy(&database(node), source, progress).await
+        POSTGRES.copy(&postgres_node(node), source, progress).await
     }
 
     async fn load_dump(
@@ -85,24 +87,24 @@ impl Migrator for Keycloak {
         progress: &Progress,
     ) -> Result<Vec<String>> {
         keep_server_stopped(node).await?;
-        let notes = POSTGRES.load_dump(&database(node), dump, progress).await?;
+        let notes = POSTGRES.load_dump(&postgres_node(node), dump, progress).await?;
         // A dump can have a comment of its own for the database.
         keep_server_stopped(node).await?;
         Ok(notes)
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        finish(node, POSTGRES.count_target(&database(node))).await
+        finish_import(node, POSTGRES.count_target(&postgres_node(node))).await
     }
 
-    /// The server creates a new master realm, as in a new cluster. A server that does not start is
-    /// no error, because the source stays read-only until this returns. The cluster's status
-    /// reports it, and it is started again as any stopped server.
+    /// Empties the database, after which the server creates a new master realm. If the server does
+    /// not start, this still succeeds, because the source stays read-only until it returns. The
+    /// cluster's status reports the problem, and the server is restarted like any stopped server.
     async fn clear_target(&self, node: &Node) -> Result<()> {
         keep_server_stopped(node).await?;
-        POSTGRES.clear_target(&database(node)).await?;
+        POSTGRES.clear_target(&postgres_node(node)).await?;
         ImportState::Own.write(node, &use_public_schema()).await?;
-        if let Err(e) = server::serve(node).await {
+        if let Err(e) = server::ensure_serving(node).await {
             tracing::warn!("{} has no server after its database was emptied: {e}", node.plan.name);
             server::stop(node).await?;
         }
@@ -116,7 +118,7 @@ impl Migrator for Keycloak {
         mark: &str,
         quickly: bool,
     ) -> Result<MigratedData> {
-        finish(node, POSTGRES.compare(&database(node), source, mark, quickly)).await
+        finish_import(node, POSTGRES.compare(&postgres_node(node), source, mark, quickly)).await
     }
 }
 
@@ -128,7 +130,7 @@ impl AllowSourceWrites for Keycloak {
         source: &SourceDatabase,
         before: Option<&str>,
     ) -> Result<()> {
-        POSTGRES.allow_writes(&database(node), source, before).await
+        POSTGRES.allow_writes(&postgres_node(node), source, before).await
     }
 
     fn allow_writes_command(
@@ -137,7 +139,7 @@ impl AllowSourceWrites for Keycloak {
         source: &SourceDatabase,
         before: Option<&str>,
     ) -> String {
-        POSTGRES.allow_writes_command(&database(node), source, before)
+        POSTGRES.allow_writes_command(&postgres_node(node), source, before)
     }
 }
 
@@ -147,28 +149,31 @@ async fn keep_server_stopped(node: &Node) -> Result<()> {
 }
 
 /// Verifies and adapts the copy, unless an interrupted call has done so, and starts the server.
-async fn finish(
+async fn finish_import(
     node: &Node,
     verifying: impl Future<Output = Result<MigratedData>>,
 ) -> Result<MigratedData> {
-    let arrived = match ImportState::read(node).await? {
-        ImportState::Imported(arrived) => arrived,
-        ImportState::Own | ImportState::Replacing => adapt(node, verifying.await?).await?,
+    let migrated = match ImportState::read(node).await? {
+        ImportState::Imported(migrated) => migrated,
+        ImportState::Own | ImportState::Replacing => adapt_copy(node, verifying.await?).await?,
     };
-    server::serve(node).await?;
-    Ok(arrived)
+    server::ensure_serving(node).await?;
+    Ok(migrated)
 }
 
-/// The copy is checked here too, because nothing is known of a dump before it is loaded.
-async fn adapt(node: &Node, mut arrived: MigratedData) -> Result<MigratedData> {
-    let Survey { schema, checks } = import_checks::survey(node, None).await?;
-    if let Some(why) = describe_blockers(&checks) {
-        let sentence = format!("the cluster cannot use this data: {why}");
-        return Err(Error::conflict(ErrorCode::MigrationNotPossible, sentence));
+/// Adapts the copy to the cluster. The preflight checks run here again, because a dump cannot be
+/// inspected before it is loaded.
+async fn adapt_copy(node: &Node, mut migrated: MigratedData) -> Result<MigratedData> {
+    let Inspection { schema, checks } = import_checks::inspect_database(node, None).await?;
+    if let Some(reason) = describe_blockers(&checks) {
+        let message = format!("the cluster cannot use this data: {reason}");
+        return Err(Error::conflict(ErrorCode::MigrationNotPossible, message));
     }
     let schema = schema.ok_or_else(|| Error::internal("no check stops a copy without a schema"))?;
     let warnings = checks.into_iter().filter(|c| c.result == MigrationCheckResult::Warning);
-    arrived.notes.extend(warnings.chain([import_checks::administrator()]).map(|c| c.detail));
+    migrated
+        .notes
+        .extend(warnings.chain([import_checks::administrator_warning()]).map(|c| c.detail));
     // The rows of `jgroups_ping` are the addresses of the source's servers. Without a comment on
     // `credential`, the administrator's password is set after the server has upgraded the schema.
     let statements = format!(
@@ -182,12 +187,12 @@ async fn adapt(node: &Node, mut arrived: MigratedData) -> Result<MigratedData> {
          COMMENT ON TABLE public.credential IS NULL; {}",
         use_public_schema()
     );
-    ImportState::Imported(arrived.clone()).write(node, &statements).await?;
-    Ok(arrived)
+    ImportState::Imported(migrated.clone()).write(node, &statements).await?;
+    Ok(migrated)
 }
 
-/// A path that was copied from the source, or a schema with the owner's name, would make the server
-/// create new tables there.
+/// Returns the statement that pins the owner's `search_path`. A path that was copied from the
+/// source, or a schema with the owner's name, would make the server create new tables elsewhere.
 fn use_public_schema() -> String {
     format!("ALTER ROLE {OWNER} IN DATABASE {OWNER} SET search_path = public;")
 }

@@ -1,9 +1,9 @@
 //! Keycloak together with its PostgreSQL. All of its state is in the database, so a node is a
-//! PostgreSQL node: it is replicated, promoted, backed up and restored as one. Keycloak's server
-//! runs beside the primary, as its companion, and has the node's port.
+//! PostgreSQL node, and is replicated, promoted, backed up and restored as one. Keycloak's server
+//! is a companion process of the primary, and listens on the node's port.
 //!
-//! A version names both: `26.7.3.pg17`. It is pinned, because a newer server upgrades the schema
-//! for good when it starts.
+//! A version names both programs: `26.7.3.pg17`. It is pinned, because a newer server upgrades the
+//! schema irreversibly when it starts.
 
 mod admin;
 mod backups;

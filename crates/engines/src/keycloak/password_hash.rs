@@ -7,7 +7,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use std::num::NonZeroU32;
 
-/// A realm's administrators choose the cost of a hash, and must not exhaust the agent with it.
+/// These limits keep a realm's administrators, who choose the cost of a hash, from overloading the
+/// agent.
 const MAX_PBKDF2_ROUNDS: u32 = 5_000_000;
 const MAX_ARGON2_ROUNDS: u32 = 100;
 const MAX_ARGON2_KIB: u32 = 256 << 10;
@@ -41,7 +42,7 @@ pub(super) fn matches(password: &str, secret_data: &str, credential_data: &str) 
     Some(hash == stored)
 }
 
-/// Each of the `parameters` is a list of one text.
+/// Builds the hasher. Each value in `parameters` is a list with one string.
 fn argon2_hasher(rounds: u32, parameters: &Value) -> Option<Argon2<'static>> {
     let algorithm = match parameters["type"][0].as_str()? {
         "id" => Algorithm::Argon2id,

@@ -1,9 +1,9 @@
-//! Keycloak's own process beside the primary, and its parameters. There is one server, so its
-//! caches need no others.
+//! Runs Keycloak's server process beside the primary, and defines its parameters. A cluster has
+//! only one server, so its caches are local.
 
 use super::{
-    admin::{self, Password},
-    database::{HOME, JAVA, OWNER, PORT, database},
+    admin::{self, PasswordState},
+    database::{HOME, JAVA, OWNER, PORT, postgres_node},
     import_state::ImportState,
 };
 use crate::{
@@ -14,6 +14,7 @@ use mainstay_drivers::{
     Result,
     engine::{Isolation, ManagedServer, Node, ServiceSpec},
     runtime::{InstanceId, InstanceSpec, InstanceState, Sandbox, StopMode, ToolCommand},
+    wait::Wait,
 };
 use mainstay_engine_support::{
     arg, derived, private_file, remove_dir, served_instance,
@@ -29,7 +30,6 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
 
 pub(super) const HEAP: &str = "heap_size";
 pub(super) const HOSTNAME: &str = "hostname";
@@ -69,16 +69,19 @@ fn home(node: &Node) -> String {
     node.installed.env.get(HOME).cloned().unwrap_or_default()
 }
 
-/// The programs that can run the server in `home`. One that was unpacked with it comes first.
-pub(super) fn javas(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
+/// Lists the Java programs that can run the server in `home`. A Java that was unpacked with that
+/// server comes first.
+pub(super) fn java_programs(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
     let mut dirs = java::bin_dirs(extra);
     dirs.sort_by_key(|dir| dir.ancestors().nth(2) != home.ancestors().nth(2));
     dirs.into_iter().map(|dir| dir.join("java")).collect()
 }
 
-/// A release starts only with the database that it was built for.
+/// Returns the `kc.sh build` command for PostgreSQL. A release starts only with the database that
+/// it was built for.
 pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<ToolCommand> {
-    let env = [("JAVA", arg(javas(home, extra).first()?)), ("PATH", "/usr/bin:/bin".into())];
+    let env =
+        [("JAVA", arg(java_programs(home, extra).first()?)), ("PATH", "/usr/bin:/bin".into())];
     let env = env.map(|(name, value)| (name.to_string(), value)).into();
     Some(ToolCommand {
         env,
@@ -91,7 +94,7 @@ fn instance(node: &Node) -> InstanceId {
     served_instance(node).companion()
 }
 
-pub(super) async fn runs(node: &Node) -> Result<bool> {
+pub(super) async fn is_running(node: &Node) -> Result<bool> {
     Ok(node.runtime.inspect(&instance(node)).await?.state == InstanceState::Running)
 }
 
@@ -99,8 +102,9 @@ pub(super) async fn stop(node: &Node) -> Result<()> {
     node.runtime.stop(&instance(node), StopMode::Graceful).await
 }
 
-/// `None` while the server answers. It says 503 until its schema is ready.
-pub(super) async fn trouble(node: &Node) -> Option<String> {
+/// Returns a problem unless the server answers. The server responds with 503 until its schema is
+/// ready.
+pub(super) async fn find_problem(node: &Node) -> Option<String> {
     let api = Api::new(
         &node.plan.name,
         HttpTarget::Tcp((node.plan.address, node.plan.port).into()),
@@ -111,7 +115,7 @@ pub(super) async fn trouble(node: &Node) -> Option<String> {
         .fetch(Method::GET, "/realms/master", None)
         .await
     {
-        Ok(answer) if !answer.status.is_server_error() => None,
+        Ok(response) if !response.status.is_server_error() => None,
         _ => Some(format!(
             "Keycloak's server at {} does not answer; if it is not starting, check `node logs`",
             node.plan.name
@@ -119,33 +123,33 @@ pub(super) async fn trouble(node: &Node) -> Option<String> {
     }
 }
 
-/// Replaces a result of [`trouble`] with its cause, if a migration keeps the server stopped.
-pub(super) async fn explain(node: &Node, trouble: Option<String>) -> Option<String> {
-    let trouble = trouble?;
+/// Replaces a result of [`find_problem`] with its cause, if a migration keeps the server stopped.
+pub(super) async fn explain_problem(node: &Node, problem: Option<String>) -> Option<String> {
+    let problem = problem?;
     Some(match ImportState::read(node).await {
         Ok(ImportState::Replacing) => format!(
             "Keycloak's server at {} stays stopped until a migration has finished; if none is \
              running, repeat the migration or restore a backup",
             node.plan.name
         ),
-        _ => trouble,
+        _ => problem,
     })
 }
 
-/// Returns when the server answers and knows the cluster's password. Starts no server while a
-/// migration replaces the database.
-pub(super) async fn serve(node: &Node) -> Result<()> {
+/// Starts the server if needed, and waits until it answers and has the cluster's password. Does
+/// nothing while a migration replaces the database.
+pub(super) async fn ensure_serving(node: &Node) -> Result<()> {
     if ImportState::read(node).await? == ImportState::Replacing {
         return Ok(());
     }
-    let password = admin::password(node).await?;
-    if password == Password::Other {
+    let password = admin::password_state(node).await?;
+    if password == PasswordState::Outdated {
         stop(node).await?;
         admin::set_password(node).await?;
     }
     let service = service(node);
     let Isolation { companion_user: user, companion_dir: dir, .. } = &node.isolation;
-    if !runs(node).await? {
+    if !is_running(node).await? {
         remove_dir(dir).await?;
         node.runtime.put_dir(user.as_deref(), dir, 0o700).await?;
         node.runtime.put_dir(user.as_deref(), &dir.join("tmp"), 0o700).await?;
@@ -153,53 +157,55 @@ pub(super) async fn serve(node: &Node) -> Result<()> {
         node.put_files(vec![start_parameters::file(&parameters(), node)]).await?;
         node.runtime.ensure_running(&instance(node), &service.spec).await?;
     }
-    until_it_answers(node, service.ready_within).await?;
-    if password == Password::NoSchema { admin::set_password(node).await } else { Ok(()) }
+    wait_until_ready(node, service.ready_within).await?;
+    if password == PasswordState::NoSchema { admin::set_password(node).await } else { Ok(()) }
 }
 
-/// A new schema takes as long as its database is large, so only a time without any work counts.
-async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
+/// Waits until the server answers. A schema upgrade takes longer the larger the database is, so
+/// `idle_timeout` limits only the time in which the node uses hardly any CPU.
+async fn wait_until_ready(node: &Node, idle_timeout: Duration) -> Result<()> {
     let id = instance(node);
     let name = &node.plan.name;
     let crashes = node.runtime.inspect(&id).await?.crashes;
-    let mut last = 0;
-    let mut moved = Instant::now();
-    for look in 1u64.. {
-        if trouble(node).await.is_none() {
+    let mut last_work = 0;
+    let mut wait = Wait::new(idle_timeout, Duration::from_millis(250));
+    for attempt in 1u64.. {
+        if find_problem(node).await.is_none() {
             break;
         }
-        let now = node.runtime.inspect(&id).await?;
-        let has_ended = now.state != InstanceState::Running || now.crashes > crashes;
-        if has_ended || moved.elapsed() > still {
-            let how = if has_ended { "ended while it started" } else { "hangs at its start" };
+        let status = node.runtime.inspect(&id).await?;
+        let has_ended = status.state != InstanceState::Running || status.crashes > crashes;
+        if has_ended || !wait.tick().await {
+            let failure = if has_ended { "ended while it started" } else { "hangs at its start" };
             let log = node.runtime.logs(&id, 5).await.unwrap_or_default().join(" | ");
             return Err(Error::failed(
                 ErrorCode::StartFailed,
-                format!("Keycloak's server at {name} {how}; the end of the node's log: {log}"),
+                format!("Keycloak's server at {name} {failure}; the end of the node's log: {log}"),
             ));
         }
-        if look % 40 == 0 {
-            let seconds =
+        if attempt % 40 == 0 {
+            let cpu_seconds =
                 node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
-            // A server that only waits uses some too.
-            let work = seconds as u64 / 30;
-            moved = if std::mem::replace(&mut last, work) == work { moved } else { Instant::now() };
+            // An idle server also uses some CPU, so only each full 30 seconds count as progress.
+            let work = cpu_seconds as u64 / 30;
+            if std::mem::replace(&mut last_work, work) != work {
+                wait.reset();
+            }
         }
-        sleep(Duration::from_millis(250)).await;
     }
     Ok(())
 }
 
 fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
-    let all = parameters();
-    let postgres = database(node);
+    let parameters = parameters();
+    let postgres = postgres_node(node);
     let Isolation { companion_user: user, companion_dir: dir, sandbox } = node.isolation.clone();
     let mut settings = vec![
         ("db-url", format!("jdbc:postgresql://{}/{OWNER}", SocketAddr::new(plan.address, PORT))),
         ("db-username", OWNER.into()),
         ("db-password", postgres.plan.accounts.user.password.reveal().into()),
-        // Without an administrator, the first visitor could make one. This password is replaced
+        // Without an administrator, the first visitor could create one. This password is replaced
         // before the endpoint opens.
         ("bootstrap-admin-username", admin::USER.into()),
         ("bootstrap-admin-password", hex::encode(derived(node, "first start"))),
@@ -211,7 +217,7 @@ fn service(node: &Node) -> ServiceSpec {
         ("hostname-strict", "false".into()),
         ("cache", "local".into()),
     ];
-    let wanted = start_parameters::wanted(&all, node)
+    let wanted = start_parameters::wanted(&parameters, node)
         .map(|(parameter, value)| (&*parameter.name, start_parameters::plain(parameter, value)));
     let (heap, others): (Vec<_>, Vec<_>) = wanted
         .filter(|(_, value)| !["", "none"].contains(&&**value))
@@ -226,7 +232,7 @@ fn service(node: &Node) -> ServiceSpec {
         sandbox: sandbox.map(|sandbox| Sandbox { writable: vec![dir.clone()], ..sandbox }),
         working_dir: dir,
         env: Default::default(),
-        // One log for the node.
+        // The server writes to the same log as the node's PostgreSQL.
         log_file: super::database::POSTGRES.service(&postgres).spec.log_file,
         grace: Duration::from_secs(30),
         restarts: 2,
@@ -235,7 +241,7 @@ fn service(node: &Node) -> ServiceSpec {
             node.installed.env.get(JAVA).cloned().unwrap_or_default(),
             heap.iter()
                 .map(|(_, bytes)| format!("-Xmx{bytes}"))
-                .chain(arguments(node, &arg(&file.path)))
+                .chain(java_arguments(node, &arg(&file.path)))
                 .collect::<Vec<_>>(),
             "",
         )
@@ -243,9 +249,10 @@ fn service(node: &Node) -> ServiceSpec {
     ServiceSpec { files: vec![file], spec, ready_within: Duration::from_secs(600) }
 }
 
-/// As `kc.sh` has them. The installation is only read, and no transaction spans two databases.
-fn arguments(node: &Node, settings: &str) -> Vec<String> {
-    const FIXED: &str = "-XX:+UseG1GC -XX:+ExitOnOutOfMemoryError -XX:-UsePerfData -XX:MetaspaceSize=96M -XX:MaxMetaspaceSize=256m \
+/// Returns the arguments that `kc.sh` would pass to Java. The installation stays read-only, and XA
+/// recovery is off, because no transaction spans two databases.
+fn java_arguments(node: &Node, config_file: &str) -> Vec<String> {
+    const JVM_OPTIONS: &str = "-XX:+UseG1GC -XX:+ExitOnOutOfMemoryError -XX:-UsePerfData -XX:MetaspaceSize=96M -XX:MaxMetaspaceSize=256m \
         -Dfile.encoding=UTF-8 -Duser.language=en -Duser.country=US -Djava.security.egd=file:/dev/urandom -Dpicocli.disable.closures=true \
         --add-opens=java.base/java.util=ALL-UNNAMED --add-opens=java.base/java.util.concurrent=ALL-UNNAMED \
         --add-opens=java.base/java.security=ALL-UNNAMED --add-opens=java.base/java.lang=ALL-UNNAMED --enable-native-access=ALL-UNNAMED \
@@ -253,7 +260,7 @@ fn arguments(node: &Node, settings: &str) -> Vec<String> {
         -Djava.util.concurrent.ForkJoinPool.common.threadFactory=io.quarkus.bootstrap.forkjoin.QuarkusForkJoinWorkerThreadFactory";
     let home = home(node);
     let tmp = arg(&node.isolation.companion_dir.join("tmp"));
-    let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
+    let mut args: Vec<String> = JVM_OPTIONS.split_whitespace().map(String::from).collect();
     args.extend(
         ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"]
             .map(|name| format!("-D{name}={tmp}")),
@@ -267,6 +274,6 @@ fn arguments(node: &Node, settings: &str) -> Vec<String> {
         format!("{home}/lib/quarkus-run.jar"),
         "io.quarkus.bootstrap.runner.QuarkusEntryPoint".into(),
     ]);
-    args.extend([format!("--config-file={settings}"), "start".into(), "--optimized".into()]);
+    args.extend([format!("--config-file={config_file}"), "start".into(), "--optimized".into()]);
     args
 }

@@ -2,9 +2,9 @@
 
 use super::{
     OpenSearch,
-    api::{admin, with_password},
+    api::{admin_api, password_api},
     config::USER,
-    users::{self, hash},
+    users::{self, hash_password},
 };
 use crate::http::{Api, elements};
 use async_trait::async_trait;
@@ -16,7 +16,7 @@ use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-const PATH: &str = "/_plugins/_security/api/internalusers/app";
+const CLUSTER_USER_PATH: &str = "/_plugins/_security/api/internalusers/app";
 const ACTION: &str = "setting up its accounts";
 
 #[async_trait]
@@ -26,39 +26,41 @@ impl AccountManager for OpenSearch {
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
-        if !as_user(node)?.fetch(Method::GET, "/", None).await?.status.is_success() {
-            let hash = hash(node.plan.accounts.user.password.reveal());
-            put(node, json!({ "hash": hash, "backend_roles": [USER] })).await?;
+        if !cluster_user_api(node)?.fetch(Method::GET, "/", None).await?.status.is_success() {
+            let hash = hash_password(node.plan.accounts.user.password.reveal());
+            put_cluster_user(node, json!({ "hash": hash, "backend_roles": [USER] })).await?;
         }
         users::sync(node, None).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        put(node, json!({ "backend_roles": [] })).await?;
+        put_cluster_user(node, json!({ "backend_roles": [] })).await?;
         users::admit_users(node, false).await
     }
 }
 
-async fn put(node: &Node, user: Value) -> Result<()> {
-    admin(node)?.call(ACTION, Method::PUT, PATH, Some(&user)).await.map(drop)
+async fn put_cluster_user(node: &Node, user: Value) -> Result<()> {
+    admin_api(node)?.call(ACTION, Method::PUT, CLUSTER_USER_PATH, Some(&user)).await.map(drop)
 }
 
-pub(super) fn as_user(node: &Node) -> Result<Api> {
-    with_password(node, USER, &node.plan.accounts.user.password)
+/// Returns a client that is logged in as the cluster's user.
+pub(super) fn cluster_user_api(node: &Node) -> Result<Api> {
+    password_api(node, USER, &node.plan.accounts.user.password)
 }
 
-/// A new cluster has no user yet.
-pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
-    let found = admin(node)?.fetch(Method::GET, PATH, None).await?;
-    if !found.status.is_success() {
+/// Gives all users their roles after a start. Does nothing in a new cluster, which has no user yet.
+pub(super) async fn admit_clients(node: &Node) -> Result<()> {
+    let response = admin_api(node)?.fetch(Method::GET, CLUSTER_USER_PATH, None).await?;
+    if !response.status.is_success() {
         return Ok(());
     }
-    // A full disk, or another node that does the same, must not fail the start.
+    // The update may fail on a full disk, or while another node does the same. That must not fail
+    // the start.
     if let Err(e) = users::update_cluster_role(node).await {
         tracing::warn!("the next start of {} updates the role {USER}: {e}", node.plan.name);
     }
-    if !elements(&found.body[USER]["backend_roles"]).any(|role| role == USER) {
-        put(node, json!({ "backend_roles": [USER] })).await?;
+    if !elements(&response.body[USER]["backend_roles"]).any(|role| role == USER) {
+        put_cluster_user(node, json!({ "backend_roles": [USER] })).await?;
     }
     users::admit_users(node, true).await
 }

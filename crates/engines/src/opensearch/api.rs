@@ -15,29 +15,31 @@ use mainstay_model::{Error, ErrorCode, Secret};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-pub(crate) fn admin(node: &Node) -> Result<Api> {
+/// Returns a client that is logged in as Mainstay's administrator, with a signed token.
+pub(crate) fn admin_api(node: &Node) -> Result<Api> {
     api(node, ADMIN, format!("Bearer {}", token(node, json!({ "sub": ADMIN, "roles": ADMIN }))))
 }
 
 /// Returns a client that logs in with a password.
-pub(super) fn with_password(node: &Node, name: &str, password: &Secret) -> Result<Api> {
+pub(super) fn password_api(node: &Node, name: &str, password: &Secret) -> Result<Api> {
     api(node, USER, basic_auth(name, password.reveal()))
 }
 
-/// Whether the server accepts the password, whatever rights the login has. The server is not set up
-/// to block a login after failures.
+/// Whether the server accepts the password, whatever permissions the login has. The server is not
+/// configured to lock a login after failed attempts.
 pub(super) async fn accepts_login(node: &Node, name: &str, password: &Secret) -> Result<bool> {
-    let api = with_password(node, name, password)?;
-    let answer = api.fetch(Method::GET, "/_plugins/_security/authinfo", None).await?;
-    if answer.status.is_success() || answer.refuses_login() {
-        Ok(answer.status.is_success())
+    let api = password_api(node, name, password)?;
+    let response = api.fetch(Method::GET, "/_plugins/_security/authinfo", None).await?;
+    if response.status.is_success() || response.refuses_login() {
+        Ok(response.status.is_success())
     } else {
-        Err(api.refused("trying a login", &answer))
+        Err(api.refused("trying a login", &response))
     }
 }
 
-/// In an isolated instance, the client has the certificate of that name.
-pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Result<Api> {
+/// Returns a client for the node. For an isolated instance, it has a client certificate with the
+/// name `certificate_name`.
+pub(crate) fn api(node: &Node, certificate_name: &str, authorization: String) -> Result<Api> {
     if node.exposure == Exposure::Served {
         return Ok(Api::new(
             &node.plan.name,
@@ -49,16 +51,17 @@ pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Resu
     let first_line = |file: &str| {
         Some(files::read_to_string(sockets.join(file)).ok()?.lines().next()?.to_string())
     };
-    let found =
-        (|| Some((first_line("http.ports")?.parse().ok()?, first_line(PID_FILE)?.parse().ok()?)))();
-    let (address, pid) = found.ok_or_else(|| {
+    let read_listener =
+        || Some((first_line("http.ports")?.parse().ok()?, first_line(PID_FILE)?.parse().ok()?));
+    let listener = read_listener();
+    let (address, pid) = listener.ok_or_else(|| {
         Error::unavailable(
             ErrorCode::NoServer,
             format!("{} does not accept connections", node.plan.name),
         )
     })?;
     let [ca, certificate, key] =
-        certificates(node, certificate, ED25519).map_err(Error::internal)?;
+        certificates(node, certificate_name, ED25519).map_err(Error::internal)?;
     Ok(Api::new(
         &node.plan.name,
         HttpTarget::IsolatedTls(IsolatedServer { address, pid, ca, identity: certificate + &key }),
@@ -66,6 +69,6 @@ pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Resu
     ))
 }
 
-pub(super) async fn get(api: &Api, doing: &str, path: &str) -> Result<Value> {
-    api.call(doing, Method::GET, path, None).await
+pub(super) async fn get(api: &Api, action: &str, path: &str) -> Result<Value> {
+    api.call(action, Method::GET, path, None).await
 }

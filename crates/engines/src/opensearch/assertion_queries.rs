@@ -1,7 +1,7 @@
 //! Assertion queries for OpenSearch: counts the documents of an index, optionally filtered by a
 //! query string.
 
-use super::{OpenSearch, accounts::as_user};
+use super::{OpenSearch, accounts::cluster_user_api};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -18,32 +18,33 @@ impl AssertionQueries for OpenSearch {
         "count INDEX, or count INDEX QUERY with a query string such as status:paid"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, rest) = mainstay_engine_support::verb_and_name(question);
-        let (index, query) = rest.split_once(' ').unwrap_or((rest, "*"));
+    async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
+        let (verb, rest) = mainstay_engine_support::verb_and_name(query);
+        let (index, query_string) = rest.split_once(' ').unwrap_or((rest, "*"));
         if verb != "count" || index.trim_matches('.').is_empty() {
             return Err(Error::invalid("query", format!("must be {}", self.syntax())));
         }
-        let api = as_user(node)?.with_timeout(within + Duration::from_secs(5));
-        let limit = format!("{}ms", within.as_millis());
-        let search = json!({ "size": 0, "track_total_hits": true, "timeout": limit, "query": { "query_string": { "query": query } } });
-        let answer = api
+        let api = cluster_user_api(node)?.with_timeout(timeout + Duration::from_secs(5));
+        let search_timeout = format!("{}ms", timeout.as_millis());
+        let search = json!({ "size": 0, "track_total_hits": true, "timeout": search_timeout, "query": { "query_string": { "query": query_string } } });
+        let response = api
             .fetch(
                 Method::POST,
-                &format!("/{}/_search?allow_partial_search_results=false", in_path(index)),
+                &format!("/{}/_search?allow_partial_search_results=false", percent_encode(index)),
                 Some(&search),
             )
             .await?;
-        match answer.status.as_u16() {
-            200 => Ok(answer.body["hits"]["total"]["value"].to_string()),
+        match response.status.as_u16() {
+            200 => Ok(response.body["hits"]["total"]["value"].to_string()),
             404 => Err(Error::failed(NOT_THERE, format!("there is no index {}", sanitize(index)))),
-            400 => Err(Error::invalid("query", answer.reason())),
-            _ => Err(api.refused("counting documents", &answer)),
+            400 => Err(Error::invalid("query", response.reason())),
+            _ => Err(api.refused("counting documents", &response)),
         }
     }
 }
 
-pub(super) fn in_path(name: &str) -> String {
+/// Percent-encodes a name for the path of a URL.
+pub(super) fn percent_encode(name: &str) -> String {
     name.bytes()
         .map(|byte| {
             if byte.is_ascii_alphanumeric() {

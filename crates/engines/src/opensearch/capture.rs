@@ -1,14 +1,14 @@
-//! A backup: a snapshot into an empty repository beside the node's data, whose files are then read
-//! and deleted.
+//! Takes a backup as a snapshot into an empty repository beside the node's data. The repository's
+//! files are then read and deleted.
 //!
-//! All nodes of the host write into it. Each has a link to it in its own directory for
-//! repositories, as that is fixed when a node starts. Nodes on other hosts write into their own,
-//! and their files are fetched afterwards: no two nodes write the same file.
+//! All nodes on the host write into that repository. Each reaches it through a symbolic link in its
+//! own `path.repo`, which is fixed when a node starts. Nodes on other hosts write into their own
+//! directories, and their files are fetched afterwards. No two nodes write the same file.
 
 use super::{
-    api::{admin, get},
-    config::{SNAPSHOT_DIR, repositories},
-    shards::{Shards, values},
+    api::{admin_api, get},
+    config::{SNAPSHOT_DIR, repositories_dir},
+    shards::{Shards, object_values},
 };
 use crate::http::{Api, elements, text};
 use mainstay_drivers::{
@@ -36,23 +36,26 @@ use std::{
 
 /// The name of the one snapshot in a backup.
 pub(super) const SNAPSHOT: &str = "backup";
-/// What the keys of counts begin with.
-pub(super) const DOCUMENTS: &str = "documents.";
-/// For requests that take as long as there is data. They are given up when nothing moves.
-pub(super) const LONG: Duration = Duration::from_secs(7 * 86_400);
-/// Of the name of a repository. 16 hexadecimal digits follow.
-const PREFIX: &str = "mainstay-";
-/// Indices of plugins, which have accounts and jobs. The customer's user cannot use them.
-pub(super) const OF_PLUGINS: [&str; 5] =
+/// The prefix of the keys of document counts in a backup's metadata.
+pub(super) const DOCUMENTS_PREFIX: &str = "documents.";
+/// The timeout of requests whose duration depends on the amount of data. Their callers give up when
+/// there is no progress.
+pub(super) const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
+/// The prefix of a backup repository's name. 16 hexadecimal digits follow it.
+const REPOSITORY_PREFIX: &str = "mainstay-";
+/// The prefixes of the plugins' indices, which hold accounts and jobs. The cluster's user cannot
+/// use them.
+pub(super) const PLUGIN_INDEX_PREFIXES: [&str; 5] =
     [".opendistro", ".opensearch-", ".plugins-", ".ql-", ".tasks"];
 
-/// The repositories of backups that are under way. Any other is left from one that was interrupted.
-fn in_use() -> MutexGuard<'static, BTreeSet<String>> {
+/// Returns the names of the repositories of running backups. Any other backup repository is left
+/// over from an interrupted backup.
+fn repositories_in_use() -> MutexGuard<'static, BTreeSet<String>> {
     static NAMES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     NAMES.lock()
 }
 
-/// Deleted when it is dropped.
+/// The snapshot repository of one backup. Its files and links are deleted when it is dropped.
 struct Repository {
     name: String,
     dir: PathBuf,
@@ -61,39 +64,44 @@ struct Repository {
 
 impl Repository {
     async fn new(node: &Node) -> Result<Repository> {
-        let name = format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
-        let own = repositories(node);
-        in_use().insert(name.clone());
-        let mut made = Repository { dir: own.join(&name), name, links: vec![] };
-        node.put_dir(&made.dir).await?;
-        let below_root = own.strip_prefix(&node.paths.root).map_err(Error::internal)?;
-        let near = node
+        let name = format!("{REPOSITORY_PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()));
+        let parent = repositories_dir(node);
+        repositories_in_use().insert(name.clone());
+        let mut repository = Repository { dir: parent.join(&name), name, links: vec![] };
+        node.put_dir(&repository.dir).await?;
+        let relative_path = parent.strip_prefix(&node.paths.root).map_err(Error::internal)?;
+        let local_peers = node
             .plan
             .peers
             .iter()
             .flatten()
             .filter(|peer| !node.plan.remote_nodes.contains_key(&peer.node));
-        for theirs in
-            near.map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root))
+        for peer_dir in local_peers
+            .map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(relative_path))
         {
-            if files::is_dir(&theirs) {
-                made.links.push(theirs.join(&made.name));
-                files::symlink(&made.dir, theirs.join(&made.name))?;
+            if files::is_dir(&peer_dir) {
+                repository.links.push(peer_dir.join(&repository.name));
+                files::symlink(&repository.dir, peer_dir.join(&repository.name))?;
             }
         }
-        Ok(made)
+        Ok(repository)
     }
 
-    /// Its files, named as if they were in the directory `below`.
-    async fn source(self, below: &Path, facts: BackupMetadata) -> Result<Box<dyn SnapshotSource>> {
+    /// Turns the repository into a backup source, with its files in the directory `prefix`.
+    async fn into_source(
+        self,
+        prefix: &Path,
+        facts: BackupMetadata,
+    ) -> Result<Box<dyn SnapshotSource>> {
         let dir = self.dir.clone();
         let files = tokio::task::spawn_blocking(move || checksummed_source::below(&dir))
             .await
             .map_err(Error::internal)??;
-        let items = files.into_iter().map(|(path, item)| (below.join(path), item));
-        let items = items.chain(below.parent().map(|_| (below.into(), ChecksummedItem::Dir)));
+        let items = files.into_iter().map(|(path, item)| (prefix.join(path), item));
+        let items = items.chain(prefix.parent().map(|_| (prefix.into(), ChecksummedItem::Dir)));
         Ok(Box::new(ChecksummedSource::new(items.collect(), move || {
-            let _until_the_source_is_dropped = &self;
+            // The closure owns the repository, so that it exists until the source is dropped.
+            let _repository = &self;
             Ok(facts.clone())
         })))
     }
@@ -103,41 +111,49 @@ impl Drop for Repository {
     fn drop(&mut self) {
         self.links.iter().for_each(|link| drop(files::remove_file(link)));
         let _ = files::remove_dir_all(&self.dir);
-        in_use().remove(&self.name);
+        repositories_in_use().remove(&self.name);
     }
 }
 
-fn is_ours(name: &str) -> bool {
-    name.strip_prefix(PREFIX)
+fn is_backup_repository(name: &str) -> bool {
+    name.strip_prefix(REPOSITORY_PREFIX)
         .is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn is_leftover(name: &str) -> bool {
-    is_ours(name) && !in_use().contains(name)
+    is_backup_repository(name) && !repositories_in_use().contains(name)
 }
 
-/// What the node has written into a repository of a node on another host. It is deleted once it was
-/// read, and so is what earlier backups have left.
-pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn SnapshotSource>> {
-    if !is_ours(name) {
+/// Serves the files that this node has written for a backup that runs on another host. They are
+/// deleted after they were read. The leftovers of earlier backups are deleted too.
+pub(super) async fn serve_repository(node: &Node, name: &str) -> Result<Box<dyn SnapshotSource>> {
+    if !is_backup_repository(name) {
         return Err(Error::forbidden("only repositories of backups are lent"));
     }
-    in_use().insert(name.into());
+    repositories_in_use().insert(name.into());
     let repository =
-        Repository { name: name.into(), dir: repositories(node).join(name), links: vec![] };
+        Repository { name: name.into(), dir: repositories_dir(node).join(name), links: vec![] };
     remove_leftovers(node).await?;
     node.put_dir(&repository.dir).await?;
-    repository.source(Path::new(""), BackupMetadata::default()).await
+    repository.into_source(Path::new(""), BackupMetadata::default()).await
 }
 
-/// Adds the files of the nodes on other hosts.
-async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Result<()> {
-    let Some(far_files) = &node.remote_files else { return Ok(()) };
-    let state =
-        get(&admin(node)?, "listing the nodes", "/_cluster/state/nodes?filter_path=nodes.*.name")
-            .await?;
-    let is_member =
-        |peer: &&ClusterPeer| values(&state["nodes"]).any(|member| member["name"] == peer.name);
+/// Moves the files that nodes on other hosts have written into the repository.
+async fn fetch_remote_files(
+    node: &Node,
+    repository: &Repository,
+    progress: &Progress,
+) -> Result<()> {
+    let Some(remote_files) = &node.remote_files else { return Ok(()) };
+    let state = get(
+        &admin_api(node)?,
+        "listing the nodes",
+        "/_cluster/state/nodes?filter_path=nodes.*.name",
+    )
+    .await?;
+    let is_member = |peer: &&ClusterPeer| {
+        object_values(&state["nodes"]).any(|member| member["name"] == peer.name)
+    };
     for peer in node
         .plan
         .peers
@@ -148,42 +164,43 @@ async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Re
     {
         progress
             .start_phase(&format!("fetching the part of the snapshot that {} wrote", peer.name));
-        let staged = StagingDirectory::new(node).await?;
-        far_files.fetch(&peer.node, &repository.name, &staged.0).await?;
-        let check = checksummed_source::verify(&staged.0).await?;
+        let staging = StagingDirectory::new(node).await?;
+        remote_files.fetch(&peer.node, &repository.name, &staging.0).await?;
+        let check = checksummed_source::verify(&staging.0).await?;
         if check.failed() {
             return Err(Error::failed(
                 ErrorCode::SnapshotFailed,
                 format!("the files of {} arrived damaged: {}", peer.name, check.detail),
             ));
         }
-        for (path, item) in checksummed_source::below(&staged.0)? {
+        for (path, item) in checksummed_source::below(&staging.0)? {
             match item {
                 ChecksummedItem::Dir => node.put_dir(&repository.dir.join(path)).await?,
-                _ => files::rename(staged.0.join(&path), repository.dir.join(&path))?,
+                _ => files::rename(staging.0.join(&path), repository.dir.join(&path))?,
             }
         }
     }
     Ok(())
 }
 
-/// A shard's own description is written after its data, and that of the snapshot after all shards.
-fn check_complete(dir: &Path, made: &Value) -> Result<()> {
-    let description = format!("snap-{}.dat", text(&made["uuid"]));
-    let all = checksummed_source::below(dir)?;
-    let found = all.keys().filter(|path| path.ends_with(&description)).count() as u64;
-    if Some(found) == made["shards"]["total"].as_u64().map(|shards| shards + 1)
-        && all.contains_key(Path::new("index.latest"))
+/// Fails unless the repository has the metadata of the snapshot and of each shard. A shard's
+/// metadata is written after its data, and the snapshot's metadata after all shards.
+fn check_complete(dir: &Path, snapshot: &Value) -> Result<()> {
+    let metadata_file = format!("snap-{}.dat", text(&snapshot["uuid"]));
+    let items = checksummed_source::below(dir)?;
+    let file_count = items.keys().filter(|path| path.ends_with(&metadata_file)).count() as u64;
+    if Some(file_count) == snapshot["shards"]["total"].as_u64().map(|shards| shards + 1)
+        && items.contains_key(Path::new("index.latest"))
     {
         return Ok(());
     }
-    let sentence = "a part of the snapshot is on a node that has left the cluster since; try again";
-    Err(Error::unavailable(ErrorCode::SnapshotFailed, sentence))
+    let message = "a part of the snapshot is on a node that has left the cluster since; try again";
+    Err(Error::unavailable(ErrorCode::SnapshotFailed, message))
 }
 
-/// On the disk of this node.
+/// Deletes the repositories of interrupted backups from this node's disk.
 pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
-    for entry in files::read_dir(repositories(node)).into_iter().flatten().flatten() {
+    for entry in files::read_dir(repositories_dir(node)).into_iter().flatten().flatten() {
         if is_leftover(&entry.file_name().to_string_lossy()) {
             remove_dir(&entry.path()).await?;
         }
@@ -191,60 +208,62 @@ pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Ends the snapshots of backups that were given up.
+/// Aborts the snapshots of interrupted backups, and unregisters their repositories.
 async fn unregister_leftovers(api: &Api) -> Result<()> {
-    let all = get(api, "listing its repositories", "/_snapshot").await?;
-    let left: Vec<&String> = all
+    let registered = get(api, "listing its repositories", "/_snapshot").await?;
+    let leftovers: Vec<&String> = registered
         .as_object()
         .into_iter()
         .flatten()
         .map(|(name, _)| name)
         .filter(|name| is_leftover(name))
         .collect();
-    for name in left {
+    for name in leftovers {
         unregister(api, name, true).await;
     }
     Ok(())
 }
 
-/// What fails here is done before the next backup.
-async fn unregister(api: &Api, name: &str, may_run: bool) {
-    if may_run {
+/// Unregisters a repository, after aborting its snapshot if that may still run. Errors are ignored,
+/// because the next backup tries again.
+async fn unregister(api: &Api, name: &str, may_be_running: bool) {
+    if may_be_running {
         let _ = api.fetch(Method::DELETE, &format!("/_snapshot/{name}/{SNAPSHOT}"), None).await;
     }
     let _ = api.fetch(Method::DELETE, &format!("/_snapshot/{name}"), None).await;
 }
 
-/// Of the primary shards of an index.
+/// Sums over the primary shards of an index.
 #[derive(Default, Clone, Copy)]
 pub(super) struct IndexCounts {
     pub documents: u64,
-    /// Sums of the numbers of the last write that has begun, and of the last before which all have
-    /// ended.
-    begun: i64,
-    ended: i64,
+    /// The sum of the sequence numbers of the last writes that have started.
+    max_seq_no: i64,
+    /// The sum of the sequence numbers up to which all writes have completed.
+    local_checkpoint: i64,
 }
 
-pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, IndexCounts>> {
+/// Returns the counts of each open index, or none at all if a shard did not report.
+pub(super) async fn count_documents(api: &Api) -> Result<BTreeMap<String, IndexCounts>> {
     let stats =
         get(api, "counting documents", "/_stats/docs?level=shards&expand_wildcards=open,hidden")
             .await?;
-    let one = |(name, index): (&String, &Value)| {
-        let mut counted = IndexCounts::default();
-        for shard in values(&index["shards"])
+    let count_index = |(name, index): (&String, &Value)| {
+        let mut counts = IndexCounts::default();
+        for shard in object_values(&index["shards"])
             .flat_map(elements)
             .filter(|shard| shard["routing"]["primary"] == true)
         {
-            counted.documents += shard["docs"]["count"].as_u64()?;
-            counted.begun += shard["seq_no"]["max_seq_no"].as_i64()?;
-            counted.ended += shard["seq_no"]["local_checkpoint"].as_i64()?;
+            counts.documents += shard["docs"]["count"].as_u64()?;
+            counts.max_seq_no += shard["seq_no"]["max_seq_no"].as_i64()?;
+            counts.local_checkpoint += shard["seq_no"]["local_checkpoint"].as_i64()?;
         }
-        (stats["_shards"]["failed"] == 0).then(|| (name.clone(), counted))
+        (stats["_shards"]["failed"] == 0).then(|| (name.clone(), counts))
     };
-    Ok(stats["indices"].as_object().into_iter().flatten().filter_map(one).collect())
+    Ok(stats["indices"].as_object().into_iter().flatten().filter_map(count_index).collect())
 }
 
-/// Afterwards, counts have all writes that had ended before.
+/// Refreshes all indices, so that counts include every write that has completed.
 pub(super) async fn refresh(api: &Api) -> Result<()> {
     api.with_timeout(STILL)
         .call("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None)
@@ -253,33 +272,33 @@ pub(super) async fn refresh(api: &Api) -> Result<()> {
 }
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-    let api = admin(node)?;
+    let api = admin_api(node)?;
     let as_of = Some(jiff::Timestamp::now().into());
-    if let Some(why) = Shards::read(&api).await?.missing() {
+    if let Some(reason) = Shards::read(&api).await?.describe_missing() {
         return Err(Error::conflict(
             ErrorCode::ShardsMissing,
-            format!("a backup would not be complete: {why}"),
+            format!("a backup would not be complete: {reason}"),
         ));
     }
     remove_leftovers(node).await?;
     unregister_leftovers(&api).await?;
-    let before = count(&api).await?;
+    let before = count_documents(&api).await?;
     refresh(&api).await?;
-    let counts = count(&api).await?;
+    let counts = count_documents(&api).await?;
     let repository = Repository::new(node).await?;
     progress.start_phase("writing a snapshot to the disk of the node");
-    let mut made = snapshot(node, &api, &repository, progress).await;
-    // An index may be deleted just after it was listed.
+    let mut snapshot = take_snapshot(node, &api, &repository, progress).await;
+    // The snapshot fails if an index is deleted just after it was listed, and is then repeated.
     for _ in 0..10 {
-        if made.as_ref().is_err_and(|e| e.message.contains("no such index")) {
-            made = snapshot(node, &api, &repository, progress).await;
+        if snapshot.as_ref().is_err_and(|e| e.message.contains("no such index")) {
+            snapshot = take_snapshot(node, &api, &repository, progress).await;
         }
     }
-    // Tokens last for minutes.
-    let api = admin(node)?;
-    unregister(&api, &repository.name, made.is_err()).await;
-    let made = made?;
-    let after = count(&api).await?;
+    // A token is valid only for minutes, so a new client is needed.
+    let api = admin_api(node)?;
+    unregister(&api, &repository.name, snapshot.is_err()).await;
+    let snapshot = snapshot?;
+    let after = count_documents(&api).await?;
     let mut facts = BackupMetadata {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
@@ -288,89 +307,97 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         as_of,
         ..BackupMetadata::default()
     };
-    for (index, counted) in
-        elements(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?)))
+    for (index, index_counts) in elements(&snapshot["indices"])
+        .map(text)
+        .filter_map(|index| Some((index, counts.get(index)?)))
     {
-        facts.estimates.insert(format!("{DOCUMENTS}{index}"), counted.documents);
-        if before
+        facts.estimates.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
+        let is_unchanged = before
             .get(index)
             .zip(after.get(index))
-            .is_some_and(|(before, after)| before.ended == after.begun)
-        {
-            facts.exact.insert(format!("{DOCUMENTS}{index}"), counted.documents);
+            .is_some_and(|(before, after)| before.local_checkpoint == after.max_seq_no);
+        if is_unchanged {
+            facts.exact.insert(format!("{DOCUMENTS_PREFIX}{index}"), index_counts.documents);
         }
     }
-    gather(node, &repository, progress).await?;
-    check_complete(&repository.dir, &made)?;
-    repository.source(Path::new(SNAPSHOT_DIR), facts).await
+    fetch_remote_files(node, &repository, progress).await?;
+    check_complete(&repository.dir, &snapshot)?;
+    repository.into_source(Path::new(SNAPSHOT_DIR), facts).await
 }
 
-/// Returns what the server says of it.
-async fn snapshot(
+/// Registers the repository, takes the snapshot, and returns the server's report of it.
+async fn take_snapshot(
     node: &Node,
     api: &Api,
     repository: &Repository,
     progress: &Progress,
 ) -> Result<Value> {
     const ACTION: &str = "making a snapshot";
-    let all = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
-    let is_wanted = |one: &&Value| {
-        one["data_stream"].is_null()
-            && !OF_PLUGINS.iter().any(|prefix| text(&one["name"]).starts_with(prefix))
+    let resolved = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
+    let is_wanted = |entry: &&Value| {
+        entry["data_stream"].is_null()
+            && !PLUGIN_INDEX_PREFIXES.iter().any(|prefix| text(&entry["name"]).starts_with(prefix))
     };
-    let wanted: Vec<&Value> =
-        elements(&all["indices"]).chain(elements(&all["data_streams"])).filter(is_wanted).collect();
+    let wanted: Vec<&Value> = elements(&resolved["indices"])
+        .chain(elements(&resolved["data_streams"]))
+        .filter(is_wanted)
+        .collect();
     let closed: Vec<_> = wanted
         .iter()
-        .filter(|one| elements(&one["attributes"]).any(|is| is == "closed"))
-        .map(|one| &one["name"])
+        .filter(|entry| elements(&entry["attributes"]).any(|attribute| attribute == "closed"))
+        .map(|entry| &entry["name"])
         .collect();
-    // An empty list would mean all.
+    // An empty list would select all indices.
     let names: Vec<&str> = if wanted.is_empty() {
         vec!["-*"]
     } else {
-        wanted.iter().map(|one| text(&one["name"])).collect()
+        wanted.iter().map(|entry| text(&entry["name"])).collect()
     };
     let name = &repository.name;
-    // The server would verify that all nodes see the same files.
-    let register = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
+    // Verification checks that all nodes see the same files, which nodes on other hosts do not.
+    let register_path = format!("/_snapshot/{name}?verify={}", node.plan.remote_nodes.is_empty());
     api.call(
         ACTION,
         Method::PUT,
-        &register,
+        &register_path,
         Some(&json!({ "type": "fs", "settings": { "location": name } })),
     )
     .await?;
     let request =
         json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
-    let patient = api.with_timeout(LONG);
+    let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
     let path = format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true");
-    let mut asked = pin!(patient.call(ACTION, Method::PUT, &path, Some(&request)));
-    let mut last = Value::Null;
-    let mut made = loop {
-        match while_it_grows(async { Ok((&mut asked).await) }, &repository.dir, progress).await {
-            Ok(answer) => break answer?["snapshot"].take(),
+    let mut pending = pin!(slow_api.call(ACTION, Method::PUT, &path, Some(&request)));
+    let mut last_status = Value::Null;
+    let mut snapshot = loop {
+        match while_it_grows(async { Ok((&mut pending).await) }, &repository.dir, progress).await {
+            Ok(response) => break response?["snapshot"].take(),
             // Nodes on other hosts may still be writing.
             Err(e) if e.code == ErrorCode::TimedOut => {
-                let status = format!(
+                let status_path = format!(
                     "/_snapshot/{name}/{SNAPSHOT}/_status?filter_path=snapshots.stats.processed"
                 );
-                let now = get(&admin(node)?, ACTION, &status).await?;
-                if std::mem::replace(&mut last, now) == last {
+                let current_status = get(&admin_api(node)?, ACTION, &status_path).await?;
+                if std::mem::replace(&mut last_status, current_status) == last_status {
                     return Err(e);
                 }
             }
             Err(e) => return Err(e),
         }
     };
-    if made["state"] != "SUCCESS" || made["shards"]["failed"] != 0 {
-        let why = made["failures"][0]["reason"].take();
+    if snapshot["state"] != "SUCCESS" || snapshot["shards"]["failed"] != 0 {
+        let reason = snapshot["failures"][0]["reason"].take();
         return Err(Error::failed(
             ErrorCode::SnapshotFailed,
-            format!("the snapshot of {} is {}: {}", api.name, text(&made["state"]), text(&why)),
+            format!(
+                "the snapshot of {} is {}: {}",
+                api.name,
+                text(&snapshot["state"]),
+                text(&reason)
+            ),
         ));
     }
-    Ok(made)
+    Ok(snapshot)
 }
 
 #[cfg(test)]
@@ -379,7 +406,7 @@ mod tests {
 
     #[test]
     fn only_our_own_repositories_that_nobody_uses_are_leftovers() {
-        in_use().insert("mainstay-00000000000000aa".into());
+        repositories_in_use().insert("mainstay-00000000000000aa".into());
         let names = [
             "mainstay-00000000000000bb",
             "mainstay-00000000000000aa",

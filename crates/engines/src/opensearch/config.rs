@@ -1,4 +1,5 @@
-//! The process of a node, and its parameters.
+//! The parameters of an OpenSearch node, and the command line and configuration files of its
+//! process.
 
 use super::roles;
 use crate::derived_credentials::{P256, certificates, token_key};
@@ -21,23 +22,26 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 pub(super) const HOME: &str = "OPENSEARCH_HOME";
-/// `prepare_start` passes on by a setting of this name that the node begins a cluster.
-pub(super) const BEGINS: &str = "begins";
-/// In the data directory of a restore: the repository.
+/// `prepare_start` adds a setting of this name if the node bootstraps a new cluster.
+pub(super) const BOOTSTRAP_SETTING: &str = "begins";
+/// The snapshot repository in the data directory of a restore.
 pub(super) const SNAPSHOT_DIR: &str = "snapshot";
-/// In the data directory: an empty file of options, without which Java does not start. A process
-/// that is restarted after a crash would otherwise begin an empty cluster where the data is lost.
-pub(super) const NEEDED: &str = "needed.options";
-/// In the sockets' directory of an isolated instance.
+/// An empty JVM options file in the data directory, without which Java does not start. Otherwise a
+/// process that is restarted after a crash would bootstrap an empty cluster if the data is lost.
+pub(super) const GUARD_FILE: &str = "needed.options";
+/// The file with an isolated instance's process ID, in its sockets directory.
 pub(super) const PID_FILE: &str = "pid";
-/// The name in the certificate with which Mainstay may do everything in an isolated instance.
+/// The name of Mainstay's administrator, and of its admin certificate in an isolated instance.
 pub(super) const ADMIN: &str = "mainstay";
 const HEAP: &str = "heap_size";
 const DISK_FREE: &str = "disk_free_limit";
-/// At each node's own address. Not 9300, which another OpenSearch may have at all addresses.
+/// The transport port at each node's own address. It is not 9300, because another OpenSearch may
+/// listen on that port at all addresses.
 const TRANSPORT_PORT: u16 = 29300;
-pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { addresses: |_, at| PeerPorts::on_ip_of(at, [TRANSPORT_PORT]), require_auth: true };
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
+    addresses: |_, address| PeerPorts::on_ip_of(address, [TRANSPORT_PORT]),
+    require_auth: true,
+};
 
 /// The setting that lists the addresses from which the server may reindex.
 pub(super) const ALLOWLIST: &str = "reindex.remote.allowlist";
@@ -102,7 +106,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
-pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
+pub(super) fn resource_needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
     Vec::from_iter(settings.get(HEAP).and_then(|heap| parse_size(heap)).map(|bytes| ResourceNeed {
         bytes,
         resource: Resource::Memory,
@@ -119,13 +123,13 @@ pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
     }]
 }
 
-/// The limit that the node has started with.
+/// Returns the `disk_free_limit` that the node was started with.
 pub(super) async fn disk_free_limit(node: &Node) -> Option<u64> {
     parse_size(start_parameters::in_force(node).await.ok()?.get(DISK_FREE)?)
 }
 
-/// The only place where the server may have repositories.
-pub(super) fn repositories(node: &Node) -> PathBuf {
+/// Returns the node's `path.repo`, the only directory in which it may have snapshot repositories.
+pub(super) fn repositories_dir(node: &Node) -> PathBuf {
     match node.exposure {
         Exposure::Served => node.paths.root.join("snapshots"),
         Exposure::Isolated => node.paths.data.join(SNAPSHOT_DIR),
@@ -136,28 +140,28 @@ fn config_dir(node: &Node) -> PathBuf {
     node.paths.run.join("config")
 }
 
-fn temporary(node: &Node) -> PathBuf {
+fn temp_dir(node: &Node) -> PathBuf {
     node.paths.run.join("tmp")
 }
 
 pub(super) async fn make_directories(node: &Node) -> Result<()> {
-    for dir in [config_dir(node), config_dir(node).join("opensearch-security"), temporary(node)] {
+    for dir in [config_dir(node), config_dir(node).join("opensearch-security"), temp_dir(node)] {
         node.put_dir(&dir).await?;
     }
     Ok(())
 }
 
-fn tls(side: &str) -> Value {
+fn tls_settings(layer: &str) -> Value {
     let files = [("pemcert", "node.pem"), ("pemkey", "node.key"), ("pemtrustedcas", "ca.pem")];
     files
         .into_iter()
-        .map(|(what, file)| (format!("plugins.security.ssl.{side}.{what}_filepath"), file))
+        .map(|(setting, file)| (format!("plugins.security.ssl.{layer}.{setting}_filepath"), file))
         .collect()
 }
 
-/// An isolated instance has ports of the system's choice, and answers only clients with a
-/// certificate of its cluster.
-fn network(node: &Node) -> [Value; 2] {
+/// Returns the network settings. An isolated instance lets the system choose its ports, and answers
+/// only clients with a certificate from its cluster's CA.
+fn network_settings(node: &Node) -> [Value; 2] {
     let plan = &node.plan;
     let seeds: Vec<_> = plan
         .peers
@@ -177,64 +181,66 @@ fn network(node: &Node) -> [Value; 2] {
                 "plugins.security.ssl.http.enabled": true, "plugins.security.ssl.http.clientauth_mode": "REQUIRE",
                 "plugins.security.authcz.admin_dn": [format!("CN={ADMIN}")],
             }),
-            tls("http"),
+            tls_settings("http"),
         ],
     }
 }
 
 pub(super) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
-    let all = parameters();
+    let parameters = parameters();
     let dir = config_dir(node);
-    let mut own: BTreeMap<&str, String> = start_parameters::wanted(&all, node)
+    let mut tunable: BTreeMap<&str, String> = start_parameters::wanted(&parameters, node)
         .map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value)))
         .collect();
-    let heap = own.remove(HEAP).unwrap_or_default();
-    let disk_free = own.remove(DISK_FREE).unwrap_or_default();
+    let heap = tunable.remove(HEAP).unwrap_or_default();
+    let disk_free = tunable.remove(DISK_FREE).unwrap_or_default();
     let watermark =
         |level| (format!("cluster.routing.allocation.disk.watermark.{level}"), disk_free.as_str());
     let fixed = json!({
-        "cluster.name": plan.cluster, "node.name": plan.name, "path.data": node.paths.data, "path.repo": [repositories(node)],
-        "cluster.initial_cluster_manager_nodes": Vec::from_iter(plan.settings.contains_key(BEGINS).then_some(&plan.name)),
+        "cluster.name": plan.cluster, "node.name": plan.name, "path.data": node.paths.data, "path.repo": [repositories_dir(node)],
+        "cluster.initial_cluster_manager_nodes": Vec::from_iter(plan.settings.contains_key(BOOTSTRAP_SETTING).then_some(&plan.name)),
         "cluster.info.update.interval": "10s",
         "plugins.security.nodes_dn": ["CN=node"], "plugins.security.ssl.transport.enforce_hostname_verification": false,
         "plugins.security.allow_default_init_securityindex": true, "plugins.security.restapi.roles_enabled": ["all_access"],
         "plugins.security.filter_securityindex_from_all_requests": true,
-        "plugins.security.password.hashing.algorithm": "pbkdf2", "plugins.security.password.hashing.pbkdf2.iterations": ROUNDS,
+        "plugins.security.password.hashing.algorithm": "pbkdf2", "plugins.security.password.hashing.pbkdf2.iterations": PBKDF2_ROUNDS,
     });
     let parts = [
         fixed,
-        tls("transport"),
-        json!(own),
+        tls_settings("transport"),
+        json!(tunable),
         ["low", "high", "flood_stage"].map(watermark).into_iter().collect(),
     ];
     let settings: serde_json::Map<_, _> = parts
         .iter()
-        .chain(&network(node))
+        .chain(&network_settings(node))
         .filter_map(Value::as_object)
         .flatten()
-        .map(|(k, v)| (k.clone(), v.clone()))
+        .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
-    // Without them the server says that it cannot read its certificate.
+    // If the certificates cannot be generated, the files are empty, and the server reports that it
+    // cannot read them.
     let [ca, certificate, key] = certificates(node, "node", P256).unwrap_or_default();
-    // JSON is YAML too.
+    // JSON is valid YAML.
     let files = [
         ("opensearch.yml", format!("{:#}", Value::from(settings))),
         ("log4j2.properties", LOGGING.into()),
     ];
     let files =
         files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
-    let security = first_files(node)
+    let security = initial_security_files(node)
         .map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
-    // All nodes of a host write a snapshot into the directory of one, which may be added later.
-    let nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
+    // All nodes on a host write a snapshot into the directory of one node, which may be added
+    // later.
+    let nodes_dir = node.paths.root.parent().unwrap_or(&node.paths.root);
     let spec = node
-        .instance_spec("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log")
-        .with_access(nodes);
+        .instance_spec("java", java_arguments(node, heap.trim_end_matches('b')), "opensearch.log")
+        .with_access(nodes_dir);
     let files = files
         .map(|(name, text)| private_file(dir.join(name), text))
         .chain(security)
-        .chain([start_parameters::file(&all, node)])
+        .chain([start_parameters::file(&parameters, node)])
         .collect();
     ServiceSpec { files, spec, ready_within: Duration::from_secs(180) }
 }
@@ -244,14 +250,15 @@ fn with_unit(parameter: &Parameter, value: &str) -> String {
         + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
 }
 
-/// As the package's script has them, which would start two further Java processes first.
-fn arguments(node: &Node, heap: &str) -> Vec<String> {
-    const FIXED: &str = "-XX:+UseG1GC -XX:G1ReservePercent=25 -XX:InitiatingHeapOccupancyPercent=30 -XX:+ExitOnOutOfMemoryError \
+/// Returns the arguments that the package's start script would pass to Java. That script is not
+/// used, because it first starts two more Java processes.
+fn java_arguments(node: &Node, heap: &str) -> Vec<String> {
+    const JVM_OPTIONS: &str = "-XX:+UseG1GC -XX:G1ReservePercent=25 -XX:InitiatingHeapOccupancyPercent=30 -XX:+ExitOnOutOfMemoryError \
         -XX:-UsePerfData -Dfile.encoding=UTF-8 -Djava.awt.headless=true -Djna.nosys=true -Dio.netty.noUnsafe=true \
         -Dio.netty.noKeySetOptimization=true -Dio.netty.recycler.maxCapacityPerThread=0 -Dlog4j.shutdownHookEnabled=false \
         -Dlog4j2.disable.jmx=true -Dopensearch.distribution.type=tar -Dopensearch.bundled_jdk=false";
     let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
-    let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
+    let mut args: Vec<String> = JVM_OPTIONS.split_whitespace().map(String::from).collect();
     args.extend(match version_key(&node.installed.version) < vec![3] {
         true => {
             ["-Djava.security.manager=allow".into(), "-Djava.locale.providers=SPI,COMPAT".into()]
@@ -261,13 +268,13 @@ fn arguments(node: &Node, heap: &str) -> Vec<String> {
             "-Djava.locale.providers=SPI,CLDR".into(),
         ],
     });
-    args.push(format!("-XX:VMOptionsFile={}", arg(&node.paths.data.join(NEEDED))));
-    // It ends before better machine code would pay.
+    args.push(format!("-XX:VMOptionsFile={}", arg(&node.paths.data.join(GUARD_FILE))));
+    // An isolated instance is too short-lived to gain from the optimizing JIT compiler.
     args.extend((node.exposure == Exposure::Isolated).then(|| "-XX:TieredStopAtLevel=1".into()));
     args.extend([
         format!("-Xms{heap}"),
         format!("-Xmx{heap}"),
-        format!("-Djava.io.tmpdir={}", arg(&temporary(node))),
+        format!("-Djava.io.tmpdir={}", arg(&temp_dir(node))),
     ]);
     args.extend([
         format!("-Dopensearch.path.home={home}"),
@@ -281,22 +288,23 @@ fn arguments(node: &Node, heap: &str) -> Vec<String> {
     args
 }
 
-/// Also the name of its role.
+/// The name of the cluster's user, and of its role.
 pub(crate) const USER: &str = "app";
 
-/// Passwords are long and random.
-pub(super) const ROUNDS: u32 = 10_000;
+/// A low number of rounds is enough, because the passwords are long and random.
+pub(super) const PBKDF2_ROUNDS: u32 = 10_000;
 
-/// Read once, when the cluster begins.
-fn first_files(node: &Node) -> impl Iterator<Item = (String, String)> {
-    let domain = |order: u32, how: Value, backend: &str| json!({ "http_enabled": true, "order": order, "http_authenticator": how, "authentication_backend": { "type": backend } });
+/// Returns the security plugin's configuration files. It reads them only when the cluster is
+/// bootstrapped.
+fn initial_security_files(node: &Node) -> impl Iterator<Item = (String, String)> {
+    let domain = |order: u32, authenticator: Value, backend: &str| json!({ "http_enabled": true, "order": order, "http_authenticator": authenticator, "authentication_backend": { "type": backend } });
     let key = json!({ "signing_key": STANDARD.encode(token_key(node)), "roles_key": "roles" });
     let logins = json!({
         "tokens": domain(0, json!({ "type": "jwt", "challenge": false, "config": key }), "noop"),
         "passwords": domain(1, json!({ "type": "basic", "challenge": true }), "internal"),
     });
     let dynamic = json!({ "authc": logins, "do_not_fail_on_forbidden": true, "kibana": { "multitenancy_enabled": false } });
-    let filled = [
+    let configured = [
         ("config", json!({ "config": { "dynamic": dynamic } })),
         ("roles", json!({ USER: roles::cluster_user() })),
         (
@@ -304,7 +312,7 @@ fn first_files(node: &Node) -> impl Iterator<Item = (String, String)> {
             json!({ "all_access": { "backend_roles": [ADMIN] }, USER: { "backend_roles": [USER] } }),
         ),
     ];
-    filled
+    configured
         .into_iter()
         .chain(["internal_users", "action_groups", "tenants"].map(|name| (name, json!({}))))
         .map(|(name, mut content)| {

@@ -27,8 +27,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The last series of 2.
-const OLDEST: [u32; 2] = [2, 19];
+/// The last minor version of OpenSearch 2.
+const MIN_VERSION: [u32; 2] = [2, 19];
 
 #[async_trait]
 impl Engine for OpenSearch {
@@ -60,7 +60,9 @@ impl Engine for OpenSearch {
     }
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        newest_first(roots(extra).filter_map(|root| installed_in(root, extra)).flatten().collect())
+        newest_first(
+            roots(extra).filter_map(|root| installations_in(root, extra)).flatten().collect(),
+        )
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
@@ -70,7 +72,7 @@ impl Engine for OpenSearch {
     async fn after_start(&self, node: &Node) -> Result<()> {
         MemberPhase::Member.write(node).await?;
         capture::remove_leftovers(node).await?;
-        accounts::let_clients_in(node).await
+        accounts::admit_clients(node).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -100,7 +102,7 @@ impl SettingsManager for OpenSearch {
         _version: &str,
         settings: &BTreeMap<String, String>,
     ) -> Vec<ResourceNeed> {
-        config::needs(settings)
+        config::resource_needs(settings)
     }
 
     fn recommended(&self, _version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
@@ -125,7 +127,7 @@ impl ManagedServer for OpenSearch {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         if MemberPhase::read(&node).await? == MemberPhase::Begins {
-            node.plan.settings.insert(config::BEGINS.into(), String::new());
+            node.plan.settings.insert(config::BOOTSTRAP_SETTING.into(), String::new());
         }
         config::make_directories(&node).await.map(|()| node)
     }
@@ -139,7 +141,7 @@ impl ManagedServer for OpenSearch {
         1
     }
 
-    /// The server makes its files itself.
+    /// Writes only the node's phase. The server creates its own files at its first start.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if MemberPhase::read(node).await.is_ok() {
             Ok(())
@@ -149,9 +151,10 @@ impl ManagedServer for OpenSearch {
     }
 }
 
-/// `bin_dir` is that of Java: the package's own, or the machine's. Without the security plugin
+/// Finds the OpenSearch below `root`, once for each usable Java: the bundled one, or else the
+/// system's. `bin_dir` is Java's directory. The security plugin is required, because without it
 /// anybody could read all data.
-fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<InstalledEngine>> {
+fn installations_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<InstalledEngine>> {
     let home = Some(root.join("usr/share/opensearch"))
         .filter(|home| host_files::is_dir(home.join("plugins/opensearch-security")))?;
     let version = host_files::read_dir(home.join("lib")).ok()?.flatten().find_map(|jar| {
@@ -163,16 +166,18 @@ fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<InstalledEngine>> 
             .split('-')
             .next()?
             .to_string();
-        (version_key(&version) >= OLDEST.to_vec()).then_some(version)
+        (version_key(&version) >= MIN_VERSION.to_vec()).then_some(version)
     })?;
-    let own = Some(home.join("jdk/bin")).filter(|dir| host_files::is_file(dir.join("java")));
+    let bundled_java =
+        Some(home.join("jdk/bin")).filter(|dir| host_files::is_file(dir.join("java")));
     let user = os_user(NAME).or_else(|| os_user("nobody"));
     let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
-    let with = |bin_dir| InstalledEngine {
+    let with_java = |bin_dir| InstalledEngine {
         version: version.clone(),
         bin_dir,
         user: user.clone(),
         env: env.clone(),
     };
-    Some(own.map_or_else(|| java::bin_dirs(extra), |own| vec![own]).into_iter().map(with).collect())
+    let java_dirs = bundled_java.map_or_else(|| java::bin_dirs(extra), |dir| vec![dir]);
+    Some(java_dirs.into_iter().map(with_java).collect())
 }

@@ -3,9 +3,9 @@
 
 use super::{
     OpenSearch,
-    api::{accepts_login, admin},
+    api::{accepts_login, admin_api},
     config::USER,
-    shards::{Shards, named},
+    shards::{Shards, format_names},
 };
 use crate::login_rules::{enabled_logins, login_refused};
 use async_trait::async_trait;
@@ -25,12 +25,12 @@ impl HealthChecks for OpenSearch {
     }
 }
 
-/// A single node promises only one copy.
+/// Warns about shards with only one copy, except in a single-node cluster.
 async fn check_copies(node: &Node) -> Result<Option<EngineWarning>> {
     if node.plan.peers.as_ref().is_none_or(Vec::is_empty) {
         return Ok(None);
     }
-    let shards = Shards::read(&admin(node)?).await?;
+    let shards = Shards::read(&admin_api(node)?).await?;
     let indices = shards.with_one_copy();
     Ok((!indices.is_empty()).then(|| EngineWarning {
         kind: EngineWarningKind::TooFewCopies,
@@ -38,12 +38,13 @@ async fn check_copies(node: &Node) -> Result<Option<EngineWarning>> {
             "the indices {} have shards with only one copy, which is lost with its node; start the \
              nodes that are down, set index.number_of_replicas to 1 or more, and check the free \
              disk space and the indices' allocation rules",
-            named(&indices)
+            format_names(&indices)
         ),
     }))
 }
 
-/// Reports the first login that is refused. The old password of a rotation is no longer shown.
+/// Reports the first login that is refused. The old password of a rotation is not tried, because
+/// Mainstay no longer shows it.
 async fn check_logins(node: &Node) -> Result<Option<EngineWarning>> {
     if !accepts_login(node, USER, &node.plan.accounts.user.password).await? {
         return Ok(Some(login_refused(node, USER)));

@@ -1,12 +1,12 @@
-//! How nodes join and leave. Joining is the server's own business; a node leaves only when others
-//! have all of its shards.
+//! Adds and removes nodes. A server joins its cluster by itself. A node leaves only when other
+//! nodes have copies of all its shards.
 
 use super::{
     OpenSearch,
-    api::{admin, get},
-    config::NEEDED,
+    api::{admin_api, get},
+    config::GUARD_FILE,
     probe::NO_MAJORITY,
-    shards::{Shards, named, values},
+    shards::{Shards, format_names, object_values},
 };
 use crate::http::{elements, text};
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use mainstay_drivers::{
     multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus, StopReason},
     progress::Progress,
     storage::SnapshotSource,
+    wait::Wait,
 };
 use mainstay_engine_support::{data_lost, private_file};
 use mainstay_model::{Error, ErrorCode};
@@ -24,33 +25,37 @@ use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{io::ErrorKind, time::Duration};
-use tokio::time::{Instant, sleep};
 
-const FILE: &str = "standing.json";
-/// Where the server keeps everything.
+const PHASE_FILE: &str = "standing.json";
+/// The subdirectory of the data directory in which the server keeps all its files.
 const SERVER_DIR: &str = "nodes";
-/// How long no shard may be copied. The server waits a minute for a node that has left before it
-/// copies.
-const STILL: Duration = Duration::from_secs(90);
-const EXCLUSIONS: &str = "/_cluster/voting_config_exclusions";
+/// How long shard recovery may make no progress. After a node has left, the server waits a minute
+/// before it starts to recover the node's shards.
+const RECOVERY_STALL_TIMEOUT: Duration = Duration::from_secs(90);
+const VOTING_EXCLUSIONS: &str = "/_cluster/voting_config_exclusions";
 
-/// What a node is in its cluster: a file in its data directory. Without the file, the data is lost
-/// and nothing starts.
+/// A node's phase in its cluster, which is stored in a file in its data directory. If the file is
+/// missing, the data is lost, and the node does not start.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MemberPhase {
+    /// The node bootstraps a new cluster at its next start.
     Begins,
+    /// The node joins an existing cluster at its next start.
     Joins,
+    /// The node has started before, so it must have data.
     Member,
 }
 
 impl MemberPhase {
     pub async fn read(node: &Node) -> Result<MemberPhase> {
-        let path = node.paths.data.join(FILE);
-        let files = node.paths.data.join(SERVER_DIR);
+        let path = node.paths.data.join(PHASE_FILE);
+        let server_dir = node.paths.data.join(SERVER_DIR);
         match unblocked::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
-            Ok(Ok(MemberPhase::Member)) if !files::is_dir(&files) => Err(data_lost(node, &files)),
-            Ok(Ok(standing)) => Ok(standing),
+            Ok(Ok(MemberPhase::Member)) if !files::is_dir(&server_dir) => {
+                Err(data_lost(node, &server_dir))
+            }
+            Ok(Ok(phase)) => Ok(phase),
             Err(e) if e.kind() != ErrorKind::NotFound => {
                 Err(Error::from(e).context(format!("reading {}", path.display())))
             }
@@ -60,7 +65,7 @@ impl MemberPhase {
 
     pub async fn write(self, node: &Node) -> Result<()> {
         node.put_dir(&node.paths.data).await?;
-        let files = [(NEEDED, String::new()), (FILE, json!(self).to_string())];
+        let files = [(GUARD_FILE, String::new()), (PHASE_FILE, json!(self).to_string())];
         node.put_files(
             files.map(|(name, text)| private_file(node.paths.data.join(name), text)).into(),
         )
@@ -94,25 +99,31 @@ impl MultiPrimary for OpenSearch {
             return Ok(());
         }
         let Some(indices) = wait_for_copies(node, name, true).await? else {
-            let shards = Shards::read(&admin(node)?).await?;
-            let alone = Some(shards.only_at(name, false))
-                .filter(|alone| purpose == StopReason::Resync && !alone.is_empty());
-            return alone.map_or(Ok(()), |alone| {
-                Err(only_copy(
+            let shards = Shards::read(&admin_api(node)?).await?;
+            let unreplicated = Some(shards.only_on(name, false))
+                .filter(|unreplicated| purpose == StopReason::Resync && !unreplicated.is_empty());
+            return unreplicated.map_or(Ok(()), |unreplicated| {
+                Err(only_copy_error(
                     name,
-                    &named(&alone),
+                    &format_names(&unreplicated),
                     "give them a replica, or remove the node instead",
                 ))
             });
         };
-        Err(only_copy(name, &indices, "start the other nodes, and see that their disks have room"))
+        Err(only_copy_error(
+            name,
+            &indices,
+            "start the other nodes, and see that their disks have room",
+        ))
     }
 
-    /// The cluster does not say which node had a shard, so every shard that is missing counts.
+    /// The cluster does not report which node had a shard, so every unassigned primary shard
+    /// counts.
     async fn sole_copies(&self, node: &Node, _absent: &ClusterPeer) -> Result<Option<String>> {
-        let shards = Shards::read(&admin(node)?).await?;
-        let indices = shards.incomplete();
-        Ok((!indices.is_empty()).then(|| format!("shards of the indices {}", named(&indices))))
+        let shards = Shards::read(&admin_api(node)?).await?;
+        let indices = shards.with_unassigned_primaries();
+        Ok((!indices.is_empty())
+            .then(|| format!("shards of the indices {}", format_names(&indices))))
     }
 
     async fn evacuate(&self, node: &Node) -> Result<()> {
@@ -120,33 +131,40 @@ impl MultiPrimary for OpenSearch {
     }
 
     async fn end_evacuation(&self, node: &Node) -> Result<()> {
-        keep_shards_off(node, Value::Null).await
+        exclude_from_allocation(node, Value::Null).await
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         const ACTION: &str = "taking the vote from a node";
-        // One that is down loses its vote by itself.
+        // A node that is down is removed from the voting configuration automatically.
         let Some(id) = move_shards_off(node, &leaving.name).await? else { return Ok(()) };
-        let api = admin(node)?;
-        // There is room for ten.
-        api.call(ACTION, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None)
-            .await?;
-        api.call(ACTION, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
+        let api = admin_api(node)?;
+        // The list holds at most ten exclusions, so earlier ones are cleared first.
+        api.call(
+            ACTION,
+            Method::DELETE,
+            &format!("{VOTING_EXCLUSIONS}?wait_for_removal=false"),
+            None,
+        )
+        .await?;
+        api.call(ACTION, Method::POST, &format!("{VOTING_EXCLUSIONS}?node_ids={id}"), None)
+            .await
+            .map(drop)
     }
 
     async fn serve_files(&self, node: &Node, name: &str) -> Result<Box<dyn SnapshotSource>> {
-        super::capture::lend(node, name).await
+        super::capture::serve_repository(node, name).await
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let path = "/_cluster/state/cluster_manager_node,nodes?local=true&filter_path=cluster_manager_node,nodes.*.name";
-        let state = admin(node)?
+        let state = admin_api(node)?
             .with_timeout(Duration::from_secs(2))
             .fetch(Method::GET, path, None)
             .await?
             .body;
         let serves = state["cluster_manager_node"].is_string();
-        let names = values(&state["nodes"]).map(|other| text(&other["name"]).to_string());
+        let names = object_values(&state["nodes"]).map(|other| text(&other["name"]).to_string());
         let others = names.filter(|name| serves && *name != node.plan.name).collect();
         Ok(QuorumStatus {
             serves,
@@ -157,21 +175,21 @@ impl MultiPrimary for OpenSearch {
     }
 }
 
-fn only_copy(node: &str, indices: &str, way_out: &str) -> Error {
+fn only_copy_error(node_name: &str, indices: &str, advice: &str) -> Error {
     Error::conflict(
         ErrorCode::OnlyCopy,
-        format!("{node} is not stopped, because only it has all of {indices}; {way_out}"),
+        format!("{node_name} is not stopped, because only it has all of {indices}; {advice}"),
     )
 }
 
-/// Returns the ID of the node `name`, or `None` if it is not connected.
+/// Relocates all shards of the node `name`. Returns its ID, or `None` if it is not connected.
 async fn move_shards_off(node: &Node, name: &str) -> Result<Option<String>> {
-    let shards = Shards::read(&admin(node)?).await?;
-    let Some(id) = shards.id_of(name) else { return Ok(None) };
-    keep_shards_off(node, id.into()).await?;
+    let shards = Shards::read(&admin_api(node)?).await?;
+    let Some(id) = shards.node_id(name) else { return Ok(None) };
+    exclude_from_allocation(node, id.into()).await?;
     if let Some(indices) = wait_for_copies(node, name, false).await? {
-        keep_shards_off(node, Value::Null).await?;
-        return Err(only_copy(
+        exclude_from_allocation(node, Value::Null).await?;
+        return Err(only_copy_error(
             name,
             &indices,
             "the other nodes do not take them; see that they run and have room",
@@ -180,31 +198,36 @@ async fn move_shards_off(node: &Node, name: &str) -> Result<Option<String>> {
     Ok(Some(id.into()))
 }
 
-async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {
+/// Excludes the node with this ID from shard allocation. `null` ends the exclusion.
+async fn exclude_from_allocation(node: &Node, id: Value) -> Result<()> {
     let setting = json!({ "persistent": { "cluster.routing.allocation.exclude._id": id } });
-    admin(node)?
+    admin_api(node)?
         .call("moving shards to other nodes", Method::PUT, "/_cluster/settings", Some(&setting))
         .await
         .map(drop)
 }
 
-/// Until other nodes have the shards of the node `name`, as long as any are being copied. Returns
-/// the indices that only it has.
+/// Waits until other nodes have the shards of the node `name`. If recovery stalls, it returns the
+/// names of the indices that only this node has. See [`Shards::only_on`] for `replicated`.
 async fn wait_for_copies(node: &Node, name: &str, replicated: bool) -> Result<Option<String>> {
-    let mut last = None;
-    let mut moved = Instant::now();
+    let mut last_recoveries = None;
+    let mut wait = Wait::new(RECOVERY_STALL_TIMEOUT, Duration::from_millis(500));
     loop {
-        let api = admin(node)?;
+        let api = admin_api(node)?;
         let shards = Shards::read(&api).await?;
-        let alone = shards.only_at(name, replicated);
-        if alone.is_empty() || moved.elapsed() > STILL {
-            return Ok(Some(named(&alone)).filter(|_| !alone.is_empty()));
+        let indices = shards.only_on(name, replicated);
+        if indices.is_empty() {
+            return Ok(None);
         }
         let path = "/_cat/recovery?active_only=true&format=json&bytes=b&h=index,shard,stage,bytes_recovered,translog_ops_recovered";
-        let copying = get(&api, "waiting for copies of shards", path).await?;
-        if elements(&copying).next().is_some() && last.replace(copying.clone()) != Some(copying) {
-            moved = Instant::now();
+        let recoveries = get(&api, "waiting for copies of shards", path).await?;
+        if elements(&recoveries).next().is_some()
+            && last_recoveries.replace(recoveries.clone()) != Some(recoveries)
+        {
+            wait.reset();
         }
-        sleep(Duration::from_millis(500)).await;
+        if !wait.tick().await {
+            return Ok(Some(format_names(&indices)));
+        }
     }
 }

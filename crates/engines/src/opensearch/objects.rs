@@ -2,8 +2,8 @@
 
 use super::{
     OpenSearch,
-    api::{admin, get},
-    capture::OF_PLUGINS,
+    api::{admin_api, get},
+    capture::PLUGIN_INDEX_PREFIXES,
 };
 use crate::http::{elements, text};
 use async_trait::async_trait;
@@ -14,7 +14,7 @@ use mainstay_model::{
 };
 use serde_json::Value;
 
-const INDICES: &str = "/_cat/indices?format=json&bytes=b&expand_wildcards=all\
+const CAT_INDICES_PATH: &str = "/_cat/indices?format=json&bytes=b&expand_wildcards=all\
                        &cluster_manager_timeout=5s\
                        &h=index,health,status,pri,rep,docs.count,store.size";
 
@@ -25,10 +25,10 @@ impl ObjectLister for OpenSearch {
     }
 
     async fn list_objects(&self, node: &Node) -> Result<ClusterObjects> {
-        let rows = get(&admin(node)?, "listing the indices", INDICES).await?;
+        let rows = get(&admin_api(node)?, "listing the indices", CAT_INDICES_PATH).await?;
         if !rows.is_array() {
-            let sentence = format!("{} sent no list of indices; try again", node.plan.name);
-            return Err(Error::failed(ErrorCode::EngineRefused, sentence));
+            let message = format!("{} sent no list of indices; try again", node.plan.name);
+            return Err(Error::failed(ErrorCode::EngineRefused, message));
         }
         let indices = elements(&rows).filter_map(index_stats).collect();
         Ok(ClusterObjects { indices, ..ClusterObjects::new(ObjectKind::Indices) })
@@ -38,7 +38,7 @@ impl ObjectLister for OpenSearch {
 /// Returns `None` for an index of a plugin.
 fn index_stats(row: &Value) -> Option<IndexStats> {
     let name = text(&row["index"]);
-    if OF_PLUGINS.iter().any(|prefix| name.starts_with(prefix)) {
+    if PLUGIN_INDEX_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
         return None;
     }
     let health = match text(&row["health"]) {
@@ -48,16 +48,16 @@ fn index_stats(row: &Value) -> Option<IndexStats> {
         _ => None,
     };
     let number = |column: &str| text(&row[column]).parse::<u64>().ok();
-    // OpenSearch adds up the shards that it has, which in a red index are not all.
-    let is_whole = matches!(health, Some(IndexHealth::Green | IndexHealth::Yellow));
+    // OpenSearch sums up only the available shards, so the figures of a red index are too low.
+    let has_all_shards = matches!(health, Some(IndexHealth::Green | IndexHealth::Yellow));
     Some(IndexStats {
         name: name.into(),
         health,
         closed: row["status"] == "close",
         shards: number("pri"),
         replicas: number("rep"),
-        documents: number("docs.count").filter(|_| is_whole),
-        size_bytes: number("store.size").filter(|_| is_whole),
+        documents: number("docs.count").filter(|_| has_all_shards),
+        size_bytes: number("store.size").filter(|_| has_all_shards),
     })
 }
 

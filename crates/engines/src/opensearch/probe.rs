@@ -1,6 +1,6 @@
 //! Reads a node's state.
 
-use super::{api::admin, config, shards::Shards};
+use super::{api::admin_api, config, shards::Shards};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
@@ -15,25 +15,26 @@ use std::time::Duration;
 
 pub(crate) const NO_MAJORITY: &str = "it is starting, or not connected to a majority of the nodes";
 
-/// Both calls of a probe fit into its three seconds.
-const GLANCE: Duration = Duration::from_millis(1400);
+/// The timeout of each call, so that two of them fit into a probe's three seconds.
+const CALL_TIMEOUT: Duration = Duration::from_millis(1400);
 
 pub(crate) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    match look(node, now).await {
-        Ok(seen) => seen,
+    match observe(node, now).await {
+        Ok(observation) => observation,
         Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
         Err(e) => NodeObservation::unknown(now, e.message),
     }
 }
 
-async fn look(node: &Node, now: Time) -> Result<NodeObservation> {
+async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
     const ACTION: &str = "asking for its status";
-    let starting = |why: &str| NodeObservation {
+    let starting = |reason: &str| NodeObservation {
         state: EngineState::Starting,
-        ..NodeObservation::unknown(now, why)
+        ..NodeObservation::unknown(now, reason)
     };
-    let api = admin(node)?.with_timeout(GLANCE);
-    // Mainstay's certificate gets in before the accounts are loaded.
+    let api = admin_api(node)?.with_timeout(CALL_TIMEOUT);
+    // Mainstay's admin certificate is accepted even before the security plugin has loaded the
+    // accounts.
     if node.exposure == Exposure::Isolated
         && !api.fetch(Method::GET, "/_plugins/_security/health", None).await?.status.is_success()
     {
@@ -46,15 +47,15 @@ async fn look(node: &Node, now: Time) -> Result<NodeObservation> {
     if !health.status.is_success() {
         return Err(api.refused(ACTION, &health));
     }
-    let mut blocked = is_full(node)
+    let mut blocked = is_disk_full(node)
         .await
         .then(|| "the disk has less free space than disk_free_limit; free some".to_string());
     if health.body["status"] == "red" {
         let shards = Shards::read(&api).await?;
-        if shards.are_opened_at(&node.plan.name) {
+        if shards.is_recovering_at(&node.plan.name) {
             return Ok(starting("it is opening its indices"));
         }
-        blocked = blocked.or(shards.missing());
+        blocked = blocked.or(shards.describe_missing());
     }
     Ok(NodeObservation {
         state: EngineState::Ready,
@@ -68,7 +69,7 @@ async fn look(node: &Node, now: Time) -> Result<NodeObservation> {
     })
 }
 
-async fn is_full(node: &Node) -> bool {
+async fn is_disk_full(node: &Node) -> bool {
     let free = rustix::fs::statvfs(&node.paths.data).map(|disk| disk.f_bavail * disk.f_frsize).ok();
     free.zip(config::disk_free_limit(node).await).is_some_and(|(free, limit)| free < limit)
 }

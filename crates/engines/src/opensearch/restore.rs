@@ -2,12 +2,12 @@
 
 use super::{
     OpenSearch,
-    api::{admin, get},
-    assertion_queries::in_path,
-    capture::{DOCUMENTS, LONG, SNAPSHOT, capture, count, refresh},
+    api::{admin_api, get},
+    assertion_queries::percent_encode,
+    capture::{DOCUMENTS_PREFIX, SNAPSHOT, UNLIMITED_TIMEOUT, capture, count_documents, refresh},
     config::SNAPSHOT_DIR,
     members::MemberPhase,
-    shards::named,
+    shards::format_names,
 };
 use crate::http::{elements, text};
 use async_trait::async_trait;
@@ -25,7 +25,7 @@ use mainstay_engine_support::{
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
-    text::pluralize as counted,
+    text::pluralize,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const REPOSITORY: &str = "/_snapshot/restored";
+const REPOSITORY_PATH: &str = "/_snapshot/restored";
 const ACTION: &str = "restoring the snapshot";
 
 #[async_trait]
@@ -45,64 +45,77 @@ impl Backups for OpenSearch {
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
-        let checked = checksummed_source::verify(&node.paths.data).await?;
+        let checksum_check = checksummed_source::verify(&node.paths.data).await?;
         MemberPhase::Begins.write(node).await?;
         give_to(node, &node.paths.data).await?;
-        Ok(vec![checked])
+        Ok(vec![checksum_check])
     }
 
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         self.ensure(node).await?;
-        let snapshot = restore(node).await?;
-        let api = admin(node)?;
+        let snapshot = restore_snapshot(node).await?;
+        let api = admin_api(node)?;
         refresh(&api).await?;
-        let now = count(&api).await?;
-        let exact =
-            facts.exact.iter().filter_map(|(key, had)| Some((key.strip_prefix(DOCUMENTS)?, *had)));
-        let wrong: BTreeSet<&str> = exact
-            .filter(|(index, had)| now.get(*index).map(|now| now.documents) != Some(*had))
+        let restored = count_documents(&api).await?;
+        let exact = facts
+            .exact
+            .iter()
+            .filter_map(|(key, expected)| Some((key.strip_prefix(DOCUMENTS_PREFIX)?, *expected)));
+        let mismatched: BTreeSet<&str> = exact
+            .filter(|(index, expected)| {
+                restored.get(*index).map(|counts| counts.documents) != Some(*expected)
+            })
             .map(|(index, _)| index)
             .collect();
-        // They come back open.
+        // A restore opens all indices, so those that were closed in the source are closed again.
         for index in elements(&snapshot["metadata"]["closed"]) {
-            api.call(ACTION, Method::POST, &format!("/{}/_close", in_path(text(index))), None)
-                .await?;
+            api.call(
+                ACTION,
+                Method::POST,
+                &format!("/{}/_close", percent_encode(text(index))),
+                None,
+            )
+            .await?;
         }
-        let all = elements(&snapshot["indices"]).count();
+        let total = elements(&snapshot["indices"]).count();
         let detail = match facts.exact.len() {
-            _ if !wrong.is_empty() => {
-                format!("{} had another number of documents in the source", named(&wrong))
+            _ if !mismatched.is_empty() => {
+                format!(
+                    "{} had another number of documents in the source",
+                    format_names(&mismatched)
+                )
             }
-            compared if compared == all => {
+            compared if compared == total => {
                 "each index has as many documents as in the source".into()
             }
             compared => format!(
-                "{compared} of {all} indices compared; the others were closed, or changed during the backup"
+                "{compared} of {total} indices compared; the others were closed, or changed during the backup"
             ),
         };
-        Ok(vec![Check::new("document_counts", wrong.is_empty(), detail)])
+        Ok(vec![Check::new("document_counts", mismatched.is_empty(), detail)])
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
-        let api = super::accounts::as_user(node)?.with_timeout(STILL);
-        let found = match api.fetch(Method::GET, path, None).await? {
+        let api = super::accounts::cluster_user_api(node)?.with_timeout(STILL);
+        let result = match api.fetch(Method::GET, path, None).await? {
             blocked if blocked.status == 403 => {
                 return Ok(vec![Check::skipped("search", blocked.reason())]);
             }
             failed if !failed.status.is_success() => {
                 return Err(api.refused("searching all indices", &failed));
             }
-            found => found.body,
+            response => response.body,
         };
-        let documents = counted(found["hits"]["total"]["value"].as_u64().unwrap_or(0), "document");
+        let documents =
+            pluralize(result["hits"]["total"]["value"].as_u64().unwrap_or(0), "document");
         Ok(vec![Check::new("search", true, format!("a search of all indices found {documents}"))])
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
         ["CorruptIndexException", "TranslogCorruptedException", "CorruptStateException"]
             .iter()
-            .any(|words| line.contains(words))
+            .any(|exception| line.contains(exception))
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
@@ -123,43 +136,48 @@ impl Backups for OpenSearch {
             format!("env -C DIR sha256sum --check --quiet {SUMS}"),
             "chown -R opensearch: DIR".into(),
             format!("# Start OpenSearch {version} or later with 'path.repo: DIR/{SNAPSHOT_DIR}'. Add your login to these commands:"),
-            format!("curl -X PUT http://localhost:9200{REPOSITORY} --json '{repository}'"),
+            format!("curl -X PUT http://localhost:9200{REPOSITORY_PATH} --json '{repository}'"),
             "# For templates, pipelines and scripts, add \"include_global_state\":true; the security plugin wants an admin certificate then."
                 .into(),
             "# Indices that were closed come back open.".into(),
             format!(
-                "curl -X POST http://localhost:9200{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
+                "curl -X POST http://localhost:9200{REPOSITORY_PATH}/{SNAPSHOT}/_restore?wait_for_completion=true --json '{{\"indices\":\"*\"}}'"
             ),
         ]
     }
 }
 
-/// Returns what the server says of the snapshot. Its files were checked before, so a failure here
-/// says nothing about them.
-async fn restore(node: &Node) -> Result<Value> {
-    let api = admin(node)?;
+/// Restores the snapshot, and returns the server's report of it. Its files were verified before, so
+/// a failure here does not mean that they are damaged.
+async fn restore_snapshot(node: &Node) -> Result<Value> {
+    let api = admin_api(node)?;
     let settings = json!({ "location": node.paths.data.join(SNAPSHOT_DIR), "readonly": true });
-    api.call(ACTION, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings })))
-        .await?;
+    api.call(
+        ACTION,
+        Method::PUT,
+        REPOSITORY_PATH,
+        Some(&json!({ "type": "fs", "settings": settings })),
+    )
+    .await?;
     let snapshot =
-        get(&api, ACTION, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
-    let patient = api.with_timeout(LONG);
-    let path = format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true");
+        get(&api, ACTION, &format!("{REPOSITORY_PATH}/{SNAPSHOT}")).await?["snapshots"][0].take();
+    let slow_api = api.with_timeout(UNLIMITED_TIMEOUT);
+    let path = format!("{REPOSITORY_PATH}/{SNAPSHOT}/_restore?wait_for_completion=true");
     // Without the `*`, the server restores only the data streams of a snapshot that has any, and
-    // reports a success. Rules that tie an index to nodes name those of the source, and would leave
-    // it without any.
+    // reports success. Allocation filters name the source's nodes, and would leave an index
+    // unassigned.
     let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
-    let done = while_it_grows(
-        patient.call(ACTION, Method::POST, &path, Some(&request)),
+    let result = while_it_grows(
+        slow_api.call(ACTION, Method::POST, &path, Some(&request)),
         &node.paths.data,
         &Progress::default(),
     )
     .await?;
-    if done["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
-        let sentence = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
-        return Err(Error::failed(ErrorCode::RestoreFailed, sentence));
+    if result["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
+        let message = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
+        return Err(Error::failed(ErrorCode::RestoreFailed, message));
     }
-    let restored: BTreeSet<&str> = elements(&done["snapshot"]["indices"]).map(text).collect();
+    let restored: BTreeSet<&str> = elements(&result["snapshot"]["indices"]).map(text).collect();
     let missing: BTreeSet<&str> = elements(&snapshot["indices"])
         .map(text)
         .filter(|index| !restored.contains(index))
@@ -167,9 +185,9 @@ async fn restore(node: &Node) -> Result<Value> {
     if !missing.is_empty() {
         return Err(Error::failed(
             ErrorCode::RestoreFailed,
-            format!("the server did not restore {}, which the backup has", named(&missing)),
+            format!("the server did not restore {}, which the backup has", format_names(&missing)),
         ));
     }
-    admin(node)?.call(ACTION, Method::DELETE, REPOSITORY, None).await?;
+    admin_api(node)?.call(ACTION, Method::DELETE, REPOSITORY_PATH, None).await?;
     Ok(snapshot)
 }

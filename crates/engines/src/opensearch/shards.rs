@@ -1,4 +1,4 @@
-//! Where the copies of all shards are.
+//! Reads from the routing table which nodes have the copies of each shard.
 
 use super::api::get;
 use crate::http::{Api, elements, text};
@@ -7,22 +7,22 @@ use mainstay_model::error::sanitize;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The cluster's state as one node has it.
+/// The routing table and the node names in one node's cluster state.
 pub(super) struct Shards(Value);
 
-/// The values of an object; none of anything else.
-pub(super) fn values(object: &Value) -> impl Iterator<Item = &Value> {
-    object.as_object().into_iter().flat_map(|all| all.values())
+/// Iterates over the values of a JSON object. Any other value has none.
+pub(super) fn object_values(object: &Value) -> impl Iterator<Item = &Value> {
+    object.as_object().into_iter().flat_map(|fields| fields.values())
 }
 
-/// For a sentence.
-pub(super) fn named(indices: &BTreeSet<&str>) -> String {
+/// Lists up to five names for a message.
+pub(super) fn format_names(names: &BTreeSet<&str>) -> String {
     let more =
-        if indices.len() > 5 { format!(" and {} more", indices.len() - 5) } else { String::new() };
-    indices.iter().take(5).map(|index| sanitize(index)).collect::<Vec<_>>().join(", ") + &more
+        if names.len() > 5 { format!(" and {} more", names.len() - 5) } else { String::new() };
+    names.iter().take(5).map(|name| sanitize(name)).collect::<Vec<_>>().join(", ") + &more
 }
 
-fn serves(copy: &Value) -> bool {
+fn is_active(copy: &Value) -> bool {
     ["STARTED", "RELOCATING"].contains(&text(&copy["state"]))
 }
 
@@ -33,81 +33,85 @@ impl Shards {
         get(api, "listing the shards", path).await.map(Shards)
     }
 
-    /// Each is an array of its copies.
-    fn all(&self) -> impl Iterator<Item = &Value> {
-        values(&self.0["routing_table"]["indices"]).flat_map(|index| values(&index["shards"]))
+    /// Iterates over all shards. Each is an array of its copies.
+    fn shards(&self) -> impl Iterator<Item = &Value> {
+        object_values(&self.0["routing_table"]["indices"])
+            .flat_map(|index| object_values(&index["shards"]))
     }
 
     fn primaries(&self) -> impl Iterator<Item = &Value> {
-        self.all().flat_map(elements).filter(|copy| copy["primary"] == true)
+        self.shards().flat_map(elements).filter(|copy| copy["primary"] == true)
     }
 
-    fn is_at(&self, copy: &Value, node: &str) -> bool {
+    fn is_on(&self, copy: &Value, node: &str) -> bool {
         self.0["nodes"][text(&copy["node"])]["name"] == node
     }
 
-    /// The ID of a node that is connected.
-    pub fn id_of(&self, node: &str) -> Option<&str> {
+    /// Returns the ID of the node with this name, if it is connected.
+    pub fn node_id(&self, node: &str) -> Option<&str> {
         self.0["nodes"]
             .as_object()?
             .iter()
-            .find(|(_, known)| known["name"] == node)
+            .find(|(_, info)| info["name"] == node)
             .map(|(id, _)| id.as_str())
     }
 
-    /// Whether primary shards are being opened at that node, or are still being looked for.
-    pub fn are_opened_at(&self, node: &str) -> bool {
-        let is_sought = |copy: &Value| {
+    /// Whether a primary shard is initializing on that node, or still waits for its allocation.
+    pub fn is_recovering_at(&self, node: &str) -> bool {
+        let awaits_allocation = |copy: &Value| {
             ["no_attempt", "fetching_shard_data", "deciders_throttled"]
                 .contains(&text(&copy["unassigned_info"]["allocation_status"]))
         };
         self.primaries().any(|copy| match text(&copy["state"]) {
-            "INITIALIZING" => self.is_at(copy, node),
-            "UNASSIGNED" => is_sought(copy),
+            "INITIALIZING" => self.is_on(copy, node),
+            "UNASSIGNED" => awaits_allocation(copy),
             _ => false,
         })
     }
 
-    /// Indices with a shard that no running node has.
-    pub fn incomplete(&self) -> BTreeSet<&str> {
+    /// Returns the indices with a shard that no running node has.
+    pub fn with_unassigned_primaries(&self) -> BTreeSet<&str> {
         self.primaries()
             .filter(|copy| copy["state"] == "UNASSIGNED")
             .map(|copy| text(&copy["index"]))
             .collect()
     }
 
-    /// What to do about indices that lack a shard.
-    pub fn missing(&self) -> Option<String> {
-        let indices = self.incomplete();
-        let way_out = "start the nodes that are down, or delete these indices, or stop the cluster and restore a backup";
+    /// Describes the indices that lack a shard, and what to do about them.
+    pub fn describe_missing(&self) -> Option<String> {
+        let indices = self.with_unassigned_primaries();
+        let advice = "start the nodes that are down, or delete these indices, or stop the cluster and restore a backup";
         (!indices.is_empty()).then(|| {
-            format!("no running node has some shards of the indices {}; {way_out}", named(&indices))
+            format!(
+                "no running node has some shards of the indices {}; {advice}",
+                format_names(&indices)
+            )
         })
     }
 
-    /// Indices with a shard that only one node serves. A new index does not count while its first
-    /// replicas start.
+    /// Returns the indices with a shard that has only one active copy. A new index does not count
+    /// while its first replicas initialize.
     pub fn with_one_copy(&self) -> BTreeSet<&str> {
         let is_new = |copy: &Value| {
             copy["state"] == "INITIALIZING" && copy["unassigned_info"]["reason"] == "INDEX_CREATED"
         };
-        let has_one = |copies: &&Value| {
-            elements(copies).filter(|copy| serves(copy)).count() == 1
+        let has_one_copy = |copies: &&Value| {
+            elements(copies).filter(|copy| is_active(copy)).count() == 1
                 && !elements(copies).any(is_new)
         };
-        self.all().filter(has_one).map(|copies| text(&copies[0]["index"])).collect()
+        self.shards().filter(has_one_copy).map(|copies| text(&copies[0]["index"])).collect()
     }
 
-    /// Indices with a shard that only this node serves. With `replicated`, only those that should
-    /// have another copy.
-    pub fn only_at(&self, node: &str, replicated: bool) -> BTreeSet<&str> {
-        let is_only_there = |copies: &&Value| {
-            let mut serving = elements(copies).filter(|copy| serves(copy)).peekable();
-            serving.peek().is_some()
-                && serving.all(|copy| self.is_at(copy, node))
+    /// Returns the indices with a shard whose only active copy is on this node. With `replicated`,
+    /// it returns only indices that have replicas configured.
+    pub fn only_on(&self, node: &str, replicated: bool) -> BTreeSet<&str> {
+        let is_only_on_node = |copies: &&Value| {
+            let mut active = elements(copies).filter(|copy| is_active(copy)).peekable();
+            active.peek().is_some()
+                && active.all(|copy| self.is_on(copy, node))
                 && (!replicated || elements(copies).count() > 1)
         };
-        self.all().filter(is_only_there).map(|copies| text(&copies[0]["index"])).collect()
+        self.shards().filter(is_only_on_node).map(|copies| text(&copies[0]["index"])).collect()
     }
 }
 
@@ -116,16 +120,16 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// The first copy of each is its primary.
+    /// Builds a routing table with one shard for each index. The first copy is the primary.
     fn shards(indices: &[(&str, &[(&str, &str)])]) -> Shards {
-        let copy = |index: &str, (at, (state, place)): (usize, &(&str, &str))| {
-            let node = Some(place).filter(|_| *state != "UNASSIGNED");
-            json!({ "index": index, "primary": at == 0, "state": state, "node": node, "unassigned_info": { "allocation_status": place } })
+        let copy = |index: &str, (position, (state, node_or_status)): (usize, &(&str, &str))| {
+            let node = Some(node_or_status).filter(|_| *state != "UNASSIGNED");
+            json!({ "index": index, "primary": position == 0, "state": state, "node": node, "unassigned_info": { "allocation_status": node_or_status } })
         };
         let index = |(name, copies): &(&str, &[(&str, &str)])| {
             (
                 name.to_string(),
-                json!({ "shards": { "0": Value::from_iter(copies.iter().enumerate().map(|one| copy(name, one))) } }),
+                json!({ "shards": { "0": Value::from_iter(copies.iter().enumerate().map(|entry| copy(name, entry))) } }),
             )
         };
         let indices: Value = indices.iter().map(index).collect();
@@ -136,25 +140,27 @@ mod tests {
 
     #[test]
     fn a_copy_that_is_being_made_is_no_copy() {
-        let all = shards(&[
+        let table = shards(&[
             ("both", &[("STARTED", "1"), ("STARTED", "2")]),
             ("copying", &[("STARTED", "1"), ("INITIALIZING", "2")]),
             ("moving", &[("RELOCATING", "1")]),
             ("lost", &[("UNASSIGNED", "no_valid_shard_copy")]),
         ]);
-        assert_eq!(
-            (all.only_at("a", false), all.only_at("a", true)),
-            (["copying", "moving"].into(), ["copying"].into())
+        assert_eq!(table.only_on("a", false), BTreeSet::from(["copying", "moving"]));
+        assert_eq!(table.only_on("a", true), BTreeSet::from(["copying"]));
+        assert!(table.only_on("b", false).is_empty());
+        assert!(!table.is_recovering_at("b"));
+        assert!(table.node_id("b") == Some("2"));
+        assert!(
+            table
+                .describe_missing()
+                .is_some_and(|reason| reason.contains("lost") && !reason.contains("copying"))
         );
-        assert!(all.only_at("b", false).is_empty());
-        assert!(!all.are_opened_at("b"));
-        assert!(all.id_of("b") == Some("2"));
-        assert!(all.missing().is_some_and(|why| why.contains("lost") && !why.contains("copying")));
     }
 
     #[test]
     fn an_index_has_one_copy_unless_a_second_serves_or_the_index_is_new() {
-        let mut all = shards(&[
+        let mut table = shards(&[
             ("both", &[("STARTED", "1"), ("RELOCATING", "2"), ("UNASSIGNED", "no_attempt")]),
             ("copying", &[("STARTED", "1"), ("INITIALIZING", "2")]),
             ("lost", &[("UNASSIGNED", "no_valid_shard_copy")]),
@@ -163,19 +169,25 @@ mod tests {
             ("waiting", &[("STARTED", "1"), ("UNASSIGNED", "no_attempt")]),
         ]);
         for index in ["new", "waiting"] {
-            let replica = &mut all.0["routing_table"]["indices"][index]["shards"]["0"][1];
+            let replica = &mut table.0["routing_table"]["indices"][index]["shards"]["0"][1];
             replica["unassigned_info"]["reason"] = "INDEX_CREATED".into();
         }
-        assert_eq!(all.with_one_copy(), BTreeSet::from(["copying", "single", "waiting"]));
+        assert_eq!(table.with_one_copy(), BTreeSet::from(["copying", "single", "waiting"]));
     }
 
     #[test]
     fn a_node_waits_for_its_own_primaries_and_for_those_that_are_sought() {
         let opening = shards(&[("logs", &[("INITIALIZING", "1")])]);
         assert_eq!(
-            [opening.are_opened_at("a"), opening.are_opened_at("b"), opening.missing().is_some()],
+            [
+                opening.is_recovering_at("a"),
+                opening.is_recovering_at("b"),
+                opening.describe_missing().is_some()
+            ],
             [true, false, false]
         );
-        assert!(shards(&[("logs", &[("UNASSIGNED", "fetching_shard_data")])]).are_opened_at("b"));
+        assert!(
+            shards(&[("logs", &[("UNASSIGNED", "fetching_shard_data")])]).is_recovering_at("b")
+        );
     }
 }

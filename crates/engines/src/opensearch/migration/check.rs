@@ -2,16 +2,16 @@
 
 use super::{
     inventory::{Index, Inventory},
-    options::{HOW_TO_SKIP, KNOWN, Options},
+    options::{HOW_TO_SKIP, KNOWN_OPTIONS, Options},
     settings, target,
 };
 use crate::{
     http::{Api, basic_auth, elements, text},
     http_import::{add_source_checks, check_url, connect},
     opensearch::{
-        api::{admin, get},
+        api::{admin_api, get},
         config::{ALLOWLIST, relay_address},
-        shards::{named, values},
+        shards::{format_names, object_values},
     },
 };
 use mainstay_drivers::{
@@ -32,8 +32,8 @@ pub(super) fn source_api(source: &SourceDatabase) -> Result<Api> {
     connect(source, login.unwrap_or_default())
 }
 
-/// The number of the cluster's other nodes.
-pub(super) fn peers(node: &Node) -> u64 {
+/// Returns the number of the cluster's other nodes.
+pub(super) fn peer_count(node: &Node) -> u64 {
     node.plan.peers.as_ref().map_or(0, Vec::len) as u64
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn check(
     };
     let mut checks = vec![check_empty(node).await?];
     checks.extend(check_allowlist(node).await?);
-    checks.extend(check_url(source, &KNOWN));
+    checks.extend(check_url(source, &KNOWN_OPTIONS));
     match Options::read(source) {
         Ok(options) => add_source_checks(node, checks, check_source(node, source, &options)).await,
         Err(e) => {
@@ -62,18 +62,18 @@ async fn check_empty(node: &Node) -> Result<MigrationCheck> {
     Ok(if names.is_empty() {
         MigrationCheck::ok("target", "the cluster has no indices, templates, pipelines or scripts")
     } else {
-        let found = format!("the cluster already has {}", named(&names));
-        MigrationCheck::stop("target", found, "create a new cluster for the migration")
+        let finding = format!("the cluster already has {}", format_names(&names));
+        MigrationCheck::stop("target", finding, "create a new cluster for the migration")
     })
 }
 
-/// A node that an earlier release started does not allow the relay's address.
+/// Checks that the node may reindex from the relay. A node that an earlier release started may not.
 async fn check_allowlist(node: &Node) -> Result<Option<MigrationCheck>> {
     let path = "/_nodes/_local/settings?flat_settings=true";
-    let found = get(&admin(node)?, "reading its settings", path).await?;
+    let response = get(&admin_api(node)?, "reading its settings", path).await?;
     let relay = relay_address(node).to_string();
-    let is_allowed = values(&found["nodes"])
-        .any(|one| elements(&one["settings"][ALLOWLIST]).any(|address| text(address) == relay));
+    let is_allowed = object_values(&response["nodes"])
+        .any(|info| elements(&info["settings"][ALLOWLIST]).any(|address| text(address) == relay));
     Ok((!is_allowed).then(|| {
         MigrationCheck::stop(
             "restart",
@@ -89,10 +89,10 @@ async fn check_source(
     options: &Options,
 ) -> Result<MigrationPreflight> {
     let api = source_api(source)?;
-    let about = get(&api, "logging in", "/").await?;
-    let version = text(&about["version"]["number"]);
-    let is_opensearch = about["version"]["distribution"] == "opensearch";
-    // OpenSearch can be set to call itself Elasticsearch 7.10.
+    let server_info = get(&api, "logging in", "/").await?;
+    let version = text(&server_info["version"]["number"]);
+    let is_opensearch = server_info["version"]["distribution"] == "opensearch";
+    // OpenSearch can be configured to report itself as Elasticsearch 7.10.
     if !is_opensearch && !(vec![7, 9]..vec![8]).contains(&version_key(version)) {
         return Ok(only(vec![MigrationCheck::stop(
             "version",
@@ -101,10 +101,10 @@ async fn check_source(
         )]));
     }
     let inventory = Inventory::read(&api, options).await?;
-    let found = format!("the number of indices and data streams is {}", inventory.tables());
-    let mut checks = vec![MigrationCheck::ok("login", found)];
+    let finding = format!("the number of indices and data streams is {}", inventory.tables());
+    let mut checks = vec![MigrationCheck::ok("login", finding)];
     checks.extend(obstacles(&inventory));
-    let differences = notes(&inventory, peers(node)).join("; ");
+    let differences = notes(&inventory, peer_count(node)).join("; ");
     let fix = "make sure that the applications do not depend on that";
     checks.push(MigrationCheck::warning("differences", differences, fix));
     let sizes = inventory.all_indices().into_iter().map(|index| index.bytes);
@@ -114,16 +114,18 @@ async fn check_source(
 
 /// Returns why the documents of an index cannot be copied, and what to do.
 fn obstacle(index: &Index) -> Option<(&'static str, &'static str)> {
-    let stored = &index.mappings["_source"];
-    let is_filtered =
-        elements(&stored["includes"]).chain(elements(&stored["excludes"])).next().is_some();
+    let source_field = &index.mappings["_source"];
+    let is_filtered = elements(&source_field["includes"])
+        .chain(elements(&source_field["excludes"]))
+        .next()
+        .is_some();
     if index.is_closed {
         Some(("are closed", "open them"))
-    } else if stored["enabled"] == false || is_filtered {
+    } else if source_field["enabled"] == false || is_filtered {
         Some(("do not keep whole documents in _source", "fill them from your application"))
     } else if index.settings["index.blocks.read"] == "true" {
         Some(("cannot be read", "remove index.blocks.read"))
-    } else if index.number("index.number_of_shards") != Some(index.primaries) {
+    } else if index.numeric_setting("index.number_of_shards") != Some(index.primaries) {
         Some(("lack a shard", "repair the source"))
     } else {
         None
@@ -132,25 +134,25 @@ fn obstacle(index: &Index) -> Option<(&'static str, &'static str)> {
 
 /// Returns a failed check for each reason for which indices cannot be copied.
 pub(super) fn obstacles(inventory: &Inventory) -> Vec<MigrationCheck> {
-    let all = inventory.all_indices();
-    let reasons: BTreeSet<_> = all.iter().copied().filter_map(obstacle).collect();
+    let indices = inventory.all_indices();
+    let reasons: BTreeSet<_> = indices.iter().copied().filter_map(obstacle).collect();
     let check = |reason: (&'static str, &'static str)| {
-        let with_it = all.iter().filter(|index| obstacle(index) == Some(reason));
-        let names: BTreeSet<&str> = with_it.map(|index| index.name.as_str()).collect();
-        let (what, fix) = reason;
-        let found = format!("the indices {} {what}", named(&names));
-        MigrationCheck::stop("indices", found, &format!("{fix}; or, {HOW_TO_SKIP}"))
+        let affected = indices.iter().filter(|index| obstacle(index) == Some(reason));
+        let names: BTreeSet<&str> = affected.map(|index| index.name.as_str()).collect();
+        let (problem, fix) = reason;
+        let finding = format!("the indices {} {problem}", format_names(&names));
+        MigrationCheck::stop("indices", finding, &format!("{fix}; or, {HOW_TO_SKIP}"))
     };
     reasons.into_iter().map(check).collect()
 }
 
-/// Says what is left out or will differ, in one sentence each.
+/// Returns one sentence for each thing that is left out or will differ.
 pub(super) fn notes(inventory: &Inventory, peers: u64) -> Vec<String> {
     let mut notes =
         vec!["users, roles, cluster settings and the jobs of plugins are not copied".to_string()];
     if !inventory.left_out.is_empty() {
         let names: BTreeSet<&str> = inventory.left_out.iter().map(String::as_str).collect();
-        notes.push(format!("these are skipped or belong to plugins: {}", named(&names)));
+        notes.push(format!("these are skipped or belong to plugins: {}", format_names(&names)));
     }
     if !inventory.streams.is_empty() {
         let note = "the backing indices of data streams are numbered from 1, and get the settings \
@@ -171,7 +173,8 @@ mod tests {
         let settings = json!({ "index.number_of_shards": "2" });
         let good = Index { name: "good".into(), settings, primaries: 2, ..Index::default() };
         assert_eq!(obstacle(&good), None);
-        let mapped = |stored| Index { mappings: json!({ "_source": stored }), ..good.clone() };
+        let mapped =
+            |source_field| Index { mappings: json!({ "_source": source_field }), ..good.clone() };
         let indices = vec![
             mapped(json!({ "enabled": false })),
             mapped(json!({ "excludes": ["a"] })),

@@ -1,8 +1,8 @@
-//! Reads and writes what a server has beside its indices: scripts, pipelines and templates.
+//! Reads a server's definitions: its stored scripts, pipelines and templates.
 
 use crate::{
     http::{Api, elements, text},
-    opensearch::assertion_queries::in_path,
+    opensearch::assertion_queries::percent_encode,
 };
 use mainstay_drivers::Result;
 use mainstay_model::error::sanitize;
@@ -29,7 +29,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// Each may refer to those before it.
+    /// All kinds. A definition may refer to the kinds before its own.
     const ALL: [Kind; 6] = [
         Kind::Script,
         Kind::IngestPipeline,
@@ -39,8 +39,8 @@ impl Kind {
         Kind::IndexTemplate,
     ];
 
-    /// Returns its noun and its path.
-    fn names(self) -> (&'static str, &'static str) {
+    /// Returns the kind's name in messages, and its API path.
+    fn noun_and_path(self) -> (&'static str, &'static str) {
         match self {
             Kind::Script => ("script", "/_scripts"),
             Kind::IngestPipeline => ("ingest pipeline", "/_ingest/pipeline"),
@@ -52,57 +52,60 @@ impl Kind {
     }
 
     fn parse(self, list: &Value) -> Vec<Definition> {
-        let one = |name: &str, body: Value| Definition { kind: self, name: name.into(), body };
-        let of_array = |field: &str| -> Vec<Definition> {
+        let definition =
+            |name: &str, body: Value| Definition { kind: self, name: name.into(), body };
+        let from_array = |field: &str| -> Vec<Definition> {
             elements(&list[format!("{field}s")])
-                .map(|entry| one(text(&entry["name"]), entry[field].clone()))
+                .map(|entry| definition(text(&entry["name"]), entry[field].clone()))
                 .collect()
         };
-        let mut found = match self {
-            Kind::ComponentTemplate => of_array("component_template"),
-            Kind::IndexTemplate => of_array("index_template"),
+        let mut definitions = match self {
+            Kind::ComponentTemplate => from_array("component_template"),
+            Kind::IndexTemplate => from_array("index_template"),
             Kind::Script => {
-                let all = list["metadata"]["stored_scripts"].as_object().into_iter().flatten();
-                all.map(|(name, script)| one(name, json!({ "script": script }))).collect()
+                let entries = list["metadata"]["stored_scripts"].as_object().into_iter().flatten();
+                entries
+                    .map(|(name, script)| definition(name, json!({ "script": script })))
+                    .collect()
             }
             Kind::IngestPipeline | Kind::SearchPipeline | Kind::LegacyTemplate => {
-                let all = list.as_object().into_iter().flatten();
-                all.map(|(name, body)| one(name, body.clone())).collect()
+                let entries = list.as_object().into_iter().flatten();
+                entries.map(|(name, body)| definition(name, body.clone())).collect()
             }
         };
-        found.sort_by(|a, b| a.name.cmp(&b.name));
-        found
+        definitions.sort_by(|a, b| a.name.cmp(&b.name));
+        definitions
     }
 }
 
 impl Definition {
-    /// Lists all of a server, in the order in which they can be created.
+    /// Lists all definitions of a server, in an order in which they can be created.
     pub async fn list(api: &Api) -> Result<Vec<Definition>> {
-        let mut all = vec![];
+        let mut definitions = vec![];
         for kind in Kind::ALL {
-            let (noun, path) = kind.names();
+            let (noun, path) = kind.noun_and_path();
             let scripts = "/_cluster/state/metadata?filter_path=metadata.stored_scripts";
             let path = if kind == Kind::Script { scripts } else { path };
-            let answer = api.fetch(Method::GET, path, None).await?;
+            let response = api.fetch(Method::GET, path, None).await?;
             // Servers before 2.9 have no search pipelines.
-            let is_unknown =
-                kind == Kind::SearchPipeline && matches!(answer.status.as_u16(), 400 | 405);
-            if answer.status.is_success() {
-                all.extend(kind.parse(&answer.body));
-            } else if !answer.is_not_found() && !is_unknown {
-                return Err(api.refused(&format!("listing the {noun}s"), &answer));
+            let is_unsupported =
+                kind == Kind::SearchPipeline && matches!(response.status.as_u16(), 400 | 405);
+            if response.status.is_success() {
+                definitions.extend(kind.parse(&response.body));
+            } else if !response.is_not_found() && !is_unsupported {
+                return Err(api.refused(&format!("listing the {noun}s"), &response));
             }
         }
-        Ok(all)
+        Ok(definitions)
     }
 
-    /// Its kind and name, for a sentence.
+    /// Returns the kind and the name, for messages.
     pub fn title(&self) -> String {
-        format!("{} {}", self.kind.names().0, sanitize(&self.name))
+        format!("{} {}", self.kind.noun_and_path().0, sanitize(&self.name))
     }
 
     pub fn path(&self) -> String {
-        format!("{}/{}", self.kind.names().1, in_path(&self.name))
+        format!("{}/{}", self.kind.noun_and_path().1, percent_encode(&self.name))
     }
 }
 

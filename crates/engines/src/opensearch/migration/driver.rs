@@ -1,4 +1,4 @@
-//! Implements `Migrator` with the modules beside this one.
+//! Implements `Migrator` for OpenSearch by delegating to the other migration modules.
 
 use super::{
     check::{NO_DUMPS, USE_SOURCE, check, source_api},

@@ -3,7 +3,7 @@
 use super::{definitions::Definition, options::Options};
 use crate::{
     http::{Api, elements, text},
-    opensearch::{api::get, assertion_queries::in_path, shards::values},
+    opensearch::{api::get, assertion_queries::percent_encode, shards::object_values},
 };
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
@@ -18,7 +18,7 @@ const ACTION: &str = "listing the indices";
 pub(super) struct Index {
     pub name: String,
     pub is_closed: bool,
-    /// With flat keys, such as `index.number_of_shards`.
+    /// The settings with flat keys, such as `index.number_of_shards`.
     pub settings: Value,
     pub mappings: Value,
     pub aliases: Value,
@@ -30,7 +30,7 @@ pub(super) struct Index {
     pub writes: i64,
 }
 
-/// What a migration copies.
+/// The indices, data streams and definitions that a migration copies.
 #[derive(Default)]
 pub(super) struct Inventory {
     /// The indices that belong to no data stream.
@@ -41,43 +41,48 @@ pub(super) struct Inventory {
     pub left_out: BTreeSet<String>,
 }
 
-/// Lists the names of all indices and data streams, also of closed and hidden ones.
-pub(super) async fn resolve(api: &Api) -> Result<Value> {
+/// Lists the names of all indices and data streams, including closed and hidden ones.
+pub(super) async fn resolve_names(api: &Api) -> Result<Value> {
     let names = get(api, ACTION, "/_resolve/index/*?expand_wildcards=all").await?;
-    if names["indices"].is_array() { Ok(names) } else { Err(unexpected(api, "its indices")) }
+    if names["indices"].is_array() {
+        Ok(names)
+    } else {
+        Err(incomplete_response(api, "its indices"))
+    }
 }
 
-pub(super) fn unexpected(api: &Api, what: &str) -> Error {
-    let sentence = format!("the answer of {} about {what} is not complete", api.name);
-    Error::failed(ErrorCode::UnexpectedAnswer, sentence)
+pub(super) fn incomplete_response(api: &Api, subject: &str) -> Error {
+    let message = format!("the answer of {} about {subject} is not complete", api.name);
+    Error::failed(ErrorCode::UnexpectedAnswer, message)
 }
 
 impl Inventory {
     pub async fn read(api: &Api, options: &Options) -> Result<Inventory> {
-        let mut found = Inventory::default();
+        let mut inventory = Inventory::default();
         for definition in Definition::list(api).await? {
             if options.leaves_out(&definition.name) {
-                found.left_out.insert(definition.name);
+                inventory.left_out.insert(definition.name);
             } else {
-                found.definitions.push(definition);
+                inventory.definitions.push(definition);
             }
         }
-        let names = resolve(api).await?;
+        let names = resolve_names(api).await?;
         if elements(&names["indices"]).chain(elements(&names["data_streams"])).count() == 0 {
-            return Ok(found);
+            return Ok(inventory);
         }
         let details = get(api, ACTION, "/*?expand_wildcards=all&flat_settings=true").await?;
         let path = "/_stats/docs,store?level=shards&expand_wildcards=open,hidden";
         let stats = get(api, ACTION, path).await?;
         let is_closed = |name: &str| {
             elements(&names["indices"]).any(|index| {
-                index["name"] == name && elements(&index["attributes"]).any(|is| is == "closed")
+                index["name"] == name
+                    && elements(&index["attributes"]).any(|attribute| attribute == "closed")
             })
         };
         let describe = |name: &str| -> Result<Index> {
             let detail = &details[name];
             if !detail["settings"].is_object() {
-                return Err(unexpected(api, &format!("the index {}", sanitize(name))));
+                return Err(incomplete_response(api, &format!("the index {}", sanitize(name))));
             }
             let mut index = Index {
                 name: name.into(),
@@ -87,54 +92,58 @@ impl Inventory {
                 aliases: detail["aliases"].clone(),
                 ..Index::default()
             };
-            let copies = values(&stats["indices"][name]["shards"]).flat_map(elements);
-            copies.filter(|copy| copy["routing"]["primary"] == true).for_each(|c| index.add(c));
+            let copies = object_values(&stats["indices"][name]["shards"]).flat_map(elements);
+            copies
+                .filter(|copy| copy["routing"]["primary"] == true)
+                .for_each(|copy| index.add_primary(copy));
             Ok(index)
         };
         for index in elements(&names["indices"]).filter(|index| index["data_stream"].is_null()) {
             let name = text(&index["name"]);
             if options.leaves_out(name) {
-                found.left_out.insert(name.into());
+                inventory.left_out.insert(name.into());
             } else {
-                found.indices.push(describe(name)?);
+                inventory.indices.push(describe(name)?);
             }
         }
         for stream in elements(&names["data_streams"]) {
             let name = text(&stream["name"]);
             if options.leaves_out(name) {
-                found.left_out.insert(name.into());
+                inventory.left_out.insert(name.into());
             } else {
                 let backing = elements(&stream["backing_indices"]).map(text).map(describe);
-                found.streams.insert(name.into(), backing.collect::<Result<_>>()?);
+                inventory.streams.insert(name.into(), backing.collect::<Result<_>>()?);
             }
         }
-        Ok(found)
+        Ok(inventory)
     }
 
-    /// All indices, also those of data streams.
+    /// Returns all indices, including the backing indices of data streams.
     pub fn all_indices(&self) -> Vec<&Index> {
         self.indices.iter().chain(self.streams.values().flatten()).collect()
     }
 
-    /// The number of indices and data streams.
+    /// Returns the number of indices and data streams.
     pub fn tables(&self) -> u64 {
         (self.indices.len() + self.streams.len()) as u64
     }
 
-    /// Returns a hash of the state of each index and definition, by a title for sentences.
+    /// Returns a hash of the state of each index and definition. The keys are their titles in
+    /// messages.
     pub fn mark(&self) -> BTreeMap<String, String> {
         let hash = |state: &Value| hex::encode(&Sha256::digest(state.to_string())[..8]);
         let indices = self.all_indices().into_iter().map(|index| {
             let state = json!([index.settings, index.mappings, index.aliases, index.writes]);
             (format!("index {}", index.name), hash(&state))
         });
-        let definitions = self.definitions.iter().map(|one| (one.title(), hash(&one.body)));
+        let definitions =
+            self.definitions.iter().map(|definition| (definition.title(), hash(&definition.body)));
         indices.chain(definitions).collect()
     }
 }
 
 impl Index {
-    fn add(&mut self, primary: &Value) {
+    fn add_primary(&mut self, primary: &Value) {
         // A shard without a sequence number cannot show writes, so it counts as missing.
         let Some(writes) = primary["seq_no"]["max_seq_no"].as_i64() else { return };
         let bytes = primary["store"]["size_in_bytes"].as_u64().unwrap_or(0);
@@ -143,7 +152,7 @@ impl Index {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    pub fn number(&self, setting: &str) -> Option<u64> {
+    pub fn numeric_setting(&self, setting: &str) -> Option<u64> {
         text(&self.settings[setting]).parse().ok()
     }
 
@@ -151,25 +160,28 @@ impl Index {
     /// change documents, so it is turned off.
     pub fn search_path(&self, query: &str) -> String {
         let has_pipeline = !self.settings["index.search.default_pipeline"].is_null();
-        let more = if has_pipeline { "&search_pipeline=_none" } else { "" };
-        format!("/{}/_search?{query}{more}", in_path(&self.name))
+        let pipeline = if has_pipeline { "&search_pipeline=_none" } else { "" };
+        format!("/{}/_search?{query}{pipeline}", percent_encode(&self.name))
     }
 
     /// Makes all writes visible to searches, and counts the documents.
     pub async fn refresh_and_count(&self, api: &Api) -> Result<u64> {
-        let doing = format!("counting the documents of {}", sanitize(&self.name));
-        api.call(&doing, Method::POST, &format!("/{}/_refresh", in_path(&self.name)), None).await?;
+        let action = format!("counting the documents of {}", sanitize(&self.name));
+        api.call(&action, Method::POST, &format!("/{}/_refresh", percent_encode(&self.name)), None)
+            .await?;
         let query = "size=0&track_total_hits=true&allow_partial_search_results=false";
-        let found = get(api, &doing, &self.search_path(query)).await?;
-        found["hits"]["total"]["value"].as_u64().ok_or_else(|| unexpected(api, "a count"))
+        let response = get(api, &action, &self.search_path(query)).await?;
+        response["hits"]["total"]["value"]
+            .as_u64()
+            .ok_or_else(|| incomplete_response(api, "a count"))
     }
 
-    /// The number of documents to read at once. A batch has to fit into the server's heap several
-    /// times, and documents are much larger than their compressed size on disk.
+    /// Returns the number of documents to read at once. A batch has to fit into the server's heap
+    /// several times, and documents are much larger than their compressed size on disk.
     pub fn batch_size(&self, documents: u64, options: &Options) -> u64 {
-        let fitting = (1_u64 << 20) / (self.bytes / documents.max(1)).max(1);
-        let most = self.number("index.max_result_window").unwrap_or(10_000);
-        options.batch_size.unwrap_or(fitting.min(1000)).min(most).max(1)
+        let per_megabyte = (1_u64 << 20) / (self.bytes / documents.max(1)).max(1);
+        let max_window = self.numeric_setting("index.max_result_window").unwrap_or(10_000);
+        options.batch_size.unwrap_or(per_megabyte.min(1000)).min(max_window).max(1)
     }
 }
 

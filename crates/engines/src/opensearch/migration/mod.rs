@@ -1,8 +1,8 @@
 //! Migration from a running OpenSearch, by reindexing from it.
 //!
-//! The addresses from which a server may reindex are fixed at its start, and hold for all of its
-//! clients. So each node allows one address of its own, where Mainstay relays to the source while
-//! an index is copied. The server never learns the source's address or password.
+//! The addresses from which a server may reindex are fixed at its start, and apply to all of its
+//! clients. So each node allows one address of its own, at which Mainstay relays to the source
+//! while an index is copied. The server never learns the source's address or password.
 
 mod check;
 mod compare;

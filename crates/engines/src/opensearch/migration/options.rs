@@ -1,17 +1,17 @@
 //! The options in the URL of a source, and the names that a migration leaves out.
 
-use crate::opensearch::capture::OF_PLUGINS;
+use crate::opensearch::capture::PLUGIN_INDEX_PREFIXES;
 use mainstay_drivers::{Result, migration::SourceDatabase};
 use mainstay_model::Error;
 
-pub(super) const KNOWN: [&str; 2] = [BATCH_SIZE, SKIP];
+pub(super) const KNOWN_OPTIONS: [&str; 2] = [BATCH_SIZE, SKIP];
 const BATCH_SIZE: &str = "batch_size";
 const SKIP: &str = "skip";
-/// How a user gets past one thing that cannot be copied.
+/// The hint for an index or definition that cannot be copied.
 pub(super) const HOW_TO_SKIP: &str = "to leave it out, add ?skip=NAME to the source's URL";
 
 /// Further prefixes of indices and templates that plugins and Dashboards create for themselves.
-const OF_OTHER_PLUGINS: [&str; 11] = [
+const OTHER_PLUGIN_PREFIXES: [&str; 11] = [
     ".geoip",
     ".kibana",
     ".security",
@@ -26,8 +26,11 @@ const OF_OTHER_PLUGINS: [&str; 11] = [
 ];
 
 /// Whether a plugin owns the index or template. It is neither copied nor deleted.
-pub(super) fn is_of_plugin(name: &str) -> bool {
-    OF_PLUGINS.iter().chain(&OF_OTHER_PLUGINS).any(|prefix| name.starts_with(prefix))
+pub(super) fn belongs_to_plugin(name: &str) -> bool {
+    PLUGIN_INDEX_PREFIXES
+        .iter()
+        .chain(&OTHER_PLUGIN_PREFIXES)
+        .any(|prefix| name.starts_with(prefix))
 }
 
 #[derive(Default)]
@@ -50,7 +53,7 @@ impl Options {
     }
 
     pub fn leaves_out(&self, name: &str) -> bool {
-        is_of_plugin(name)
+        belongs_to_plugin(name)
             || self.skip.iter().any(|pattern| match pattern.strip_suffix('*') {
                 Some(prefix) => name.starts_with(prefix),
                 None => name == pattern,

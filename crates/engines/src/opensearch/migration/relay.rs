@@ -18,12 +18,12 @@ use tokio::{
 };
 
 const USER: &str = "mainstay";
-/// The largest request. It has no more than the ID of a scroll.
-const MOST_BYTES: u64 = 1 << 20;
-const READ_WITHIN: Duration = Duration::from_secs(5);
-const WRITE_WITHIN: Duration = Duration::from_secs(120);
+/// A request's body has little more than a scroll ID.
+const MAX_REQUEST_BYTES: u64 = 1 << 20;
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Listens until it is dropped.
+/// An HTTP listener that relays to the source until it is dropped.
 pub(super) struct Relay {
     listener: TcpListener,
     password: String,
@@ -39,16 +39,16 @@ struct Request {
 impl Relay {
     pub async fn bind(address: SocketAddr) -> Result<Relay> {
         let listener = TcpListener::bind(address).await.map_err(|e| {
-            let sentence = format!(
+            let message = format!(
                 "Mainstay cannot listen on {address} for the migration: {e}; stop the program \
                  that uses this port"
             );
-            Error::failed(ErrorCode::AddressInUse, sentence)
+            Error::failed(ErrorCode::AddressInUse, message)
         })?;
         Ok(Relay { listener, password: hex::encode(rand::random::<[u8; 16]>()) })
     }
 
-    /// The field `remote` of a reindex request.
+    /// Returns the `remote` field of a reindex request.
     pub fn remote(&self) -> Result<Value> {
         Ok(json!({
             "host": format!("http://{}", self.listener.local_addr()?),
@@ -58,8 +58,9 @@ impl Relay {
         }))
     }
 
-    /// Serves one request at a time, and returns only when the source fails. The server would
-    /// repeat a failed request, and skip a page if the source had already moved on.
+    /// Serves one request at a time, and returns only when the source fails. A failure is not
+    /// relayed: the server would retry, and miss a page if the source's scroll had already
+    /// advanced.
     pub async fn serve(&self, source: &Api, index: &Index) -> Error {
         loop {
             if let Err(e) = self.serve_one(source, index).await {
@@ -70,7 +71,7 @@ impl Relay {
 
     async fn serve_one(&self, source: &Api, index: &Index) -> Result<()> {
         let (mut stream, _) = self.listener.accept().await?;
-        let Ok(Some(request)) = timeout(READ_WITHIN, read(&mut stream)).await else {
+        let Ok(Some(request)) = timeout(READ_TIMEOUT, read_request(&mut stream)).await else {
             return Ok(());
         };
         let login = basic_auth(USER, &self.password);
@@ -83,7 +84,7 @@ impl Relay {
             return Ok(());
         };
         if method == Method::DELETE {
-            // The scroll also expires by itself.
+            // A failure is ignored, because the scroll also expires by itself.
             let _ = source.fetch(method, &path, request.body.as_ref()).await;
             reply(stream, 200, b"{}").await;
             return Ok(());
@@ -91,18 +92,18 @@ impl Relay {
         let response = source.send(method, &path, request.body.as_ref()).await?;
         let status = response.status();
         let body = response.bytes().await.map_err(|e| source.transport_error(&e))?;
-        // After 429, which asks for a pause, the server tries again.
+        // The status 429 is relayed, and the server retries after a pause.
         if !status.is_success() && status != 429 {
             let body = serde_json::from_slice(&body).unwrap_or_default();
-            let doing = format!("reading the index {}", sanitize(&index.name));
-            return Err(source.refused(&doing, &JsonResponse { status, body }));
+            let action = format!("reading the index {}", sanitize(&index.name));
+            return Err(source.refused(&action, &JsonResponse { status, body }));
         }
         reply(stream, status.as_u16(), &body).await;
         Ok(())
     }
 }
 
-/// Returns the request to make at the source; `None` for all that a reindex does not need.
+/// Returns the request to send to the source, or `None` for a request that a reindex does not need.
 fn route(method: &str, target: &str, index: &Index) -> Option<(Method, String)> {
     const SCROLL: &str = "/_search/scroll";
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -115,10 +116,10 @@ fn route(method: &str, target: &str, index: &Index) -> Option<(Method, String)> 
     }
 }
 
-async fn read(stream: &mut TcpStream) -> Option<Request> {
-    let mut reader = BufReader::new(stream.take(MOST_BYTES));
-    let mut first = String::new();
-    reader.read_line(&mut first).await.ok()?;
+async fn read_request(stream: &mut TcpStream) -> Option<Request> {
+    let mut reader = BufReader::new(stream.take(MAX_REQUEST_BYTES));
+    let mut request_line = String::new();
+    reader.read_line(&mut request_line).await.ok()?;
     let mut authorization = String::new();
     let mut length = 0;
     loop {
@@ -133,7 +134,7 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
     }
     let mut body = vec![];
     reader.take(length).read_to_end(&mut body).await.ok()?;
-    let mut words = first.split(' ');
+    let mut words = request_line.split(' ');
     Some(Request {
         method: words.next()?.into(),
         target: words.next()?.into(),
@@ -150,7 +151,7 @@ async fn reply(mut stream: TcpStream, status: u16, body: &[u8]) {
          Content-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()
     );
-    let _ = timeout(WRITE_WITHIN, stream.write_all(&[head.as_bytes(), body].concat())).await;
+    let _ = timeout(WRITE_TIMEOUT, stream.write_all(&[head.as_bytes(), body].concat())).await;
 }
 
 #[cfg(test)]
@@ -180,23 +181,25 @@ mod tests {
         let source = Api::new("old", HttpTarget::Tcp(server.local_addr().unwrap()), "own".into());
         let relay = Relay::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let get = async |password: &str| {
-            let at = HttpTarget::Tcp(relay.listener.local_addr().unwrap());
-            Api::new("relay", at, basic_auth(USER, password)).fetch(Method::GET, "/", None).await
+            let target = HttpTarget::Tcp(relay.listener.local_addr().unwrap());
+            Api::new("relay", target, basic_auth(USER, password))
+                .fetch(Method::GET, "/", None)
+                .await
         };
         let answer_with = async |status: u16| {
             let (mut stream, _) = server.accept().await.unwrap();
-            assert_eq!(read(&mut stream).await.unwrap().authorization, "own");
+            assert_eq!(read_request(&mut stream).await.unwrap().authorization, "own");
             reply(stream, status, b"7").await;
         };
         let client = async {
             assert!(get("wrong").await.unwrap().refuses_login());
-            let (answer, ()) = tokio::join!(get(&relay.password), answer_with(200));
-            assert_eq!(answer.unwrap().body, 7);
-            let (answer, ()) = tokio::join!(get(&relay.password), answer_with(302));
-            assert!(answer.is_err());
+            let (response, ()) = tokio::join!(get(&relay.password), answer_with(200));
+            assert_eq!(response.unwrap().body, 7);
+            let (response, ()) = tokio::join!(get(&relay.password), answer_with(302));
+            assert!(response.is_err());
         };
         let index = shop();
-        let (ended, ()) = tokio::join!(relay.serve(&source, &index), client);
-        assert!(ended.message.contains("302"), "{ended:?}");
+        let (error, ()) = tokio::join!(relay.serve(&source, &index), client);
+        assert!(error.message.contains("302"), "{error:?}");
     }
 }

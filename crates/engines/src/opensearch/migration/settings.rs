@@ -1,12 +1,12 @@
 //! Decides which settings of a source's index its copy gets, and when.
 
 use super::inventory::Index;
-use crate::opensearch::shards::named;
+use crate::opensearch::shards::format_names;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A server sets these itself, and refuses most of them.
-const OF_SERVER: [&str; 10] = [
+/// The prefixes of settings that a server sets itself. It refuses most of them in a request.
+const SET_BY_SERVER: [&str; 10] = [
     "archived.",
     "index.creation_date",
     "index.history.uuid",
@@ -18,8 +18,8 @@ const OF_SERVER: [&str; 10] = [
     "index.verified_before_close",
     "index.version.",
 ];
-/// These refer to the source's nodes, disks or jobs. Most blocks would keep a failed migration from
-/// deleting the index.
+/// The prefixes of settings that refer to the source's nodes, disks or jobs, and of blocks. Most
+/// blocks would keep a failed migration from deleting the index.
 const LEFT_OUT: [&str; 6] = [
     "index.blocks.",
     "index.lifecycle.",
@@ -28,7 +28,8 @@ const LEFT_OUT: [&str; 6] = [
     "index.remote_store.",
     "index.routing.allocation.",
 ];
-/// The documents have passed through these pipelines already.
+/// These settings are applied after the copy, because the documents have passed through the
+/// pipelines already.
 pub(super) const PIPELINES: [&str; 2] = ["index.default_pipeline", "index.final_pipeline"];
 const WRITE_BLOCK: &str = "index.blocks.write";
 const REPLICAS: &str = "index.number_of_replicas";
@@ -36,39 +37,40 @@ const REPLICAS: &str = "index.number_of_replicas";
 /// The settings of an index's copy.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
-    /// Set when the index is created.
-    pub first: Map<String, Value>,
-    /// Set when the index has its documents.
-    pub last: Map<String, Value>,
-    /// How the copy differs; each is the start of a sentence.
+    /// The settings with which the index is created.
+    pub at_creation: Map<String, Value>,
+    /// The settings that are applied once the index has its documents.
+    pub after_copy: Map<String, Value>,
+    /// The differences from the source, each as the start of a sentence.
     differences: BTreeSet<String>,
 }
 
 impl Settings {
-    /// `peers` is the number of the cluster's other nodes.
+    /// Derives the settings from the source's index. `peers` is the number of the cluster's other
+    /// nodes.
     pub fn for_copy(index: &Index, peers: u64) -> Settings {
         let mut settings = Settings::default();
         for (name, value) in index.settings.as_object().into_iter().flatten() {
             let name = name.as_str();
             if PIPELINES.contains(&name) || name == WRITE_BLOCK {
-                settings.last.insert(name.into(), value.clone());
+                settings.after_copy.insert(name.into(), value.clone());
             } else if let Some(prefix) = LEFT_OUT.iter().find(|prefix| name.starts_with(**prefix)) {
                 settings.differences.insert(format!("the settings {prefix}* are left out"));
-            } else if !OF_SERVER.iter().any(|prefix| name.starts_with(prefix)) {
-                settings.first.insert(name.into(), value.clone());
+            } else if !SET_BY_SERVER.iter().any(|prefix| name.starts_with(prefix)) {
+                settings.at_creation.insert(name.into(), value.clone());
             }
         }
         if index.settings["index.blocks.read_only"] == "true" {
-            settings.last.insert(WRITE_BLOCK.into(), "true".into());
+            settings.after_copy.insert(WRITE_BLOCK.into(), "true".into());
             settings.differences.insert(format!("{WRITE_BLOCK} replaces index.blocks.read_only"));
         }
-        // A single node keeps the number, so that nodes that are added later get copies.
-        if let Some(replicas) = index.number(REPLICAS).filter(|_| peers > 0)
+        // A single node keeps the source's number, so that nodes that are added later get replicas.
+        if let Some(replicas) = index.numeric_setting(REPLICAS).filter(|_| peers > 0)
             && !(1..=peers).contains(&replicas)
         {
-            let fitting = replicas.clamp(1, peers);
-            settings.first.insert(REPLICAS.into(), fitting.into());
-            settings.differences.insert(format!("{REPLICAS} is set to {fitting}"));
+            let clamped = replicas.clamp(1, peers);
+            settings.at_creation.insert(REPLICAS.into(), clamped.into());
+            settings.differences.insert(format!("{REPLICAS} is set to {clamped}"));
         }
         settings
     }
@@ -76,13 +78,16 @@ impl Settings {
 
 /// Returns one sentence for each kind of difference, with the indices that have it.
 pub(super) fn notes(indices: &[Index], peers: u64) -> Vec<String> {
-    let mut all: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    let mut by_difference: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for index in indices {
         for difference in Settings::for_copy(index, peers).differences {
-            all.entry(difference).or_default().insert(&index.name);
+            by_difference.entry(difference).or_default().insert(&index.name);
         }
     }
-    all.iter().map(|(difference, names)| format!("{difference} for {}", named(names))).collect()
+    by_difference
+        .iter()
+        .map(|(difference, names)| format!("{difference} for {}", format_names(names)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -104,20 +109,20 @@ mod tests {
             "index.routing.allocation.require.box": "hot",
         }));
         let settings = Settings::for_copy(&shop, 0);
-        let first = json!({ "index.analysis.analyzer.a.type": "simple" });
-        let last = json!({ "index.default_pipeline": "stamp", "index.blocks.write": "true" });
-        assert_eq!(Value::from(settings.first), first);
-        assert_eq!(Value::from(settings.last), last);
+        let at_creation = json!({ "index.analysis.analyzer.a.type": "simple" });
+        let after_copy = json!({ "index.default_pipeline": "stamp", "index.blocks.write": "true" });
+        assert_eq!(Value::from(settings.at_creation), at_creation);
+        assert_eq!(Value::from(settings.after_copy), after_copy);
         assert_eq!(notes(&[shop], 0).len(), 3);
     }
 
     #[test]
     fn several_nodes_get_as_many_replicas_as_they_can_hold_and_at_least_one() {
-        for (source, peers, wanted) in
+        for (source, peers, expected) in
             [("0", 0, json!("0")), ("0", 2, json!(1)), ("2", 2, json!("2")), ("5", 2, json!(2))]
         {
             let settings = Settings::for_copy(&index(json!({ REPLICAS: source })), peers);
-            assert_eq!(settings.first[REPLICAS], wanted, "{source} with {peers} peers");
+            assert_eq!(settings.at_creation[REPLICAS], expected, "{source} with {peers} peers");
         }
     }
 }

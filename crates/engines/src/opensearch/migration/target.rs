@@ -1,15 +1,15 @@
-//! Lists and deletes what the cluster of a migration has. Indices of plugins stay, among them that
-//! of the accounts.
+//! Lists and deletes the contents of a migration's target cluster. The indices of plugins stay,
+//! including the security index.
 
-use super::{definitions::Definition, inventory::resolve, options::is_of_plugin};
+use super::{definitions::Definition, inventory::resolve_names, options::belongs_to_plugin};
 use crate::{
     http::{elements, text},
     opensearch::{
-        api::{admin, get},
-        assertion_queries::in_path,
+        api::{admin_api, get},
+        assertion_queries::percent_encode,
     },
 };
-use mainstay_drivers::{Result, engine::Node};
+use mainstay_drivers::{Result, engine::Node, wait::Wait};
 use mainstay_model::Error;
 use reqwest::Method;
 use std::time::Duration;
@@ -19,43 +19,52 @@ const ACTION: &str = "emptying the cluster";
 /// Returns the name and the path of each data stream, index and definition, in an order in which
 /// they can be deleted.
 pub(super) async fn contents(node: &Node) -> Result<Vec<(String, String)>> {
-    let api = admin(node)?;
-    let names = resolve(&api).await?;
+    let api = admin_api(node)?;
+    let names = resolve_names(&api).await?;
     let definitions = Definition::list(&api).await?;
-    let entry = |below: &str, name: &str| (name.to_string(), format!("{below}/{}", in_path(name)));
+    let entry =
+        |parent: &str, name: &str| (name.to_string(), format!("{parent}/{}", percent_encode(name)));
     let streams =
-        elements(&names["data_streams"]).map(|one| entry("/_data_stream", text(&one["name"])));
+        elements(&names["data_streams"]).map(|item| entry("/_data_stream", text(&item["name"])));
     let indices = elements(&names["indices"])
-        .filter(|one| one["data_stream"].is_null())
-        .map(|one| entry("", text(&one["name"])));
-    let definitions = definitions.iter().rev().map(|one| (one.name.clone(), one.path()));
-    Ok(streams.chain(indices).chain(definitions).filter(|(name, _)| !is_of_plugin(name)).collect())
+        .filter(|item| item["data_stream"].is_null())
+        .map(|item| entry("", text(&item["name"])));
+    let definitions = definitions.iter().rev().map(|item| (item.name.clone(), item.path()));
+    Ok(streams
+        .chain(indices)
+        .chain(definitions)
+        .filter(|(name, _)| !belongs_to_plugin(name))
+        .collect())
 }
 
 pub(super) async fn clear(node: &Node) -> Result<()> {
     stop_reindexing(node).await?;
     for (_, path) in contents(node).await? {
-        let api = admin(node)?;
-        let answer = api.fetch(Method::DELETE, &path, None).await?;
-        if !answer.status.is_success() && !answer.is_not_found() {
-            return Err(api.refused(ACTION, &answer));
+        let api = admin_api(node)?;
+        let response = api.fetch(Method::DELETE, &path, None).await?;
+        if !response.status.is_success() && !response.is_not_found() {
+            return Err(api.refused(ACTION, &response));
         }
     }
     Ok(())
 }
 
-/// Cancels the reindex of an earlier attempt, and waits for its last batch, which would create a
-/// deleted index again. The task itself may go on trying to reach the relay, but writes no more.
+/// Cancels the reindex of an earlier attempt, and waits for its last batch, which would recreate a
+/// deleted index. The task may keep trying to reach the relay, but writes nothing more.
 async fn stop_reindexing(node: &Node) -> Result<()> {
-    let cancel = "/_tasks/_cancel?actions=indices:data/write/reindex";
-    admin(node)?.call(ACTION, Method::POST, cancel, None).await?;
-    for _ in 0..600 {
+    let cancel_path = "/_tasks/_cancel?actions=indices:data/write/reindex";
+    admin_api(node)?.call(ACTION, Method::POST, cancel_path, None).await?;
+    let mut wait = Wait::new(Duration::from_secs(120), Duration::from_millis(200));
+    loop {
         let path = "/_tasks?actions=indices:data/write/bulk*&group_by=none";
-        let writing = get(&admin(node)?, ACTION, path).await?;
-        if elements(&writing["tasks"]).count() == 0 {
+        let bulk_tasks = get(&admin_api(node)?, ACTION, path).await?;
+        if elements(&bulk_tasks["tasks"]).count() == 0 {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        if !wait.tick().await {
+            return Err(Error::timed_out(
+                "the cluster still writes documents after 2 minutes; try again",
+            ));
+        }
     }
-    Err(Error::timed_out("the cluster still writes documents after 2 minutes; try again"))
 }
