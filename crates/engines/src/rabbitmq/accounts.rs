@@ -1,10 +1,10 @@
-//! The customer's user is an administrator of the broker: virtual hosts, users and policies are
-//! theirs. Mainstay's own user is imported from a file at every start, so it also gets into
-//! restored data.
+//! Sets up the cluster's user, which is an administrator of the broker and manages its own virtual
+//! hosts, users and policies. Mainstay's user is imported from a file at every start, so it can
+//! also log in to restored data.
 
 use super::{
     RabbitMq,
-    api::{api, get, put, tool},
+    api::{api, get, put, run_cli},
     defaults, definitions, guest,
     member::Member,
     permissions,
@@ -21,8 +21,8 @@ use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use serde_json::json;
 
 const USER: &str = "admin";
-/// In the run directory, from when clients are refused until they are let in again.
-const REFUSING: &str = "refuses-clients";
+/// A marker file in the run directory, which exists while clients are refused.
+const REFUSAL_MARKER: &str = "refuses-clients";
 const ACTION: &str = "setting up its accounts";
 
 #[async_trait]
@@ -31,12 +31,13 @@ impl AccountManager for RabbitMq {
         Credentials { user: USER.into(), password, database: None }
     }
 
-    /// The cluster's user gets its virtual host and permissions only when it is new: afterwards
-    /// they are the customer's to change.
+    /// The cluster's user gets its virtual host and permissions only when it is created.
+    /// Afterwards, that user may change them.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let api = api(node);
         let flags = get(&api, ACTION, "feature-flags").await?;
-        // The default before 4.2 does not start without the node that stopped last.
+        // With Mnesia, the default metadata store before 4.2, a cluster does not start without the
+        // node that stopped last.
         if elements(&flags).any(|flag| flag["name"] == "khepri_db" && flag["state"] == "disabled") {
             put(&api, ACTION, "feature-flags/khepri_db/enable", json!({ "name": "khepri_db" }))
                 .await?;
@@ -45,28 +46,28 @@ impl AccountManager for RabbitMq {
         if elements(&get(&api, ACTION, "users").await?).any(|user| user["name"] == USER) {
             put(&api, ACTION, &format!("users/{USER}"), user).await?;
         } else {
-            // In one request, so that an interruption leaves no user without permissions.
-            let new = json!({
+            // A single import, so that an interruption cannot leave the user without permissions.
+            let initial = json!({
                 "vhosts": [{ "name": "/" }],
                 "users": [{ "name": USER, "password": user["password"], "tags": ["administrator"] }],
                 "permissions": [{ "user": USER, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*" }],
             });
-            definitions::add(node, ACTION, &new).await?;
+            definitions::add(node, ACTION, &initial).await?;
             defaults::apply(node).await?;
         }
         guest::lock_out(node).await?;
         permissions::put_all_accounts(node).await?;
-        if files::exists(node.paths.run.join(REFUSING)) {
+        if files::exists(node.paths.run.join(REFUSAL_MARKER)) {
             limit_connections(node, "infinity").await?;
         }
-        remove_file(&node.paths.run.join(REFUSING)).await
+        remove_file(&node.paths.run.join(REFUSAL_MARKER)).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        node.put_files(vec![private_file(node.paths.run.join(REFUSING), "")]).await?;
+        node.put_files(vec![private_file(node.paths.run.join(REFUSAL_MARKER), "")]).await?;
         limit_connections(node, "0").await?;
         let name = Member::read(node).await?.name(node);
-        tool(
+        run_cli(
             node,
             "rabbitmqctl",
             &name,
@@ -76,14 +77,15 @@ impl AccountManager for RabbitMq {
     }
 }
 
-/// In the running process only. A limit of a virtual host would be in the backup.
-async fn limit_connections(node: &Node, most: &str) -> Result<()> {
+/// Sets the connection limit in the running process only. A limit on a virtual host would end up in
+/// backups.
+async fn limit_connections(node: &Node, limit: &str) -> Result<()> {
     let name = Member::read(node).await?.name(node);
-    tool(
+    run_cli(
         node,
         "rabbitmqctl",
         &name,
-        &["eval", &format!("application:set_env(rabbit, connection_max, {most}).")],
+        &["eval", &format!("application:set_env(rabbit, connection_max, {limit}).")],
     )
     .await
 }

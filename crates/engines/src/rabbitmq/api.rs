@@ -1,7 +1,8 @@
-//! The management API, the command line tools for what that cannot do, and the state of a node.
+//! Calls the management API, runs the command line tools for tasks that the API lacks, and probes a
+//! node.
 
 use super::{
-    config::{self, HOME, NO_EPMD, environment, management, management_socket},
+    config::{self, HOME, NO_EPMD, environment, management_address, management_socket},
     own_user::{OWN_USER, own_password},
 };
 use crate::http::{Api, HttpTarget, elements, text};
@@ -20,18 +21,19 @@ use reqwest::Method;
 use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
 
+/// Returns a client for the node's management API that is logged in as Mainstay's user.
 pub(super) fn api(node: &Node) -> Api {
-    let at = match node.exposure {
-        Exposure::Served => HttpTarget::Tcp(management(node.plan.address, node.plan.port)),
+    let target = match node.exposure {
+        Exposure::Served => HttpTarget::Tcp(management_address(node.plan.address, node.plan.port)),
         Exposure::Isolated => HttpTarget::Socket(management_socket(node)),
     };
-    Api::new(&node.plan.name, at, authorization(node))
+    Api::new(&node.plan.name, target, authorization(node))
 }
 
-pub(super) fn api_at(node: &Node, other: &ClusterPeer) -> Api {
+pub(super) fn peer_api(node: &Node, peer: &ClusterPeer) -> Api {
     Api::new(
-        &other.name,
-        HttpTarget::Tcp(management(other.address, other.port)),
+        &peer.name,
+        HttpTarget::Tcp(management_address(peer.address, peer.port)),
         authorization(node),
     )
 }
@@ -40,25 +42,25 @@ fn authorization(node: &Node) -> String {
     format!("Basic {}", STANDARD.encode(format!("{OWN_USER}:{}", own_password(node))))
 }
 
-pub(super) async fn get(api: &Api, doing: &str, path: &str) -> Result<Value> {
-    api.call(doing, Method::GET, &format!("/api/{path}"), None).await
+pub(super) async fn get(api: &Api, action: &str, path: &str) -> Result<Value> {
+    api.call(action, Method::GET, &format!("/api/{path}"), None).await
 }
 
-pub(super) async fn put(api: &Api, doing: &str, path: &str, body: Value) -> Result<()> {
-    api.call(doing, Method::PUT, &format!("/api/{path}"), Some(&body)).await.map(drop)
+pub(super) async fn put(api: &Api, action: &str, path: &str, body: Value) -> Result<()> {
+    api.call(action, Method::PUT, &format!("/api/{path}"), Some(&body)).await.map(drop)
 }
 
-/// Succeeds also if there is no such thing.
-pub(super) async fn delete(api: &Api, doing: &str, path: &str) -> Result<()> {
-    let answer = api.fetch(Method::DELETE, &format!("/api/{path}"), None).await?;
-    if answer.status.is_success() || answer.is_not_found() {
+/// Deletes a resource. One that does not exist counts as deleted.
+pub(super) async fn delete(api: &Api, action: &str, path: &str) -> Result<()> {
+    let response = api.fetch(Method::DELETE, &format!("/api/{path}"), None).await?;
+    if response.status.is_success() || response.is_not_found() {
         return Ok(());
     }
-    Err(api.refused(doing, &answer))
+    Err(api.refused(action, &response))
 }
 
-/// A name as one part of a path.
-pub(super) fn segment(name: &str) -> String {
+/// Percent-encodes a name as one segment of a URL's path.
+pub(super) fn percent_encode(name: &str) -> String {
     let escape = |byte: u8| match byte.is_ascii_alphanumeric() {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),
@@ -66,68 +68,72 @@ pub(super) fn segment(name: &str) -> String {
     name.bytes().map(escape).collect()
 }
 
-/// The nodes of a cluster by their names in RabbitMQ, and whether each runs.
+/// Maps the RabbitMQ name of each node in a cluster to whether the node is running.
 pub(super) type Members = BTreeMap<String, bool>;
 
-pub(super) async fn members(api: &Api) -> Result<Members> {
+pub(super) async fn list_members(api: &Api) -> Result<Members> {
     // For a moment after its start, a node answers with an internal error.
-    let listed = get(api, "listing the nodes", "nodes?columns=name,running")
+    let nodes = get(api, "listing the nodes", "nodes?columns=name,running")
         .await
         .map_err(|e| Error::unavailable(ErrorCode::NoMembers, e.message))?;
-    Ok(elements(&listed)
+    Ok(elements(&nodes)
         .map(|node| (text(&node["name"]).to_string(), node["running"] == true))
         .collect())
 }
 
-/// Whether a list of strings has this one.
-pub(super) fn has(list: &Value, name: &str) -> bool {
-    elements(list).any(|one| one == name)
+/// Whether a JSON array of strings contains `name`.
+pub(super) fn contains_name(list: &Value, name: &str) -> bool {
+    elements(list).any(|entry| entry == name)
 }
 
-/// Of all virtual hosts.
-pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
-    let mut all: Vec<_> = elements(
+/// Lists the queues of all virtual hosts, with their lengths.
+pub(super) async fn queues_with_lengths(api: &Api) -> Result<Vec<Value>> {
+    let mut queues: Vec<_> = elements(
         &get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?,
     )
     .cloned()
     .collect();
-    // That list has no lengths of streams. The one that has them takes longer.
-    if all.iter().any(|queue| queue["type"] == "stream") {
+    // The first list lacks the lengths of streams. The list that has them is slower.
+    if queues.iter().any(|queue| queue["type"] == "stream") {
         let lengths = get(api, "listing streams", "queues?columns=vhost,name,messages").await?;
-        for stream in all.iter_mut().filter(|queue| queue["type"] == "stream") {
-            let same = elements(&lengths)
-                .find(|other| other["vhost"] == stream["vhost"] && other["name"] == stream["name"]);
-            stream["messages"] = same.map_or(Value::Null, |same| same["messages"].clone());
+        for stream in queues.iter_mut().filter(|queue| queue["type"] == "stream") {
+            let entry = elements(&lengths)
+                .find(|entry| entry["vhost"] == stream["vhost"] && entry["name"] == stream["name"]);
+            stream["messages"] = entry.map_or(Value::Null, |entry| entry["messages"].clone());
         }
     }
-    Ok(all)
+    Ok(queues)
 }
 
-/// How and where each queue is now. The other list has their lengths, from statistics that can be
-/// minutes old after a leader changed.
-pub(super) async fn placed_queues(api: &Api) -> Result<Vec<Value>> {
+/// Lists the queues with their current state and members. [`queues_with_lengths`] also has their
+/// lengths, but it comes from statistics, which can be minutes old after a leader change.
+pub(super) async fn current_queues(api: &Api) -> Result<Vec<Value>> {
     Ok(elements(&get(api, "listing queues", "queues?disable_stats=true").await?).cloned().collect())
 }
 
-/// The first few, for people.
-pub(super) fn named<'a>(queues: impl IntoIterator<Item = &'a Value>) -> String {
-    let one = |queue: &Value| match queue["vhost"].as_str().or(queue["virtual_host"].as_str()) {
+/// Lists up to five names of queues or other definitions for a message.
+pub(super) fn format_names<'a>(queues: impl IntoIterator<Item = &'a Value>) -> String {
+    let describe = |queue: &Value| match queue["vhost"].as_str().or(queue["virtual_host"].as_str())
+    {
         Some("/") | None => text(&queue["name"]).to_string(),
         Some(vhost) => format!("{} in {vhost}", text(&queue["name"])),
     };
-    let all: Vec<_> = queues.into_iter().map(one).collect();
-    let more = if all.len() > 5 { format!(" and {} more", all.len() - 5) } else { String::new() };
-    all[..all.len().min(5)].join(", ") + &more
+    let names: Vec<_> = queues.into_iter().map(describe).collect();
+    let more =
+        if names.len() > 5 { format!(" and {} more", names.len() - 5) } else { String::new() };
+    names[..names.len().min(5)].join(", ") + &more
 }
 
-/// Runs one of the tools against the member `target`. Each start takes about a second.
-pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -> Result<()> {
+/// Runs a command line tool such as `rabbitmqctl` against the member `target`. Each start takes
+/// about a second.
+pub(super) async fn run_cli(node: &Node, tool: &str, target: &str, args: &[&str]) -> Result<()> {
     let mut env = environment(node);
     env.insert("ERL_FLAGS".into(), format!("-noinput {NO_EPMD} -dist_listen false"));
-    // Without it, the tool turns to the system's resolver, which does not know the first node.
+    // Without this variable, the tool asks the system's resolver, which does not know the first
+    // node's host name.
     env.insert("RABBITMQ_NODENAME".into(), target.into());
-    let script = format!("{}/escript/{name}", env.get(HOME).map_or("", String::as_str));
-    let exec = ToolCommand {
+    let script = format!("{}/escript/{tool}", env.get(HOME).map_or("", String::as_str));
+    let command = ToolCommand {
         env,
         working_dir: node.paths.run.clone(),
         timeout: Duration::from_secs(15 * 60),
@@ -140,11 +146,11 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
                 .collect::<Vec<_>>(),
         )
     };
-    let out = node.runtime.exec(exec).await?;
-    if out.status == 0 {
+    let output = node.runtime.exec(command).await?;
+    if output.status == 0 {
         return Ok(());
     }
-    let said = out
+    let stderr_start = output
         .stderr
         .lines()
         .map(str::trim)
@@ -154,19 +160,24 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
         .join(" ");
     Err(Error::unavailable(
         ErrorCode::ToolFailed,
-        format!("{name} {} failed for {}: {said}", args.first().unwrap_or(&""), node.plan.name),
+        format!(
+            "{tool} {} failed for {}: {stderr_start}",
+            args.first().unwrap_or(&""),
+            node.plan.name
+        ),
     ))
 }
 
-/// Asks nothing that the node would ask the others, one of which may hang.
+/// Probes the node with local checks only. A cluster-wide request would wait for the other nodes,
+/// one of which may hang.
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    let starting = |why: &str| NodeObservation {
+    let starting = |reason: &str| NodeObservation {
         state: EngineState::Starting,
-        ..NodeObservation::unknown(now, why)
+        ..NodeObservation::unknown(now, reason)
     };
     let api = api(node).with_timeout(mainstay_drivers::engine::PROBE_TIMEOUT);
-    let answer = match api.fetch(Method::GET, "/api/health/checks/local-alarms", None).await {
-        Ok(answer) => answer,
+    let response = match api.fetch(Method::GET, "/api/health/checks/local-alarms", None).await {
+        Ok(response) => response,
         Err(e) if e.code == ErrorCode::NoServer => return without_server(node, now).await,
         Err(e) => return NodeObservation::unknown(now, e.message),
     };
@@ -176,14 +187,14 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     {
         return starting("the process is running, but does not accept clients yet");
     }
-    let alarm = |alarm: &Value| {
+    let describe_alarm = |alarm: &Value| {
         match text(&alarm["resource"]) {
         "memory" => "it uses more memory than vm_memory_high_watermark.absolute; consume messages, or raise that setting".to_string(),
         _ => "less disk space is free than disk_free_limit.absolute; free some, consume messages, or lower that setting".into(),
     }
     };
-    let blocked = elements(&answer.body["alarms"]).next().map(alarm);
-    match answer.status {
+    let blocked = elements(&response.body["alarms"]).next().map(describe_alarm);
+    match response.status {
         status if status.is_success() || blocked.is_some() => NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
@@ -194,10 +205,10 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
                 .unwrap_or_default(),
             ..NodeObservation::unknown(now, "")
         },
-        _ if answer.refuses_login() && (!is_served || has_just_started(node, now).await) => {
+        _ if response.refuses_login() && (!is_served || has_just_started(node, now).await) => {
             starting("it is loading its users")
         }
-        _ if answer.refuses_login() => {
+        _ if response.refuses_login() => {
             let cluster = &node.plan.cluster_name;
             let name = &node.plan.name;
             NodeObservation::unknown(
@@ -207,7 +218,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
                 ),
             )
         }
-        _ => NodeObservation::unknown(now, answer.reason()),
+        _ => NodeObservation::unknown(now, response.reason()),
     }
 }
 
@@ -218,5 +229,5 @@ async fn has_just_started(node: &Node, now: Time) -> bool {
         .await
         .ok()
         .and_then(|instance| instance.started_at);
-    started.is_some_and(|at| now.seconds_since(at) < 15.0)
+    started.is_some_and(|started_at| now.seconds_since(started_at) < 15.0)
 }

@@ -2,7 +2,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, queues},
+    api::{api, queues_with_lengths},
     backups::has_messages,
 };
 use async_trait::async_trait;
@@ -19,13 +19,13 @@ impl AssertionQueries for RabbitMq {
         "queues, or messages QUEUE (in all virtual hosts together)"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let (verb, name) = mainstay_engine_support::verb_and_name(question);
-        let all = async || queues(&api(node).with_timeout(within)).await;
+    async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
+        let (verb, name) = mainstay_engine_support::verb_and_name(query);
+        let list_queues = async || queues_with_lengths(&api(node).with_timeout(timeout)).await;
         match (&*verb, name) {
-            ("queues", "") => Ok(all().await?.len().to_string()),
+            ("queues", "") => Ok(list_queues().await?.len().to_string()),
             ("messages", name) if !name.is_empty() => {
-                let lengths: Vec<_> = all()
+                let lengths: Vec<_> = list_queues()
                     .await?
                     .iter()
                     .filter(|queue| queue["name"] == name)
@@ -53,7 +53,7 @@ impl AssertionQueries for RabbitMq {
         }
     }
 
-    fn applies_to(&self, question: &str, backup: &BackupMetadata) -> bool {
-        has_messages(backup) || mainstay_engine_support::verb_and_name(question).0 != "messages"
+    fn applies_to(&self, query: &str, backup: &BackupMetadata) -> bool {
+        has_messages(backup) || mainstay_engine_support::verb_and_name(query).0 != "messages"
     }
 }

@@ -3,10 +3,10 @@
 
 use super::{
     NAME, RabbitMq,
-    api::{api, named, placed_queues, queues},
+    api::{api, current_queues, format_names, queues_with_lengths},
     config::NODE_DIR,
     definitions,
-    member::{self, FIRST, Member},
+    member::{self, FIRST_NODE_NAME, Member},
     members::is_first_and_alone,
     merge::{self, ORIGIN_FILE, Origin},
 };
@@ -20,6 +20,7 @@ use mainstay_drivers::{
     runtime::InstanceState,
     storage::SnapshotSource,
     upgrade::same_series,
+    wait::Wait,
 };
 use mainstay_engine_support::{
     checksummed_source::{self, ChecksummedItem, ChecksummedSource, SUMS},
@@ -35,21 +36,18 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::{
-    runtime::Handle,
-    time::{Instant, sleep},
-};
+use tokio::{runtime::Handle, time::sleep};
 
-/// How long no further queue may come up.
-const STILL: Duration = Duration::from_secs(120);
-/// How long no further queue may report its length.
-const SILENT: Duration = Duration::from_secs(20);
+/// How long to wait for one more queue to start.
+const QUEUE_START_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long to wait for one more queue to report its length.
+const LENGTH_REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn has_messages(facts: &BackupMetadata) -> bool {
     facts.contents.as_deref() == Some(WITH_MESSAGES)
 }
 
-fn facts(node: &Node, contents: &str) -> BackupMetadata {
+fn new_metadata(node: &Node, contents: &str) -> BackupMetadata {
     BackupMetadata {
         engine: NAME.into(),
         engine_version: node.installed.version.clone(),
@@ -66,12 +64,12 @@ impl ColdBackups for RabbitMq {
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         if !is_first_and_alone(node).await? {
             let cluster = &node.plan.cluster_name;
-            let sentence = format!(
+            let message = format!(
                 "the files of {} work only under its name; run \
                  `mainstay backup create {cluster} --stop-nodes`",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::SeveralNodes, sentence));
+            return Err(Error::conflict(ErrorCode::SeveralNodes, message));
         }
         read_files(node, None, None).await
     }
@@ -83,17 +81,18 @@ impl ColdBackups for RabbitMq {
     ) -> Result<Box<dyn SnapshotSource>> {
         let member = Member::read(node).await?;
         if member.joins.is_some() {
-            let sentence = format!(
+            let message = format!(
                 "{} has not joined the other nodes yet; try again when it has, or remove it",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::NotInitialised, sentence));
+            return Err(Error::conflict(ErrorCode::NotInitialised, message));
         }
         read_files(node, copy, Some(Origin::new(node, &member))).await
     }
 }
 
-/// Reads `copy`, or else the data directory of the node, which must not start meanwhile.
+/// Reads the files in `copy` or, without a copy, in the node's data directory. In that case the
+/// backup fails if the node is started meanwhile.
 async fn read_files(
     node: &Node,
     copy: Option<&Path>,
@@ -109,7 +108,7 @@ async fn read_files(
         let bytes = serde_json::to_vec(&origin).map_err(Error::internal)?;
         items.insert(ORIGIN_FILE.into(), ChecksummedItem::Bytes(bytes));
     }
-    let facts = facts(node, WITH_MESSAGES);
+    let facts = new_metadata(node, WITH_MESSAGES);
     if copy.is_some() {
         return Ok(Box::new(ChecksummedSource::new(items, move || Ok(facts.clone()))));
     }
@@ -142,14 +141,15 @@ impl Backups for RabbitMq {
     }
 
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-        let mut facts = facts(node, DEFINITIONS_ONLY);
-        let all = definitions::export(node).await?;
+        let mut facts = new_metadata(node, DEFINITIONS_ONLY);
+        let exported = definitions::export(node).await?;
         facts.exact.extend(
-            definitions::KINDS
-                .map(|kind| (format!("definitions.{kind}"), elements(&all[kind]).count() as u64)),
+            definitions::KINDS.map(|kind| {
+                (format!("definitions.{kind}"), elements(&exported[kind]).count() as u64)
+            }),
         );
         let file =
-            ChecksummedItem::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
+            ChecksummedItem::Bytes(serde_json::to_vec_pretty(&exported).map_err(Error::internal)?);
         Ok(Box::new(ChecksummedSource::new([(definitions::FILE.into(), file)].into(), move || {
             Ok(facts.clone())
         })))
@@ -172,13 +172,13 @@ impl Backups for RabbitMq {
         if has_messages(facts)
             && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2)
         {
-            let sentence = format!(
+            let message = format!(
                 "messages are restored by the series that wrote them; install RabbitMQ {}",
                 series(&facts.engine_version)
             );
-            return Err(Error::failed(ErrorCode::WrongVersion, sentence));
+            return Err(Error::failed(ErrorCode::WrongVersion, message));
         }
-        let folders = merge::folders(&node.paths.data)?;
+        let folders = merge::node_folders(&node.paths.data)?;
         let checks = match folders.is_empty() {
             true => vec![checksummed_source::verify(&node.paths.data).await?],
             false => merge::merge(node, &folders).await?,
@@ -191,26 +191,26 @@ impl Backups for RabbitMq {
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut checks = vec![];
         if !has_messages(facts) {
-            let wanted = unblocked::read(node.paths.data.join(definitions::FILE)).await?;
-            let wanted = serde_json::from_slice(&wanted).map_err(|e| {
+            let bytes = unblocked::read(node.paths.data.join(definitions::FILE)).await?;
+            let exported = serde_json::from_slice(&bytes).map_err(|e| {
                 Error::integrity(format!("{} is not readable: {e}", definitions::FILE))
             })?;
-            checks.push(definitions::import(node, &wanted).await?);
+            checks.push(definitions::import(node, &exported).await?);
         }
         self.ensure(node).await?;
-        checks.push(queues_run(node, facts).await?);
+        checks.push(check_queues_run(node, facts).await?);
         Ok(checks)
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let answer =
+        let response =
             api(node).fetch(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None).await?;
-        Ok(vec![match answer.body["status"].as_str() {
+        Ok(vec![match response.body["status"].as_str() {
             Some("ok") => {
                 Check::new("virtual_hosts", true, "every virtual host has opened its message store")
             }
-            Some("failed") => Check::new("virtual_hosts", false, answer.reason()),
-            _ => Check::skipped("virtual_hosts", answer.reason()),
+            Some("failed") => Check::new("virtual_hosts", false, response.reason()),
+            _ => Check::skipped("virtual_hosts", response.reason()),
         }])
     }
 
@@ -221,7 +221,7 @@ impl Backups for RabbitMq {
             "ra_log_segment_unexpected_eof",
         ]
         .iter()
-        .any(|words| line.contains(words))
+        .any(|phrase| line.contains(phrase))
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
@@ -256,24 +256,24 @@ impl Backups for RabbitMq {
                 member::FIRST_HOST
             ),
             format!(
-                "env RABBITMQ_NODENAME={FIRST} RABBITMQ_USE_LONGNAME=true RABBITMQ_MNESIA_DIR=DIR/{NODE_DIR} \
+                "env RABBITMQ_NODENAME={FIRST_NODE_NAME} RABBITMQ_USE_LONGNAME=true RABBITMQ_MNESIA_DIR=DIR/{NODE_DIR} \
                  RABBITMQ_FEATURE_FLAGS_FILE=DIR/feature_flags rabbitmq-server"
             ),
             format!(
-                "# The tools then need the node's name: rabbitmqctl --longnames --node {FIRST} list_queues"
+                "# The tools then need the node's name: rabbitmqctl --longnames --node {FIRST_NODE_NAME} list_queues"
             ),
         ]
     }
 }
 
-/// A queue that does not come up may be slow as well as damaged, so that is an error and no failed
-/// check.
-async fn queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> {
+/// Waits until all restored queues run. A queue that does not start may just be slow, so a timeout
+/// is an error and not a failed check.
+async fn check_queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> {
     let mut fewest = usize::MAX;
-    let mut since = Instant::now();
+    let mut wait = Wait::new(QUEUE_START_TIMEOUT, Duration::from_millis(200));
     loop {
-        let all = placed_queues(&api(node)).await?;
-        let down: Vec<_> = all
+        let queues = current_queues(&api(node)).await?;
+        let down: Vec<_> = queues
             .iter()
             .filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live")))
             .collect();
@@ -281,52 +281,61 @@ async fn queues_run(node: &Node, facts: &BackupMetadata) -> Result<Check> {
             return Ok(Check::new(
                 "queues",
                 false,
-                format!("the queue {} crashed when it read its files", named([*crashed])),
+                format!("the queue {} crashed when it read its files", format_names([*crashed])),
             ));
         }
         if down.is_empty() {
             let messages = if has_messages(facts) {
-                format!(", with {}", messages(node).await?)
+                format!(", with {}", describe_message_count(node).await?)
             } else {
                 String::new()
             };
             return Ok(Check::new(
                 "queues",
                 true,
-                format!("{} running{messages}", pluralize(all.len(), "queue")),
+                format!("{} running{messages}", pluralize(queues.len(), "queue")),
             ));
         }
         if down.len() < fewest {
-            (fewest, since) = (down.len(), Instant::now());
-        } else if since.elapsed() > STILL {
+            fewest = down.len();
+            wait.reset();
+        }
+        if !wait.tick().await {
             return Err(Error::timed_out(format!(
                 "these queues of the restored data did not start: {}",
-                named(down)
+                format_names(down)
             )));
         }
-        sleep(Duration::from_millis(200)).await;
     }
 }
 
-/// How many there are, for people. Queues report their length twice a second here.
-async fn messages(node: &Node) -> Result<String> {
+/// Describes how many messages the queues have. In an isolated instance, queues report their length
+/// twice a second.
+async fn describe_message_count(node: &Node) -> Result<String> {
     let mut fewest = usize::MAX;
-    let mut since = Instant::now();
+    let interval = Duration::from_millis(1500);
+    let mut wait = Wait::new(LENGTH_REPORT_TIMEOUT, interval);
+    sleep(interval).await;
     loop {
-        sleep(Duration::from_millis(1500)).await;
-        let all = queues(&api(node)).await?;
-        let sum = pluralize(
-            all.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(),
+        let queues = queues_with_lengths(&api(node)).await?;
+        let total = pluralize(
+            queues.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(),
             "message",
         );
-        let silent: Vec<_> = all.iter().filter(|queue| !queue["messages"].is_u64()).collect();
-        if silent.is_empty() {
-            return Ok(sum);
+        let unreported: Vec<_> =
+            queues.iter().filter(|queue| !queue["messages"].is_u64()).collect();
+        if unreported.is_empty() {
+            return Ok(total);
         }
-        if silent.len() < fewest {
-            (fewest, since) = (silent.len(), Instant::now());
-        } else if since.elapsed() > SILENT {
-            return Ok(format!("{sum}, not counting {}, which reported no length", named(silent)));
+        if unreported.len() < fewest {
+            fewest = unreported.len();
+            wait.reset();
+        }
+        if !wait.tick().await {
+            return Ok(format!(
+                "{total}, not counting {}, which reported no length",
+                format_names(unreported)
+            ));
         }
     }
 }

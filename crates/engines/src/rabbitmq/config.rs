@@ -1,7 +1,7 @@
-//! The process of a node, its files and its parameters.
+//! The parameters of a RabbitMQ node, and the command line and configuration files of its process.
 
 use super::{
-    member::{FIRST, FIRST_HOST, name_at},
+    member::{FIRST_HOST, FIRST_NODE_NAME, node_name_at},
     own_user,
     queue_type::{self, CLASSIC, QUEUE_TYPE, QUORUM},
 };
@@ -28,26 +28,28 @@ use std::{
     time::Duration,
 };
 
-/// The variable with the directory of the installed version.
+/// The environment variable with the directory of the installed version.
 pub(super) const HOME: &str = "RABBITMQ_HOME";
-/// The setting by which `prepare_start` passes on the address of the first node, in all others.
-pub(super) const FIRST_AT: &str = "first";
-/// In the data directory.
+/// The setting in which `prepare_start` passes on the first node's address to every other node.
+pub(super) const FIRST_ADDRESS_SETTING: &str = "first";
+/// RabbitMQ's node directory, inside the data directory.
 pub(super) const NODE_DIR: &str = "node";
-/// All nodes have this port, each at its own address. Not 25672, which the package's own service
-/// has at all addresses.
+/// The Erlang flags that replace `epmd` with a fixed distribution port. Each node has that port at
+/// its own address. It is not 25672, because the package's own service listens there at all
+/// addresses.
 pub(super) const NO_EPMD: &str = "-start_epmd false -erl_epmd_port 25670";
 const DISTRIBUTION_PORT: u16 = 25670;
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
-    addresses: |_, at| {
+    addresses: |_, address| {
+        let management_port = management_address(address.ip(), address.port()).port();
         PeerPorts::on_ip_of(
-            at,
-            stream_ports(at.ip()).chain([DISTRIBUTION_PORT, management(at.ip(), at.port()).port()]),
+            address,
+            stream_ports(address.ip()).chain([DISTRIBUTION_PORT, management_port]),
         )
     },
     require_auth: true,
 };
-/// In the run directory.
+/// The list of enabled plugins, in the run directory.
 pub(super) const PLUGINS_FILE: &str = "enabled_plugins";
 /// The plugins with which a node starts.
 pub(super) const PLUGINS: &str = "[rabbitmq_management].\n";
@@ -111,68 +113,74 @@ pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
     }]
 }
 
-/// 15672 beside 5672.
-pub(super) fn management(address: IpAddr, port: u16) -> SocketAddr {
+/// Returns the address of the management API for an AMQP port, such as 15672 for 5672.
+pub(super) fn management_address(address: IpAddr, port: u16) -> SocketAddr {
     SocketAddr::new(address, extra_endpoint::node_port(port))
 }
 
-/// A replica of a stream listens at one of these, at all addresses, until its leader has connected.
-/// So nodes with neighbouring addresses have different ones.
+/// Returns the node's ports for stream replication. A stream replica listens on one of them at all
+/// addresses until its leader has connected, so nodes with neighbouring addresses get different
+/// ranges.
 fn stream_ports(address: IpAddr) -> RangeInclusive<u16> {
-    const EACH: u16 = 8;
+    const PORTS_PER_NODE: u16 = 8;
     let number = if let IpAddr::V4(address) = address { address.to_bits() % 1000 } else { 0 };
-    let first = 12_000 + number as u16 * EACH;
-    first..=first + EACH - 1
+    let first = 12_000 + number as u16 * PORTS_PER_NODE;
+    first..=first + PORTS_PER_NODE - 1
 }
 
 pub(super) fn management_socket(node: &Node) -> PathBuf {
     node.paths.sockets.join("api.sock")
 }
 
-/// For the server and its tools.
+/// Returns the environment of the server and its tools.
 pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
-    let run = |name: &str| arg(&node.paths.run.join(name));
-    let data = |name: &str| arg(&node.paths.data.join(name));
-    let own = [
+    let run_path = |name: &str| arg(&node.paths.run.join(name));
+    let data_path = |name: &str| arg(&node.paths.data.join(name));
+    let variables = [
         ("HOME", arg(&node.paths.run)),
         ("LANG", "C.UTF-8".into()),
-        ("ERL_INETRC", run("inetrc")),
+        ("ERL_INETRC", run_path("inetrc")),
         ("ERL_CRASH_DUMP_SECONDS", "0".into()),
-        ("RABBITMQ_CONF_ENV_FILE", run("absent.conf")),
-        ("RABBITMQ_CONFIG_FILE", run("rabbitmq.conf")),
-        ("RABBITMQ_CONFIG_FILES", run("absent.d")),
-        ("RABBITMQ_ADVANCED_CONFIG_FILE", run("advanced.config")),
-        ("RABBITMQ_ENABLED_PLUGINS_FILE", run(PLUGINS_FILE)),
-        ("RABBITMQ_PLUGINS_EXPAND_DIR", run("plugins")),
-        ("RABBITMQ_PID_FILE", run("pid")),
+        ("RABBITMQ_CONF_ENV_FILE", run_path("absent.conf")),
+        ("RABBITMQ_CONFIG_FILE", run_path("rabbitmq.conf")),
+        ("RABBITMQ_CONFIG_FILES", run_path("absent.d")),
+        ("RABBITMQ_ADVANCED_CONFIG_FILE", run_path("advanced.config")),
+        ("RABBITMQ_ENABLED_PLUGINS_FILE", run_path(PLUGINS_FILE)),
+        ("RABBITMQ_PLUGINS_EXPAND_DIR", run_path("plugins")),
+        ("RABBITMQ_PID_FILE", run_path("pid")),
         ("RABBITMQ_LOG_BASE", arg(&node.paths.log)),
         ("RABBITMQ_MNESIA_BASE", arg(&node.paths.data)),
-        ("RABBITMQ_MNESIA_DIR", data(NODE_DIR)),
-        ("RABBITMQ_FEATURE_FLAGS_FILE", data("feature_flags")),
+        ("RABBITMQ_MNESIA_DIR", data_path(NODE_DIR)),
+        ("RABBITMQ_FEATURE_FLAGS_FILE", data_path("feature_flags")),
         ("RABBITMQ_USE_LONGNAME", "true".into()),
     ];
     node.installed
         .env
         .clone()
         .into_iter()
-        .chain(own.map(|(name, value)| (name.into(), value)))
+        .chain(variables.map(|(name, value)| (name.into(), value)))
         .collect()
 }
 
 pub(super) fn service(node: &Node) -> ServiceSpec {
-    /// Those of the package's script, without binding schedulers to processors, which other nodes
-    /// use too.
-    const FLAGS: &str = "-noinput -s rabbit boot -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +B i \
+    /// The flags of the package's start script, except that schedulers are not bound to processors,
+    /// which other nodes use too.
+    const ERLANG_FLAGS: &str = "-noinput -s rabbit boot -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +B i \
                          +sbwt none +sbwtdcpu none +sbwtdio none +MBas ageffcbf +MHas ageffcbf +MBlmbcs 512 +MHlmbcs 512 +MMmcs 30 \
                          -syslog logger [] -syslog syslog_error_logger false -kernel prevent_overlapping_partitions false";
-    let first = node.plan.settings.get(FIRST_AT).and_then(|address| address.parse().ok());
-    let name = if first.is_some() { name_at(node.plan.address) } else { FIRST.into() };
-    let reach = match node.exposure {
-        // The management API waits for a silent node until it counts as gone, by default for a
-        // minute.
+    let first_address =
+        node.plan.settings.get(FIRST_ADDRESS_SETTING).and_then(|address| address.parse().ok());
+    let name = if first_address.is_some() {
+        node_name_at(node.plan.address)
+    } else {
+        FIRST_NODE_NAME.into()
+    };
+    let distribution_flags = match node.exposure {
+        // The management API waits for an unresponsive node until `net_ticktime` has passed, which
+        // is a minute by default.
         Exposure::Served => format!(
             "-kernel inet_dist_use_interface {} -kernel net_ticktime 10",
-            term(node.plan.address)
+            erlang_address(node.plan.address)
         ),
         Exposure::Isolated => "-dist_listen false".into(),
     };
@@ -180,11 +188,11 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     env.insert("RABBITMQ_NODENAME".into(), name.clone());
     let spec = InstanceSpec {
         env,
-        // A server whose data directory is gone is not started again empty.
+        // If the data directory is missing, the process fails to start instead of starting empty.
         working_dir: node.paths.data.clone(),
         ..node.instance_spec(
             "erl",
-            format!("{FLAGS} {NO_EPMD} {reach} -name {name}")
+            format!("{ERLANG_FLAGS} {NO_EPMD} {distribution_flags} -name {name}")
                 .split_whitespace()
                 .map(String::from)
                 .collect::<Vec<_>>(),
@@ -192,20 +200,21 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
         )
     };
     ServiceSpec {
-        files: files(node, first.unwrap_or(node.plan.address)),
+        files: config_files(node, first_address.unwrap_or(node.plan.address)),
         spec,
         ready_within: Duration::from_secs(120),
     }
 }
 
-fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
-    let held = held_flags(node);
+fn config_files(node: &Node, first_address: IpAddr) -> Vec<FileSpec> {
+    let feature_flags = feature_flags_entry(node);
     let advanced = match node.exposure {
-        // At each tick, one more node gets a vote on streams. By default that is once a minute.
+        // At each tick, the stream coordinator adds one more node as a voter. By default that
+        // happens once a minute.
         Exposure::Served => {
             let (low, high) = stream_ports(node.plan.address).into_inner();
             format!(
-                "[{{rabbit, [{held}{{stream_tick_interval, 1000}}]}}, {{osiris, [{{port_range, {{{low}, {high}}}}}]}}].\n"
+                "[{{rabbit, [{feature_flags}{{stream_tick_interval, 1000}}]}}, {{osiris, [{{port_range, {{{low}, {high}}}}}]}}].\n"
             )
         }
         Exposure::Isolated => {
@@ -214,19 +223,20 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
             // Queues and streams report their lengths at each tick.
             let ticks = "{quorum_tick_interval, 500}, {stream_tick_interval, 500}";
             format!(
-                "[{{rabbit, [{held}{ticks}]}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n"
+                "[{{rabbit, [{feature_flags}{ticks}]}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n"
             )
         }
     };
-    let all = [
+    let files = [
         (".erlang.cookie", hex::encode(derived(node, "cookie"))),
-        ("inetrc", host_names(node.plan.address, first)),
+        ("inetrc", inetrc(node.plan.address, first_address)),
         (PLUGINS_FILE, PLUGINS.into()),
-        ("own-user.json", own_user::own_user(node)),
-        ("rabbitmq.conf", configuration(node)),
+        ("own-user.json", own_user::definitions_json(node)),
+        ("rabbitmq.conf", rabbitmq_conf(node)),
         ("advanced.config", advanced),
     ];
-    all.into_iter()
+    files
+        .into_iter()
         .map(|(name, text)| private_file(node.paths.run.join(name), text))
         .chain([start_parameters::file(&parameters(), node)])
         .collect()
@@ -234,7 +244,7 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
 
 /// A node without data enables all stable feature flags at its first start. Until an upgrade is
 /// finalized, this entry of `advanced.config` makes it leave out those of the newer versions.
-fn held_flags(node: &Node) -> String {
+fn feature_flags_entry(node: &Node) -> String {
     let Some(old) = node.plan.upgraded_from.as_deref().map(minor_series) else {
         return String::new();
     };
@@ -244,28 +254,30 @@ fn held_flags(node: &Node) -> String {
         }
         (4, 0) => "{rel, [], ['rabbitmq_4.1.0', 'rabbitmq_4.2.0']}".into(),
         (4, 1) => "{rel, [], ['rabbitmq_4.2.0']}".into(),
-        // From 4.3 on, further flags would enable that of their version, and patch releases add
-        // more of them. So this lists what to enable; the next start adds the required flags.
+        // From 4.3 on, other flags would enable their version's flag as a dependency, and patch
+        // releases add more such flags. So this lists the flags to enable, and the next start adds
+        // the required ones.
         (major, minor) => format!("[khepri_db, 'rabbitmq_{major}.{minor}.0']"),
     };
     format!("{{forced_feature_flags_on_init, {flags}}}, ")
 }
 
-/// The leader of a stream connects to the address that its replica finds for the name of its own
-/// machine.
-fn host_names(own: IpAddr, first: IpAddr) -> String {
+/// Returns Erlang's `inetrc`, which resolves the first node's host name and the machine's name. A
+/// stream's leader connects to the address to which a replica resolves its own machine's name.
+fn inetrc(own_address: IpAddr, first_address: IpAddr) -> String {
     let uname = rustix::system::uname();
     let machine =
         uname.nodename().to_str().ok().and_then(|name| name.split('.').next()).unwrap_or_default();
-    // A second entry of an address would replace the first.
-    let mut names = BTreeMap::from([(first, vec![FIRST_HOST])]);
-    names.entry(own).or_default().push(machine);
-    names.iter().fold("{lookup, [file]}.\n".into(), |all, (address, names)| {
-        format!("{all}{{host, {}, {names:?}}}.\n", term(*address))
+    // The names are grouped by address, because a second entry for an address would replace the
+    // first.
+    let mut names = BTreeMap::from([(first_address, vec![FIRST_HOST])]);
+    names.entry(own_address).or_default().push(machine);
+    names.iter().fold("{lookup, [file]}.\n".into(), |content, (address, names)| {
+        format!("{content}{{host, {}, {names:?}}}.\n", erlang_address(*address))
     })
 }
 
-fn configuration(node: &Node) -> String {
+fn rabbitmq_conf(node: &Node) -> String {
     let plan = &node.plan;
     let mut lines = vec![
         format!("cluster_name = {}", plan.cluster_name),
@@ -282,9 +294,9 @@ fn configuration(node: &Node) -> String {
         Exposure::Served => [
             format!("listeners.tcp.1 = {}", SocketAddr::new(plan.address, plan.port)),
             format!("management.tcp.ip = {}", plan.address),
-            format!("management.tcp.port = {}", management(plan.address, plan.port).port()),
+            format!("management.tcp.port = {}", management_address(plan.address, plan.port).port()),
         ],
-        // Definitions of any size are imported here.
+        // An isolated instance imports definitions of any size.
         Exposure::Isolated => [
             "listeners.tcp = none",
             "management.http.max_body_size = 2000000000",
@@ -293,16 +305,16 @@ fn configuration(node: &Node) -> String {
         .map(String::from),
     });
     lines.extend(queue_type::configuration(node));
-    let all = parameters();
-    let chosen = start_parameters::wanted(&all, node)
+    let parameters = parameters();
+    let settings = start_parameters::wanted(&parameters, node)
         .map(|(parameter, value)| (&parameter.name, start_parameters::plain(parameter, value)));
-    let chosen =
-        chosen.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
-    lines.extend(chosen.map(|(name, value)| format!("{name} = {value}")));
+    let settings =
+        settings.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
+    lines.extend(settings.map(|(name, value)| format!("{name} = {value}")));
     lines.join("\n") + "\n"
 }
 
-/// As Erlang writes it. Nodes have addresses in 127.0.0.0/8.
-pub(super) fn term(address: IpAddr) -> String {
+/// Formats an address as an Erlang tuple. Nodes have IPv4 addresses, in 127.0.0.0/8.
+pub(super) fn erlang_address(address: IpAddr) -> String {
     format!("{{{}}}", address.to_string().replace('.', ","))
 }

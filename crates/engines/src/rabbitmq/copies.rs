@@ -2,30 +2,34 @@
 //! RabbitMQ chooses the members when a queue is declared, and does not replace one that is removed.
 
 use super::{
-    api::{Members, api, has, members, named, placed_queues, segment, tool},
+    api::{
+        Members, api, contains_name, current_queues, format_names, list_members, percent_encode,
+        run_cli,
+    },
     member::Member,
 };
 use crate::http::{elements, text};
-use mainstay_drivers::{Result, engine::Node};
+use mainstay_drivers::{Result, engine::Node, wait::Wait};
 use mainstay_model::{Error, ErrorCode, text::pluralize};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A new quorum queue gets this many members.
-const COPIES: usize = 3;
-/// How long no queue may get a further member.
+/// The number of members of a new quorum queue.
+const DEFAULT_MEMBERS: usize = 3;
+/// How long to wait for any queue to gain a member.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long new members may take to copy the messages of their queues.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// How many members a queue should have in a cluster of these nodes.
-pub(super) fn promised(nodes: &Members) -> usize {
-    nodes.len().min(COPIES)
+/// Returns how many members a queue should have in a cluster of these nodes.
+pub(super) fn expected_members(nodes: &Members) -> usize {
+    nodes.len().min(DEFAULT_MEMBERS)
 }
 
-/// How many more members the queue needs on these nodes. A member that is down counts.
+/// Returns how many more members the queue needs on these nodes. A member that is down counts as
+/// present.
 pub(super) fn missing_members(queue: &Value, nodes: &Members) -> usize {
     let is_replicated = matches!(text(&queue["type"]), "quorum" | "stream");
     // A stream lists no members until it has its first leader.
@@ -33,18 +37,18 @@ pub(super) fn missing_members(queue: &Value, nodes: &Members) -> usize {
         return 0;
     }
     let present = elements(&queue["members"]).filter(|member| nodes.contains_key(text(member)));
-    promised(nodes).saturating_sub(present.count())
+    expected_members(nodes).saturating_sub(present.count())
 }
 
-/// Gives the queues of the running member `leaving` their members on the other nodes, and waits
-/// until those of quorum queues have the messages.
-pub(super) async fn replace(node: &Node, leaving: &str) -> Result<()> {
-    let mut staying = members(&api(node)).await?;
+/// Adds members on the other nodes to the queues of the running node `leaving`, and waits until the
+/// new members of quorum queues have the messages.
+pub(super) async fn replace_member(node: &Node, leaving: &str) -> Result<()> {
+    let mut staying = list_members(&api(node)).await?;
     staying.remove(leaving);
     let targets = running_names(&staying);
-    let is_affected = |queue: &Value| has(&queue["members"], leaving);
+    let is_affected = |queue: &Value| contains_name(&queue["members"], leaving);
     add_members(node, &staying, &targets, is_affected).await?;
-    if placed_queues(&api(node)).await?.iter().any(is_affected) {
+    if current_queues(&api(node)).await?.iter().any(is_affected) {
         for target in &targets {
             wait_for_sync(node, target).await?;
         }
@@ -53,33 +57,34 @@ pub(super) async fn replace(node: &Node, leaving: &str) -> Result<()> {
 }
 
 /// Adds members on any running node to the queues that have too few.
-pub(super) async fn replenish(node: &Node) -> Result<()> {
-    let nodes = members(&api(node)).await?;
+pub(super) async fn add_missing_members(node: &Node) -> Result<()> {
+    let nodes = list_members(&api(node)).await?;
     let targets = running_names(&nodes);
     add_members(node, &nodes, &targets, |queue| can_grow(queue, &targets)).await
 }
 
 /// Adds a member on this node to the queues that have too few.
-pub(super) async fn take_copies(node: &Node) -> Result<()> {
-    let own = Member::read(node).await?;
-    let nodes = members(&api(node)).await?;
-    // A node that is joining gets all queues. One of two nodes may be about to be removed, and a
-    // queue that it had joined meanwhile would lose its quorum.
-    if own.joins.is_some() || nodes.len() < COPIES {
+pub(super) async fn add_local_members(node: &Node) -> Result<()> {
+    let member = Member::read(node).await?;
+    let nodes = list_members(&api(node)).await?;
+    // A joining node is added to all queues anyway. One of only two nodes may be about to be
+    // removed, and a queue that it had joined meanwhile would lose its quorum.
+    if member.joins.is_some() || nodes.len() < DEFAULT_MEMBERS {
         return Ok(());
     }
-    let targets = [own.name(node)];
+    let targets = [member.name(node)];
     add_members(node, &nodes, &targets, |queue| can_grow(queue, &targets)).await
 }
 
 fn running_names(nodes: &Members) -> Vec<String> {
-    nodes.iter().filter(|(_, runs)| **runs).map(|(name, _)| name.clone()).collect()
+    nodes.iter().filter(|(_, is_running)| **is_running).map(|(name, _)| name.clone()).collect()
 }
 
-/// Only a majority of its members can add another one.
+/// Whether the queue can get a member on one of `targets`. That needs an online majority of its
+/// members.
 fn can_grow(queue: &Value, targets: &[String]) -> bool {
     let has_majority = elements(&queue["online"]).count() * 2 > elements(&queue["members"]).count();
-    has_majority && targets.iter().any(|target| !has(&queue["members"], target))
+    has_majority && targets.iter().any(|target| !contains_name(&queue["members"], target))
 }
 
 /// Adds members on `targets` until each chosen queue has enough of them on `nodes`. A queue accepts
@@ -91,11 +96,11 @@ async fn add_members(
     is_chosen: impl Fn(&Value) -> bool + Send + Sync,
 ) -> Result<()> {
     let mut fewest = usize::MAX;
-    let mut since = Instant::now();
-    let mut refusal: Option<Error> = None;
+    let mut last_progress = Instant::now();
+    let mut last_error: Option<Error> = None;
     loop {
-        let all = placed_queues(&api(node)).await?;
-        let lacking: Vec<&Value> = all
+        let queues = current_queues(&api(node)).await?;
+        let lacking: Vec<&Value> = queues
             .iter()
             .filter(|queue| is_chosen(queue) && missing_members(queue, nodes) > 0)
             .collect();
@@ -105,40 +110,44 @@ async fn add_members(
         }
         if missing < fewest {
             fewest = missing;
-            since = Instant::now();
-        } else if since.elapsed() > STALL_TIMEOUT {
-            let reason = refusal.map_or_else(|| "no running node took one".into(), |e| e.message);
-            let sentence = format!(
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() > STALL_TIMEOUT {
+            let reason =
+                last_error.map_or_else(|| "no running node took one".into(), |e| e.message);
+            let message = format!(
                 "these queues need {} and did not get another one: {} ({reason}). Start the nodes \
                  that are down, and try again",
-                pluralize(promised(nodes), "member"),
-                named(lacking)
+                pluralize(expected_members(nodes), "member"),
+                format_names(lacking)
             );
-            return Err(Error::unavailable(ErrorCode::NotCopied, sentence));
+            return Err(Error::unavailable(ErrorCode::NotCopied, message));
         }
-        for (queue, target) in placements(&lacking, &all, targets) {
+        for (queue, target) in placements(&lacking, &queues, targets) {
             if let Err(e) = add_member(node, queue, target).await {
-                refusal = Some(e);
+                last_error = Some(e);
             }
         }
         sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// Chooses a new member for each of `lacking`: the target that has the fewest of `all` queues.
+/// Chooses a node for a new member of each queue in `lacking`: the target that hosts the fewest
+/// queues.
 fn placements<'a>(
     lacking: &[&'a Value],
-    all: &[Value],
+    queues: &[Value],
     targets: &'a [String],
 ) -> Vec<(&'a Value, &'a str)> {
-    let queues_on =
-        |target: &str| all.iter().filter(|queue| has(&queue["members"], target)).count();
+    let queues_on = |target: &str| {
+        queues.iter().filter(|queue| contains_name(&queue["members"], target)).count()
+    };
     let mut loads: Vec<_> =
         targets.iter().map(|target| (queues_on(target), target.as_str())).collect();
     let mut chosen = vec![];
     for queue in lacking {
-        let free = loads.iter_mut().filter(|(_, target)| !has(&queue["members"], target));
-        if let Some((load, target)) = free.min() {
+        let candidates =
+            loads.iter_mut().filter(|(_, target)| !contains_name(&queue["members"], target));
+        if let Some((load, target)) = candidates.min() {
             *load += 1;
             chosen.push((*queue, *target));
         }
@@ -153,31 +162,32 @@ pub(super) async fn add_member(node: &Node, queue: &Value, target: &str) -> Resu
     if queue["type"] == "stream" {
         let vhost = format!("--vhost={vhost}");
         let args = ["add_replica", vhost.as_str(), "--", name, target];
-        return tool(node, "rabbitmq-streams", target, &args).await;
+        return run_cli(node, "rabbitmq-streams", target, &args).await;
     }
-    let path = format!("/api/queues/quorum/{}/{}/replicas/add", segment(vhost), segment(name));
+    let path = format!(
+        "/api/queues/quorum/{}/{}/replicas/add",
+        percent_encode(vhost),
+        percent_encode(name)
+    );
     let body = json!({ "node": target });
     api(node).call("adding a member to a queue", Method::POST, &path, Some(&body)).await.map(drop)
 }
 
-/// A new member of a quorum queue is listed at once, but votes only when it has the messages. The
-/// management API does not tell the difference.
+/// Waits until the new quorum queue members on `target` have the messages. A new member is listed
+/// at once, but votes only after that, and the management API does not show the difference.
 async fn wait_for_sync(node: &Node, target: &str) -> Result<()> {
     const CHECK: &str = "check_if_new_quorum_queue_replicas_have_finished_initial_sync";
-    let begun = Instant::now();
-    loop {
-        match tool(node, "rabbitmq-queues", target, &[CHECK]).await {
-            Ok(()) => return Ok(()),
-            Err(_) if begun.elapsed() < SYNC_TIMEOUT => sleep(Duration::from_secs(1)).await,
-            Err(e) => {
-                let sentence = format!(
-                    "{target} has not copied the messages of its new queues yet; try again later ({})",
-                    e.message
-                );
-                return Err(Error::unavailable(ErrorCode::NotCopied, sentence));
-            }
+    let mut wait = Wait::new(SYNC_TIMEOUT, Duration::from_secs(1));
+    while let Err(e) = run_cli(node, "rabbitmq-queues", target, &[CHECK]).await {
+        if !wait.tick().await {
+            let message = format!(
+                "{target} has not copied the messages of its new queues yet; try again later ({})",
+                e.message
+            );
+            return Err(Error::unavailable(ErrorCode::NotCopied, message));
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -209,11 +219,11 @@ mod tests {
     #[test]
     fn new_members_go_to_the_nodes_with_the_fewest_queues() {
         let pair = queue("quorum", &["a", "b"]);
-        let all = [pair.clone(), pair.clone(), pair, queue("quorum", &["a", "b", "c"])];
-        let lacking: Vec<&Value> = all[..3].iter().collect();
+        let queues = [pair.clone(), pair.clone(), pair, queue("quorum", &["a", "b", "c"])];
+        let lacking: Vec<&Value> = queues[..3].iter().collect();
         let targets = ["a", "b", "c", "d"].map(String::from);
-        let chosen = placements(&lacking, &all, &targets);
+        let chosen = placements(&lacking, &queues, &targets);
         assert_eq!(Vec::from_iter(chosen.iter().map(|(_, target)| *target)), ["d", "c", "d"]);
-        assert!(placements(&lacking, &all, &targets[..2]).is_empty());
+        assert!(placements(&lacking, &queues, &targets[..2]).is_empty());
     }
 }

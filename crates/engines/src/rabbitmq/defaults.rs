@@ -3,67 +3,75 @@
 use super::{
     api::{api, get, put},
     definitions,
-    queue_type::{DELIVERY_LIMIT, POLICY, QUEUE_TYPE, known, queue_type},
+    queue_type::{DELIVERY_LIMIT, POLICY_NAME, QUEUE_TYPE, normalize_queue_type, queue_type},
 };
 use crate::http::{Api, elements, text};
 use mainstay_drivers::{Result, engine::Node};
 use serde_json::{Value, json};
 
-/// The global parameter with the type that the virtual hosts were last given.
-const PARAMETER: &str = "mainstay-queue-type";
+/// The global parameter that records the default queue type that was last applied to the virtual
+/// hosts.
+const QUEUE_TYPE_PARAMETER: &str = "mainstay-queue-type";
 
-const PRIORITY: i64 = -1_000_000;
+const POLICY_PRIORITY: i64 = -1_000_000;
 const ACTION: &str = "setting the defaults of its queues";
 
-async fn recorded(api: &Api) -> Result<Value> {
-    let all = get(api, ACTION, "global-parameters").await?;
-    Ok(elements(&all)
-        .find(|one| one["name"] == PARAMETER)
-        .map_or(Value::Null, |one| one["value"].clone()))
+async fn read_recorded_type(api: &Api) -> Result<Value> {
+    let parameters = get(api, ACTION, "global-parameters").await?;
+    Ok(elements(&parameters)
+        .find(|parameter| parameter["name"] == QUEUE_TYPE_PARAMETER)
+        .map_or(Value::Null, |parameter| parameter["value"].clone()))
 }
 
-/// For the virtual hosts that exist. The configuration reaches new ones only.
+/// Applies the defaults to the existing virtual hosts. `rabbitmq.conf` affects only new ones.
 pub(super) async fn apply(node: &Node) -> Result<()> {
     let api = api(node);
     let wanted = queue_type(node);
-    let hosts = get(&api, ACTION, "vhosts?disable_stats=true").await?;
-    let before = recorded(&api).await?;
+    let vhosts = get(&api, ACTION, "vhosts?disable_stats=true").await?;
+    let recorded = read_recorded_type(&api).await?;
     let policies = get(&api, ACTION, "operator-policies").await?;
-    let has_policy = |host: &Value| {
-        elements(&policies).any(|one| {
-            one["vhost"] == host["name"] && one["name"] == POLICY && one["priority"] == PRIORITY
+    let has_policy = |vhost: &Value| {
+        elements(&policies).any(|policy| {
+            policy["vhost"] == vhost["name"]
+                && policy["name"] == POLICY_NAME
+                && policy["priority"] == POLICY_PRIORITY
         })
     };
-    let policy = |host: &Value| {
+    let new_policy = |vhost: &Value| {
         let definition = json!({ "delivery-limit": DELIVERY_LIMIT });
-        let value = json!({ "pattern": ".*", "apply-to": "quorum_queues", "priority": PRIORITY, "definition": definition });
-        json!({ "component": "operator_policy", "vhost": host["name"], "name": POLICY, "value": value })
+        let value = json!({ "pattern": ".*", "apply-to": "quorum_queues", "priority": POLICY_PRIORITY, "definition": definition });
+        json!({ "component": "operator_policy", "vhost": vhost["name"], "name": POLICY_NAME, "value": value })
     };
-    let lacking: Vec<_> = elements(&hosts).filter(|host| !has_policy(host)).map(policy).collect();
-    // An import, and RabbitMQ 4.1 and later, write the default into each virtual host. One with
-    // another type was given that by a user.
-    let last = known(text(&before["applied"]));
-    let retyped = |host: &Value| {
-        let metadata = json!({ "description": text(&host["description"]), "tags": Vec::from_iter(elements(&host["tags"])), QUEUE_TYPE: wanted });
-        json!({ "name": host["name"], "metadata": metadata })
+    let missing_policies: Vec<_> =
+        elements(&vhosts).filter(|vhost| !has_policy(vhost)).map(new_policy).collect();
+    // An import, and RabbitMQ 4.1 and later, write the default type into each virtual host. If a
+    // virtual host has another type, a user has chosen it.
+    let last_type = normalize_queue_type(text(&recorded["applied"]));
+    let retyped = |vhost: &Value| {
+        let metadata = json!({ "description": text(&vhost["description"]), "tags": Vec::from_iter(elements(&vhost["tags"])), QUEUE_TYPE: wanted });
+        json!({ "name": vhost["name"], "metadata": metadata })
     };
-    let outdated: Vec<_> = elements(&hosts)
-        .filter(|host| last != wanted && host[QUEUE_TYPE] == last)
+    let outdated: Vec<_> = elements(&vhosts)
+        .filter(|vhost| last_type != wanted && vhost[QUEUE_TYPE] == last_type)
         .map(retyped)
         .collect();
-    if !lacking.is_empty() || !outdated.is_empty() {
-        definitions::add(node, ACTION, &json!({ "vhosts": outdated, "parameters": lacking }))
-            .await?;
+    if !missing_policies.is_empty() || !outdated.is_empty() {
+        definitions::add(
+            node,
+            ACTION,
+            &json!({ "vhosts": outdated, "parameters": missing_policies }),
+        )
+        .await?;
     }
-    let now = json!({ "applied": wanted });
-    if now == before {
+    let record = json!({ "applied": wanted });
+    if record == recorded {
         return Ok(());
     }
     put(
         &api,
         ACTION,
-        &format!("global-parameters/{PARAMETER}"),
-        json!({ "name": PARAMETER, "value": now }),
+        &format!("global-parameters/{QUEUE_TYPE_PARAMETER}"),
+        json!({ "name": QUEUE_TYPE_PARAMETER, "value": record }),
     )
     .await
 }

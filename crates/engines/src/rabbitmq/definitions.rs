@@ -25,60 +25,60 @@ pub(super) const KINDS: [&str; 9] = [
     "queues",
     "bindings",
 ];
-/// The server sends nothing before it has done all.
+/// The server sends no response until it has finished an export or import.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Without what belongs to this cluster and to Mainstay.
+/// Exports the definitions, without Mainstay's user and the parameters that identify this cluster.
 pub(super) async fn export(node: &Node) -> Result<Value> {
-    let mut all =
+    let mut definitions =
         get(&api(node).with_timeout(REQUEST_TIMEOUT), "exporting definitions", "definitions")
             .await?;
-    if !["users", "vhosts", "queues"].iter().all(|kind| all[kind].is_array()) {
+    if !["users", "vhosts", "queues"].iter().all(|kind| definitions[kind].is_array()) {
         return Err(Error::failed(
             ErrorCode::EngineRefused,
             format!("{} exported incomplete definitions", node.plan.name),
         ));
     }
-    let own = [OWN_USER, FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
+    let own_names = [OWN_USER, FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
     for (kind, field, names) in [
-        ("users", "name", &own[..1]),
-        ("permissions", "user", &own[..1]),
-        ("topic_permissions", "user", &own[..1]),
-        ("global_parameters", "name", &own[1..]),
+        ("users", "name", &own_names[..1]),
+        ("permissions", "user", &own_names[..1]),
+        ("topic_permissions", "user", &own_names[..1]),
+        ("global_parameters", "name", &own_names[1..]),
         // Only a migration has shovels. They hold a login, and cannot be imported without a plugin.
         ("parameters", "component", &["shovel"][..]),
     ] {
-        if let Some(listed) = all.get_mut(kind).and_then(Value::as_array_mut) {
-            listed.retain(|one| !names.contains(&text(&one[field])));
+        if let Some(entries) = definitions.get_mut(kind).and_then(Value::as_array_mut) {
+            entries.retain(|entry| !names.contains(&text(&entry[field])));
         }
     }
-    Ok(all)
+    Ok(definitions)
 }
 
-/// What exists and is not named stays.
-pub(super) async fn add(node: &Node, doing: &str, some: &Value) -> Result<()> {
+/// Adds or updates these definitions. All others stay as they are.
+pub(super) async fn add(node: &Node, action: &str, definitions: &Value) -> Result<()> {
     api(node)
         .with_timeout(REQUEST_TIMEOUT)
-        .call(doing, Method::POST, "/api/definitions", Some(some))
+        .call(action, Method::POST, "/api/definitions", Some(definitions))
         .await
         .map(drop)
 }
 
-/// Into an empty broker.
+/// Imports definitions into an empty broker, and checks that it then has all of them.
 pub(super) async fn import(node: &Node, wanted: &Value) -> Result<Check> {
     add(node, "importing definitions", wanted).await?;
     Ok(compare(wanted, &export(node).await?))
 }
 
-fn compare(wanted: &Value, found: &Value) -> Check {
-    let identity = |one: &Value| {
+fn compare(wanted: &Value, imported: &Value) -> Check {
+    let identity = |entry: &Value| {
         let fields = ["name", "user", "exchange", "source", "destination", "routing_key", "vhost"];
-        fields.iter().filter_map(|field| one[field].as_str()).collect::<Vec<_>>().join(", ")
+        fields.iter().filter_map(|field| entry[field].as_str()).collect::<Vec<_>>().join(", ")
     };
     for kind in KINDS {
-        let there: BTreeSet<String> = elements(&found[kind]).map(identity).collect();
+        let present: BTreeSet<String> = elements(&imported[kind]).map(identity).collect();
         if let Some(missing) =
-            elements(&wanted[kind]).map(identity).find(|one| !there.contains(one))
+            elements(&wanted[kind]).map(identity).find(|entry| !present.contains(entry))
         {
             return Check::new(
                 "definitions",
@@ -99,10 +99,10 @@ mod tests {
 
     #[test]
     fn what_an_import_leaves_out_is_named() {
-        let with = |vhost: &str| json!({ "queues": [{ "name": "orders", "vhost": vhost }] });
-        assert!(compare(&with("/"), &with("/")).ok);
-        let other = compare(&with("shop"), &with("/"));
-        assert!(!other.ok, "{other:?}");
-        assert!(other.detail.ends_with("orders, shop"), "{other:?}");
+        let queue_in = |vhost: &str| json!({ "queues": [{ "name": "orders", "vhost": vhost }] });
+        assert!(compare(&queue_in("/"), &queue_in("/")).ok);
+        let check = compare(&queue_in("shop"), &queue_in("/"));
+        assert!(!check.ok, "{check:?}");
+        assert!(check.detail.ends_with("orders, shop"), "{check:?}");
     }
 }

@@ -65,9 +65,9 @@ impl Engine for RabbitMq {
     }
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let mut found: Vec<_> = roots(extra).flat_map(installed_in).collect();
-        found.retain(|installed| version_key(&installed.version) >= vec![4]);
-        newest_first(found)
+        let mut installations: Vec<_> = roots(extra).flat_map(installations_in).collect();
+        installations.retain(|installed| version_key(&installed.version) >= vec![4]);
+        newest_first(installations)
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
@@ -75,7 +75,7 @@ impl Engine for RabbitMq {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        members::announce_first(node).await?;
+        members::record_first_node(node).await?;
         defaults::apply(node).await
     }
 
@@ -126,7 +126,7 @@ impl ManagedServer for RabbitMq {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let mut node = node.clone();
         if let Some(first) = Member::read(&node).await?.first {
-            node.plan.settings.insert(config::FIRST_AT.into(), first.to_string());
+            node.plan.settings.insert(config::FIRST_ADDRESS_SETTING.into(), first.to_string());
         }
         Ok(node)
     }
@@ -135,7 +135,7 @@ impl ManagedServer for RabbitMq {
         config::service(node)
     }
 
-    /// The server makes its files itself.
+    /// Writes only `member.json`. The server creates its own files at its first start.
     async fn bootstrap(&self, node: &Node) -> Result<()> {
         if Member::read(node).await.is_ok() { Ok(()) } else { Member::default().write(node).await }
     }
@@ -145,14 +145,15 @@ impl ManagedServer for RabbitMq {
     }
 }
 
-/// `bin_dir` is Erlang's: the package's scripts want to be root, and start `epmd`.
-fn installed_in(root: &Path) -> Vec<InstalledEngine> {
-    let erlangs =
-        ["usr/lib", "usr/lib64", "usr/local/lib"].map(|place| root.join(place).join("erlang/bin"));
-    let Some(bin_dir) = erlangs.iter().find(|dir| host_files::is_file(dir.join("erl"))) else {
+/// Finds the RabbitMQ versions below `root`. `bin_dir` is Erlang's directory, because the package's
+/// scripts require root and start `epmd`.
+fn installations_in(root: &Path) -> Vec<InstalledEngine> {
+    let erlang_dirs = ["usr/lib", "usr/lib64", "usr/local/lib"]
+        .map(|lib_dir| root.join(lib_dir).join("erlang/bin"));
+    let Some(bin_dir) = erlang_dirs.iter().find(|dir| host_files::is_file(dir.join("erl"))) else {
         return vec![];
     };
-    let one = |home: PathBuf| {
+    let installation = |home: PathBuf| {
         let plugins = host_files::read_dir(home.join("plugins"))
             .ok()
             .filter(|_| host_files::is_file(home.join("escript/rabbitmqctl")))?;
@@ -169,11 +170,11 @@ fn installed_in(root: &Path) -> Vec<InstalledEngine> {
         let user = os_user(NAME).or_else(|| os_user("nobody"));
         Some(InstalledEngine { version, bin_dir: bin_dir.clone(), user, env })
     };
-    // Packages have a folder for each version, and a build is one version.
+    // A package has a folder for each version, while a build has a single version.
     let packaged = host_files::read_dir(root.join("usr/lib/rabbitmq/lib"))
         .into_iter()
         .flatten()
         .flatten()
         .map(|entry| entry.path());
-    packaged.chain([root.join("usr/lib/rabbitmq")]).filter_map(one).collect()
+    packaged.chain([root.join("usr/lib/rabbitmq")]).filter_map(installation).collect()
 }

@@ -1,8 +1,8 @@
-//! Keeps RabbitMQ's stock administrator out. RabbitMQ admits `guest` from loopback only, but all
-//! clients of an endpoint come from there, and most exported definitions have that user.
+//! Locks out RabbitMQ's default administrator. RabbitMQ admits `guest` only from loopback, but all
+//! clients of an endpoint connect from there, and most exported definitions have that user.
 //!
-//! An import replaces the password of a user that exists, and keeps its limits. So every broker has
-//! a `guest` that may have no connections, before any import can bring one.
+//! An import replaces the password of an existing user, but keeps its limits. So every broker gets
+//! a `guest` with a connection limit of 0 before any import can bring one.
 
 use super::{
     api::api,
@@ -20,12 +20,13 @@ pub(super) fn has_stock_password(users: &Value) -> bool {
     logins::find(users, GUEST).is_some_and(|guest| logins::has_password(guest, GUEST))
 }
 
-/// Also takes the stock password away, as the limit does not cover the management API. A `guest`
-/// with another password is the customer's.
+/// Sets the connection limit of `guest` to 0. It also removes the stock password, because the limit
+/// does not cover the management API. A `guest` with another password belongs to the cluster's
+/// owner, and stays as it is.
 pub(super) async fn lock_out(node: &Node) -> Result<()> {
     match try_lock_out(node).await {
-        // The maintenance runs beside the setup, and on each node. If two calls add the user at the
-        // same time, RabbitMQ refuses one, which then finds the user.
+        // Maintenance runs on each node, and concurrently with the setup. If two calls add the user
+        // at the same time, RabbitMQ refuses one, whose retry then finds the user.
         Err(e) if e.code == ErrorCode::EngineRefused => try_lock_out(node).await,
         result => result,
     }

@@ -3,7 +3,7 @@
 
 use super::{
     RabbitMq,
-    api::{Members, api, members, named, placed_queues},
+    api::{Members, api, current_queues, format_names, list_members},
     copies, guest,
     logins::{self, MAX_CONNECTIONS},
     permissions, virtual_hosts,
@@ -21,20 +21,21 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const STOCK_PASSWORD: &str = "the user guest has the publicly known password guest; give it \
+const STOCK_PASSWORD_WARNING: &str = "the user guest has the publicly known password guest; give it \
                               another password in RabbitMQ's management page";
-/// An operation changes a login in the plan first, and in the server within this time.
+/// An operation changes a login in the plan first, and in the server within this time. So a refused
+/// login is checked again after it.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// How many refused logins a warning names.
-const NAMED_LOGINS: usize = 3;
+const MAX_NAMED_LOGINS: usize = 3;
 
 #[async_trait]
 impl HealthChecks for RabbitMq {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
         let api = api(node);
         let cluster = node.plan.cluster_name.as_str();
-        let nodes = members(&api).await?;
-        let queues = if nodes.len() > 1 { placed_queues(&api).await? } else { vec![] };
+        let nodes = list_members(&api).await?;
+        let queues = if nodes.len() > 1 { current_queues(&api).await? } else { vec![] };
         let mut refused = check_logins(node).await?;
         if refused.is_some() {
             sleep(SETTLE_TIME).await;
@@ -46,7 +47,7 @@ impl HealthChecks for RabbitMq {
             (EngineWarningKind::LoginRefused, refused),
             (
                 EngineWarningKind::KnownPassword,
-                guest::has_stock_password(&users).then(|| STOCK_PASSWORD.to_string()),
+                guest::has_stock_password(&users).then(|| STOCK_PASSWORD_WARNING.to_string()),
             ),
         ];
         let warnings = findings
@@ -65,14 +66,14 @@ fn too_few_members(cluster: &str, queues: &[Value], nodes: &Members) -> Option<S
     if lacking.is_empty() {
         return None;
     }
-    let promised = copies::promised(nodes);
+    let expected = copies::expected_members(nodes);
     let remedy = match nodes.len() {
         2 => format!("mainstay node add {cluster}"),
         _ => format!("mainstay cluster restart {cluster}"),
     };
     Some(format!(
-        "these queues or streams have fewer than {promised} members: {}; `{remedy}` adds members",
-        named(lacking)
+        "these queues or streams have fewer than {expected} members: {}; `{remedy}` adds members",
+        format_names(lacking)
     ))
 }
 
@@ -82,10 +83,10 @@ async fn check_logins(node: &Node) -> Result<Option<String>> {
     let accounts = &node.plan.accounts;
     let is_empty = permissions::virtual_hosts(&api).await?.is_empty();
     let users = logins::list(&api).await?;
-    // A new node serves before it has got its accounts, or has joined the others.
+    // A new node answers before it has its accounts, and before it has joined the others.
     if is_empty && logins::find(&users, &accounts.user.user).is_none() {
-        let sentence = format!("{} has no accounts yet", node.plan.name);
-        return Err(Error::unavailable(ErrorCode::NotInitialised, sentence));
+        let message = format!("{} has no accounts yet", node.plan.name);
+        return Err(Error::unavailable(ErrorCode::NotInitialised, message));
     }
     let granted = permissions::list(&api).await?;
     Ok(refused_logins(node.plan.cluster_name.as_str(), accounts, &users, &granted))
@@ -97,23 +98,26 @@ fn refused_logins(
     users: &Value,
     granted: &Value,
 ) -> Option<String> {
-    let own = &accounts.user;
+    let cluster_user = &accounts.user;
     let mut faults = vec![];
-    if let Some(reason) =
-        refusal(users, &own.user, &own.password, &format!("cluster rotate {cluster}"))
-    {
-        faults.push((own.user.as_str(), reason));
-    } else if !permissions::is_granted(granted, &own.user, virtual_hosts::DEFAULT) {
+    if let Some(reason) = refusal_reason(
+        users,
+        &cluster_user.user,
+        &cluster_user.password,
+        &format!("cluster rotate {cluster}"),
+    ) {
+        faults.push((cluster_user.user.as_str(), reason));
+    } else if !permissions::is_granted(granted, &cluster_user.user, virtual_hosts::DEFAULT) {
         let reason = "it has no permission on the virtual host /; set one in the management page";
-        faults.push((own.user.as_str(), reason.to_string()));
+        faults.push((cluster_user.user.as_str(), reason.to_string()));
     }
     for account in accounts.users.iter().filter(|account| !account.user.disabled) {
         let login = account.user.login_name();
         let name = sanitize(&account.user.name);
         let rotate = format!("db-user rotate {cluster} {name}");
-        if let Some(reason) = refusal(users, login, &account.password, &rotate) {
+        if let Some(reason) = refusal_reason(users, login, &account.password, &rotate) {
             faults.push((login, reason));
-        } else if !elements(granted).any(|one| one["user"] == login) {
+        } else if !elements(granted).any(|permission| permission["user"] == login) {
             let reason = format!(
                 "it has no virtual host; give it one with `mainstay db-user set {cluster} {name} --database NAME`"
             );
@@ -122,18 +126,18 @@ fn refused_logins(
     }
     let mut sentences: Vec<_> = faults
         .iter()
-        .take(NAMED_LOGINS)
+        .take(MAX_NAMED_LOGINS)
         .map(|(login, reason)| format!("RabbitMQ refuses the user {}: {reason}", sanitize(login)))
         .collect();
-    if faults.len() > NAMED_LOGINS {
-        sentences.push(format!("It refuses {} more", faults.len() - NAMED_LOGINS));
+    if faults.len() > MAX_NAMED_LOGINS {
+        sentences.push(format!("It refuses {} more", faults.len() - MAX_NAMED_LOGINS));
     }
     (!sentences.is_empty()).then(|| sentences.join(". "))
 }
 
-/// Why the server refuses this login on all virtual hosts, and what to do. `rotate` is the command
-/// that sets the user up again.
-fn refusal(users: &Value, login: &str, password: &Secret, rotate: &str) -> Option<String> {
+/// Returns why the server refuses this login on all virtual hosts, and what to do. `rotate` is the
+/// command that sets the user up again.
+fn refusal_reason(users: &Value, login: &str, password: &Secret, rotate: &str) -> Option<String> {
     match logins::find(users, login) {
         None => Some(format!("it was deleted; `mainstay {rotate}` creates it with a new password")),
         Some(user) if !logins::has_password(user, password.reveal()) => Some(format!(
@@ -159,8 +163,8 @@ mod tests {
             json!({ "type": "stream", "vhost": "shop", "name": "events", "members": ["a", "b"] }),
         ];
         let nodes: Members = ["a", "b", "c", "d"].map(|name| (name.to_string(), true)).into();
-        let sentence = too_few_members("jobs", &queues, &nodes).unwrap();
-        assert!(sentence.contains("fewer than 3 members: orders, events in shop;"), "{sentence}");
+        let message = too_few_members("jobs", &queues, &nodes).unwrap();
+        assert!(message.contains("fewer than 3 members: orders, events in shop;"), "{message}");
         assert_eq!(too_few_members("jobs", &queues[..1], &nodes), None);
     }
 }

@@ -1,6 +1,7 @@
-//! The users that a broker has. Their passwords are compared by hash, so no login has to fail.
+//! Reads a broker's users. Passwords are compared with the stored hashes, so a check causes no
+//! failed login.
 
-use super::api::{delete, get, segment};
+use super::api::{delete, get, percent_encode};
 use crate::http::{Api, elements, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::Result;
@@ -19,7 +20,8 @@ pub(super) fn find<'a>(users: &'a Value, name: &str) -> Option<&'a Value> {
     elements(users).find(|user| user["name"] == name)
 }
 
-/// Whether the user's hash is of this password. An MD5 hash, from before RabbitMQ 3.6, never is.
+/// Whether the password matches the user's hash. An MD5 hash, from before RabbitMQ 3.6, never
+/// matches.
 pub(super) fn has_password(user: &Value, password: &str) -> bool {
     let stored = STANDARD.decode(text(&user["password_hash"])).unwrap_or_default();
     let Some((salt, hash)) = stored.split_at_checked(4) else { return false };
@@ -33,7 +35,7 @@ pub(super) fn has_password(user: &Value, password: &str) -> bool {
 
 /// Closes the user's connections on all nodes.
 pub(super) async fn close_connections(api: &Api, name: &str) -> Result<()> {
-    let path = format!("connections/username/{}", segment(name));
+    let path = format!("connections/username/{}", percent_encode(name));
     delete(api, "closing the connections of a user", &path).await
 }
 

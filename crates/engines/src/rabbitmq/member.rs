@@ -9,18 +9,20 @@ use std::{io::ErrorKind, net::IpAddr};
 
 pub(super) const FILE: &str = "member.json";
 pub(super) const FIRST_HOST: &str = "first.mainstay";
-pub(super) const FIRST: &str = "rabbit@first.mainstay";
+/// The RabbitMQ name of the first node, which is the same in every cluster.
+pub(super) const FIRST_NODE_NAME: &str = "rabbit@first.mainstay";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Member {
-    /// The address of the node that began the cluster; `None` in that node itself.
+    /// The address of the cluster's first node, or `None` in that node itself.
     pub first: Option<IpAddr>,
-    /// The member that it has yet to join. Until then it is an empty broker of its own.
+    /// The member through which this node still has to join. Until then, the node is an empty
+    /// standalone broker.
     pub joins: Option<String>,
 }
 
-/// Of every node but the first.
-pub(super) fn name_at(address: IpAddr) -> String {
+/// Returns the RabbitMQ name of any node other than the first.
+pub(super) fn node_name_at(address: IpAddr) -> String {
     format!("rabbit@{address}")
 }
 
@@ -40,14 +42,17 @@ impl Member {
         node.put_files(vec![private_file(node.paths.data.join(FILE), content)]).await
     }
 
+    /// Returns this node's RabbitMQ name.
     pub fn name(&self, node: &Node) -> String {
-        if self.first.is_some() { name_at(node.plan.address) } else { FIRST.into() }
+        if self.first.is_some() { node_name_at(node.plan.address) } else { FIRST_NODE_NAME.into() }
     }
 
-    /// The names that a node at this address may have: one that replaced the first has the same
-    /// address.
-    pub fn names_at(&self, node: &Node, address: IpAddr) -> Vec<String> {
+    /// Returns the RabbitMQ names that the node at this address may have. There are two for the
+    /// first node's address, because a node that replaced the first node has the same address.
+    pub fn possible_names(&self, node: &Node, address: IpAddr) -> Vec<String> {
         let is_first = self.first.unwrap_or(node.plan.address) == address;
-        std::iter::once(name_at(address)).chain(is_first.then(|| FIRST.into())).collect()
+        std::iter::once(node_name_at(address))
+            .chain(is_first.then(|| FIRST_NODE_NAME.into()))
+            .collect()
     }
 }

@@ -1,10 +1,13 @@
-//! How nodes join and leave, and what must hold before one stops.
+//! Adds and removes nodes, and checks whether a node can be stopped safely.
 
 use super::{
     RabbitMq,
-    api::{Members, api, api_at, get, has, members, named, placed_queues, probe, put, tool},
+    api::{
+        Members, api, contains_name, current_queues, format_names, get, list_members, peer_api,
+        probe, put, run_cli,
+    },
     copies,
-    member::{FIRST, Member},
+    member::{FIRST_NODE_NAME, Member},
 };
 use crate::http::{Api, elements, text};
 use async_trait::async_trait;
@@ -13,6 +16,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, ManagedServer, Node},
     multi_primary::{ClusterBootstrap, MultiPrimary, QuorumStatus, StopReason},
     progress::Progress,
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, Time, node::EngineState};
 use reqwest::Method;
@@ -21,12 +25,12 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-/// The global parameter by which nodes that join learn the address of the first.
+/// The global parameter from which joining nodes learn the first node's address.
 pub(super) const FIRST_PARAMETER: &str = "mainstay-first-node";
 /// How long the queues of a node that has just started may take to catch up.
-const CATCH_UP: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[async_trait]
 impl MultiPrimary for RabbitMq {
@@ -45,140 +49,151 @@ impl MultiPrimary for RabbitMq {
 
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("adding the node to the cluster");
-        let api = api_at(node, member);
-        let first = get(
+        let api = peer_api(node, member);
+        let parameter = get(
             &api,
             "looking for the first node",
             &format!("global-parameters/{FIRST_PARAMETER}"),
         )
         .await?;
-        // The customer can change it, and the node connects to it.
-        let first =
-            text(&first["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
-        let changed = format!(
+        // The cluster's user can change the parameter, and the node connects to this address, so it
+        // must be a loopback address.
+        let first_address =
+            text(&parameter["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
+        let message = format!(
             "the global parameter {FIRST_PARAMETER} was changed; restart {} to restore it",
             member.name
         );
-        let first = first.ok_or_else(|| Error::failed(ErrorCode::NoFirstNode, changed))?;
-        let own = Member { first: Some(first), joins: None };
-        let all = members(&api).await?;
-        let joins = own
-            .names_at(node, member.address)
+        let first_address =
+            first_address.ok_or_else(|| Error::failed(ErrorCode::NoFirstNode, message))?;
+        let own_member = Member { first: Some(first_address), joins: None };
+        let nodes = list_members(&api).await?;
+        let joins = own_member
+            .possible_names(node, member.address)
             .into_iter()
-            .find(|name| all.get(name) == Some(&true));
+            .find(|name| nodes.get(name) == Some(&true));
         let joins = joins.ok_or_else(|| {
             Error::unavailable(
                 ErrorCode::Upstream,
                 format!("{} is not running in the cluster", member.name),
             )
         })?;
-        let own = Member { joins: Some(joins.clone()), ..own };
-        own.write(node).await?;
-        // The member that this node was before its data was replaced must not get its vote back
-        // without that data.
-        for name in
-            own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name))
+        let own_member = Member { joins: Some(joins.clone()), ..own_member };
+        own_member.write(node).await?;
+        // If this node was a member before its data was replaced, that member is removed. It must
+        // not get its vote back without its data.
+        for name in own_member
+            .possible_names(node, node.plan.address)
+            .iter()
+            .filter(|name| nodes.contains_key(*name))
         {
             node.put_files(self.service(&self.prepare_start(node).await?).files).await?;
-            tool(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
+            run_cli(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
         }
         Ok(())
     }
 
     async fn admit_member(&self, node: &Node) -> Result<()> {
-        let own = Member::read(node).await?;
-        let Some(member) = &own.joins else { return Ok(()) };
+        let own_member = Member::read(node).await?;
+        let Some(member) = &own_member.joins else { return Ok(()) };
         if probe(node, Time::default()).await.state != EngineState::Ready {
             return Ok(());
         }
         let api = api(node);
-        let name = own.name(node);
-        let Ok(all) = members(&api).await else { return Ok(()) };
-        if all.len() == 1 {
-            tool(node, "rabbitmqctl", &name, &["join_cluster", member]).await?;
+        let name = own_member.name(node);
+        let Ok(nodes) = list_members(&api).await else { return Ok(()) };
+        if nodes.len() == 1 {
+            run_cli(node, "rabbitmqctl", &name, &["join_cluster", member]).await?;
         }
-        copy_queues(node, &name).await?;
-        Member { joins: None, ..own }.write(node).await
+        join_all_queues(node, &name).await?;
+        Member { joins: None, ..own_member }.write(node).await
     }
 
     async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
         let api = api(node);
         let name = Member::read(node).await?.name(node);
         if purpose != StopReason::Restart {
-            let all = placed_queues(&api).await?;
+            let queues = current_queues(&api).await?;
             let is_copied_first =
                 |queue: &Value| purpose != StopReason::Resync && queue["type"] == "quorum";
-            let endangered: Vec<_> =
-                all.iter().filter(|queue| needs(queue, &name) && !is_copied_first(queue)).collect();
+            let endangered: Vec<_> = queues
+                .iter()
+                .filter(|queue| depends_on(queue, &name) && !is_copied_first(queue))
+                .collect();
             if !endangered.is_empty() {
-                let sentence = format!(
+                let message = format!(
                     "messages could be lost with the data of {}: it has the classic queues, streams or only copies {}. Consume their \
                      messages and delete them first",
                     node.plan.name,
-                    named(endangered)
+                    format_names(endangered)
                 );
-                return Err(Error::conflict(ErrorCode::OnlyCopy, sentence));
+                return Err(Error::conflict(ErrorCode::OnlyCopy, message));
             }
             if purpose == StopReason::Resync {
-                refuse_pairs(node, &all, &name)?;
+                refuse_two_member_queues(node, &queues, &name)?;
             }
         }
-        // The queues give up a node that is removed before it stops. One or two nodes cannot keep a
-        // quorum.
+        // A node that is being removed leaves its queues before it stops. A cluster of one or two
+        // nodes cannot keep a quorum in any case.
         if matches!(purpose, StopReason::Removal | StopReason::Move)
-            || members(&api).await?.len() <= 2
+            || list_members(&api).await?.len() <= 2
         {
             Ok(())
         } else {
-            keeps_quorum(node, &api, &name).await
+            wait_until_not_critical(node, &api, &name).await
         }
     }
 
     async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
-        let names = Member::read(node).await?.names_at(node, absent.address);
-        let all = placed_queues(&api(node)).await?;
-        // The members of a stream that run have its confirmed messages.
+        let names = Member::read(node).await?.possible_names(node, absent.address);
+        let all_queues = current_queues(&api(node)).await?;
+        // A stream's running members have its confirmed messages.
         let is_shared =
             |queue: &Value| queue["type"] == "stream" && elements(&queue["members"]).count() > 1;
-        let queues: Vec<_> = all
+        let queues: Vec<_> = all_queues
             .iter()
-            .filter(|queue| !is_shared(queue) && names.iter().any(|name| needs(queue, name)))
+            .filter(|queue| !is_shared(queue) && names.iter().any(|name| depends_on(queue, name)))
             .collect();
-        Ok((!queues.is_empty()).then(|| format!("the messages of the queues {}", named(queues))))
+        Ok((!queues.is_empty())
+            .then(|| format!("the messages of the queues {}", format_names(queues))))
     }
 
     async fn evacuate(&self, node: &Node) -> Result<()> {
         let name = Member::read(node).await?.name(node);
-        copies::replace(node, &name).await
+        copies::replace_member(node, &name).await
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
-        let own = Member::read(node).await?;
-        let all = members(&api(node)).await?;
-        let name = own.name(node);
-        for (gone, runs) in
-            own.names_at(node, leaving.address).iter().filter_map(|name| all.get_key_value(name))
+        let own_member = Member::read(node).await?;
+        let nodes = list_members(&api(node)).await?;
+        let name = own_member.name(node);
+        for (leaving_name, is_running) in own_member
+            .possible_names(node, leaving.address)
+            .iter()
+            .filter_map(|name| nodes.get_key_value(name))
         {
-            if *runs {
+            if *is_running {
                 // Clients may have declared queues since the evacuation.
-                copies::replace(node, gone).await?;
-                // While it runs: one member of two cannot remove the other.
-                tool(node, "rabbitmq-queues", &name, &["shrink", gone]).await?;
-                tool(node, "rabbitmqctl", gone, &["stop_app"]).await?;
+                copies::replace_member(node, leaving_name).await?;
+                // Shrink the queues while the node still runs: one of two members cannot remove the
+                // other alone.
+                run_cli(node, "rabbitmq-queues", &name, &["shrink", leaving_name]).await?;
+                run_cli(node, "rabbitmqctl", leaving_name, &["stop_app"]).await?;
             }
-            tool(node, "rabbitmqctl", &name, &["forget_cluster_node", gone]).await?;
+            run_cli(node, "rabbitmqctl", &name, &["forget_cluster_node", leaving_name]).await?;
         }
-        // A member that was down is replaced only now, as a stream accepts no new member beside
-        // one that lags. A queue that gets none must not block the removal: the status names it.
-        if let Err(e) = copies::replenish(node).await {
+        // A member that was down is replaced only now, because a stream accepts no new member while
+        // another one lags. A queue that gets no new member must not block the removal, and the
+        // cluster's status names it.
+        if let Err(e) = copies::add_missing_members(node).await {
             tracing::warn!("{} has queues with too few members: {e}", node.plan.cluster_name);
         }
         Ok(())
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let own = Member::read(node).await?;
-        if own.joins.is_some() {
+        let own_member = Member::read(node).await?;
+        if own_member.joins.is_some() {
             return Ok(QuorumStatus {
                 serves: false,
                 others: vec![],
@@ -186,13 +201,22 @@ impl MultiPrimary for RabbitMq {
                 detail: Some("it is joining the others".into()),
             });
         }
-        let all = members(&api(node)).await?;
-        let runs = |peer: &&ClusterPeer| {
-            own.names_at(node, peer.address).iter().any(|name| all.get(name) == Some(&true))
+        let nodes = list_members(&api(node)).await?;
+        let is_running = |peer: &&ClusterPeer| {
+            own_member
+                .possible_names(node, peer.address)
+                .iter()
+                .any(|name| nodes.get(name) == Some(&true))
         };
-        let others =
-            node.plan.peers.iter().flatten().filter(runs).map(|peer| peer.name.clone()).collect();
-        let serves = running(&all) * 2 > all.len();
+        let others = node
+            .plan
+            .peers
+            .iter()
+            .flatten()
+            .filter(is_running)
+            .map(|peer| peer.name.clone())
+            .collect();
+        let serves = count_running(&nodes) * 2 > nodes.len();
         Ok(QuorumStatus {
             serves,
             others,
@@ -202,115 +226,125 @@ impl MultiPrimary for RabbitMq {
     }
 }
 
-fn running(members: &Members) -> usize {
-    members.values().filter(|runs| **runs).count()
+fn count_running(members: &Members) -> usize {
+    members.values().filter(|is_running| **is_running).count()
 }
 
-/// Nothing tells whether the other members of a stream have caught up.
-fn needs(queue: &Value, name: &str) -> bool {
+/// Whether the queue could lose messages with the data of the node `name`. That holds for every
+/// member of a stream, because RabbitMQ does not report whether the others have caught up.
+fn depends_on(queue: &Value, name: &str) -> bool {
     match text(&queue["type"]) {
         "quorum" => !elements(&queue["members"]).any(|member| member != name),
-        "stream" => !queue["members"].is_array() || has(&queue["members"], name),
+        "stream" => !queue["members"].is_array() || contains_name(&queue["members"], name),
         _ => queue["durable"] == true && queue["exclusive"] != true && queue["node"] == name,
     }
 }
 
-/// The other member of two has no majority to take a rebuilt node back.
-fn refuse_pairs(node: &Node, queues: &[Value], name: &str) -> Result<()> {
-    let pairs: Vec<_> = queues
+/// Refuses to rebuild a node that is one of a queue's two members. The other member would have no
+/// majority to take the node back.
+fn refuse_two_member_queues(node: &Node, queues: &[Value], name: &str) -> Result<()> {
+    let two_member_queues: Vec<_> = queues
         .iter()
-        .filter(|queue| elements(&queue["members"]).count() == 2 && has(&queue["members"], name))
+        .filter(|queue| {
+            elements(&queue["members"]).count() == 2 && contains_name(&queue["members"], name)
+        })
         .collect();
-    if pairs.is_empty() {
+    if two_member_queues.is_empty() {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "these queues have two members, and would lose their quorum with the data of {}: {}. Run \
          `mainstay cluster restart {}` first, which gives them a third",
         node.plan.name,
-        named(pairs),
+        format_names(two_member_queues),
         node.plan.cluster_name
     );
-    Err(Error::conflict(ErrorCode::MajorityLost, sentence))
+    Err(Error::conflict(ErrorCode::MajorityLost, message))
 }
 
-/// A queue of one or two members has no quorum to keep.
-fn is_critical(queue: &Value, name: &str, said: &Value) -> bool {
+/// Whether the queue loses its quorum if the node `name` stops. `reported` lists the queues that
+/// the server reports as critical. A queue with one or two members has no quorum to keep.
+fn is_critical(queue: &Value, name: &str, reported: &Value) -> bool {
     let members = elements(&queue["members"]).count();
     let others = elements(&queue["online"]).filter(|member| *member != name).count();
     // Only the server knows which members are still catching up.
-    let is_named = elements(said)
-        .any(|named| named["name"] == queue["name"] && named["virtual_host"] == queue["vhost"]);
-    members > 2 && has(&queue["members"], name) && (is_named || others * 2 <= members)
+    let is_reported = elements(reported)
+        .any(|entry| entry["name"] == queue["name"] && entry["virtual_host"] == queue["vhost"]);
+    members > 2 && contains_name(&queue["members"], name) && (is_reported || others * 2 <= members)
 }
 
-async fn keeps_quorum(node: &Node, api: &Api, name: &str) -> Result<()> {
-    let begun = Instant::now();
+/// Waits until no queue needs the node `name` for its quorum.
+async fn wait_until_not_critical(node: &Node, api: &Api, name: &str) -> Result<()> {
+    let mut wait = Wait::new(CATCH_UP_TIMEOUT, Duration::from_millis(500));
     loop {
-        // It fails instead of naming a queue whose name is not ASCII.
-        let said =
+        // This health check fails instead of naming a queue whose name is not ASCII, so
+        // `is_critical` also counts the members itself.
+        let health =
             api.fetch(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
-        let all = placed_queues(api).await?;
+        let queues = current_queues(api).await?;
         let critical: Vec<_> =
-            all.iter().filter(|queue| is_critical(queue, name, &said["queues"])).collect();
+            queues.iter().filter(|queue| is_critical(queue, name, &health["queues"])).collect();
         if critical.is_empty() {
             return Ok(());
         }
-        if begun.elapsed() > CATCH_UP {
-            let sentence = format!(
+        if !wait.tick().await {
+            let message = format!(
                 "{} is not stopped, because these queues would lose their quorum: {}. Try again when their other members run, or stop and \
                  start the whole cluster",
                 node.plan.name,
-                named(critical)
+                format_names(critical)
             );
-            return Err(Error::conflict(ErrorCode::MajorityLost, sentence));
+            return Err(Error::conflict(ErrorCode::MajorityLost, message));
         }
-        sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// Queues that existed before a node came do not use it by themselves.
-async fn copy_queues(node: &Node, name: &str) -> Result<()> {
-    let lacking = async || {
+/// Makes a new node a member of all quorum queues and streams. Existing ones do not grow by
+/// themselves.
+async fn join_all_queues(node: &Node, name: &str) -> Result<()> {
+    let queues_without_node = async || {
         let lacks = |queue: &Value| {
-            matches!(text(&queue["type"]), "quorum" | "stream") && !has(&queue["online"], name)
+            matches!(text(&queue["type"]), "quorum" | "stream")
+                && !contains_name(&queue["online"], name)
         };
-        Ok::<Vec<_>, Error>(placed_queues(&api(node)).await?.into_iter().filter(lacks).collect())
+        Ok::<Vec<_>, Error>(current_queues(&api(node)).await?.into_iter().filter(lacks).collect())
     };
-    let before = lacking().await?;
-    if before.iter().any(|queue| queue["type"] == "quorum") {
-        tool(node, "rabbitmq-queues", name, &["grow", name, "all"]).await?;
+    let missing = queues_without_node().await?;
+    if missing.iter().any(|queue| queue["type"] == "quorum") {
+        run_cli(node, "rabbitmq-queues", name, &["grow", name, "all"]).await?;
     }
     let mut streams: Vec<&Value> =
-        before.iter().filter(|queue| queue["type"] == "stream").collect();
-    let mut since = Instant::now();
+        missing.iter().filter(|queue| queue["type"] == "stream").collect();
+    let mut wait = Wait::new(CATCH_UP_TIMEOUT, Duration::from_millis(200));
     loop {
-        // A stream refuses a member while the node that joined before still copies its messages,
-        // which is usual after a restore.
+        // A stream refuses a new member while the previous new member is still copying its
+        // messages, which is common after a restore.
         let mut reason = String::new();
         for stream in std::mem::take(&mut streams) {
             match copies::add_member(node, stream, name).await {
-                Ok(()) => since = Instant::now(),
+                Ok(()) => wait.reset(),
                 Err(e) => {
                     reason = format!(" ({})", e.message);
                     streams.push(stream);
                 }
             }
         }
-        let left = lacking().await?;
-        if left.is_empty() {
+        let remaining = queues_without_node().await?;
+        if remaining.is_empty() {
             return Ok(());
         }
-        if since.elapsed() > CATCH_UP {
-            let sentence =
-                format!("{} is not a member of {} yet{reason}", node.plan.name, named(&left));
-            return Err(Error::unavailable(ErrorCode::NotCopied, sentence));
+        if !wait.tick().await {
+            let message = format!(
+                "{} is not a member of {} yet{reason}",
+                node.plan.name,
+                format_names(&remaining)
+            );
+            return Err(Error::unavailable(ErrorCode::NotCopied, message));
         }
-        sleep(Duration::from_millis(200)).await;
     }
 }
 
-pub(super) async fn announce_first(node: &Node) -> Result<()> {
+pub(super) async fn record_first_node(node: &Node) -> Result<()> {
     let address = Member::read(node).await?.first.unwrap_or(node.plan.address);
     let parameter = json!({ "name": FIRST_PARAMETER, "value": address });
     put(
@@ -322,29 +356,32 @@ pub(super) async fn announce_first(node: &Node) -> Result<()> {
     .await
 }
 
-/// Closes its clients' connections and hands its queues to other leaders, if the others go on
-/// without it. The next start ends that.
+/// Puts the node into maintenance mode if the others keep a majority without it. That closes its
+/// clients' connections, and transfers the leadership of its queues. The next start ends the mode.
 pub(super) async fn drain(node: &Node) -> Result<()> {
-    let own = Member::read(node).await?;
-    let all = members(&api(node).with_timeout(Duration::from_secs(5))).await?;
-    if running(&all) * 2 <= all.len() {
+    let own_member = Member::read(node).await?;
+    let nodes = list_members(&api(node).with_timeout(Duration::from_secs(5))).await?;
+    if count_running(&nodes) * 2 <= nodes.len() {
         // A stopping node records that its classic queues have stopped. Without a majority that
         // cannot succeed, and it would wait 30 seconds.
-        const GIVE_UP: &str = "application:set_env(khepri, default_timeout, 500).";
-        let name = own.name(node);
-        let shorten = tool(node, "rabbitmqctl", &name, &["eval", GIVE_UP]);
+        const SHORTEN_TIMEOUT: &str = "application:set_env(khepri, default_timeout, 500).";
+        let name = own_member.name(node);
+        let shorten = run_cli(node, "rabbitmqctl", &name, &["eval", SHORTEN_TIMEOUT]);
         return timeout(Duration::from_secs(15), shorten).await.unwrap_or(Ok(()));
     }
-    if running(&all).saturating_sub(1) * 2 <= all.len() {
+    if count_running(&nodes).saturating_sub(1) * 2 <= nodes.len() {
         return Ok(());
     }
-    let drained =
-        timeout(CATCH_UP, tool(node, "rabbitmq-upgrade", &own.name(node), &["drain"])).await;
+    let drained = timeout(
+        CATCH_UP_TIMEOUT,
+        run_cli(node, "rabbitmq-upgrade", &own_member.name(node), &["drain"]),
+    )
+    .await;
     drained.unwrap_or_else(|_| Err(Error::timed_out("handing over its queues took too long")))
 }
 
 pub(super) async fn is_first_and_alone(node: &Node) -> Result<bool> {
-    Ok(Member::read(node).await?.name(node) == FIRST
+    Ok(Member::read(node).await?.name(node) == FIRST_NODE_NAME
         && node.plan.peers.as_ref().is_none_or(Vec::is_empty))
 }
 
@@ -356,12 +393,12 @@ mod tests {
     fn what_depends_on_a_node() {
         let queue = |kind: &str, members: &[&str], online: &[&str]| json!({ "type": kind, "members": members, "online": online });
         let classic = |node: &str, exclusive: bool| json!({ "type": "classic", "durable": true, "exclusive": exclusive, "node": node });
-        let all = ["a", "b", "c"];
+        let three = ["a", "b", "c"];
         for (queue, is_needed, loses_quorum) in [
-            (queue("quorum", &all, &all), false, false),
-            (queue("quorum", &all, &["a", "b"]), false, true),
+            (queue("quorum", &three, &three), false, false),
+            (queue("quorum", &three, &["a", "b"]), false, true),
             (queue("quorum", &["a"], &["a"]), true, false),
-            (queue("stream", &all, &all), true, false),
+            (queue("stream", &three, &three), true, false),
             (queue("stream", &["b"], &["b"]), false, false),
             (json!({ "type": "stream" }), true, false),
             (classic("a", false), true, false),
@@ -369,7 +406,7 @@ mod tests {
             (classic("b", false), false, false),
         ] {
             assert_eq!(
-                (needs(&queue, "a"), is_critical(&queue, "a", &Value::Null)),
+                (depends_on(&queue, "a"), is_critical(&queue, "a", &Value::Null)),
                 (is_needed, loses_quorum),
                 "{queue}"
             );

@@ -1,10 +1,11 @@
-//! Turns a backup of all nodes, with a folder for each, into the data of one first node. So it
-//! restores like any other backup, whatever nodes the cluster has. `merge.erl` does the work.
+//! Turns a backup of all nodes, which has a folder for each, into the data of a single first node.
+//! It then restores like any other backup, whatever nodes the cluster has. `merge.erl` does the
+//! work.
 
 use super::{
-    api::named,
-    config::{self, FIRST_AT},
-    member::{FIRST, Member, name_at},
+    api::format_names,
+    config::{self, FIRST_ADDRESS_SETTING},
+    member::{FIRST_NODE_NAME, Member, node_name_at},
 };
 use mainstay_drivers::{
     Result,
@@ -27,23 +28,23 @@ use std::{
 
 /// The file with the [`Origin`], in the folder of each node.
 pub(super) const ORIGIN_FILE: &str = "origin.json";
-/// The folder in the data directory for messages on their way to the new node.
+/// The folder in the data directory that holds messages until they are loaded into the new node.
 const WORK_DIR: &str = "merging";
 const PROGRAM: &str = include_str!("merge.erl");
 const RUN_PROGRAM: &str = "\
     {ok, M, Code} = compile:file(\"mainstay_merge\", [binary, report_errors]), \
     {module, M} = code:load_binary(M, \"mainstay_merge\", Code), M:main(Code).";
-/// The flags of a served node that matter without clients. The program adds the port.
-const FLAGS: &str = "\
+/// The flags of a served node that still matter without clients. `merge.erl` adds the port.
+const ERLANG_FLAGS: &str = "\
     -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +sbwt none \
     +sbwtdcpu none +sbwtdio none -syslog logger [] -syslog syslog_error_logger false \
     -kernel prevent_overlapping_partitions false -start_epmd false";
 
-/// What a node needs to start again under its name, and to find the others.
+/// The addresses that a backed-up node needs to start again under its name, and to find the others.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Origin {
     address: IpAddr,
-    /// The address of the node that began the cluster; `None` in that node itself.
+    /// The address of the cluster's first node, or `None` in that node itself.
     first: Option<IpAddr>,
 }
 
@@ -53,17 +54,18 @@ impl Origin {
     }
 }
 
-/// The folders of the nodes in restored data. Empty if the backup has the files of one node only.
-pub(super) fn folders(data: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = vec![];
+/// Lists the nodes' folders in restored data. There are none if the backup has only one node's
+/// files.
+pub(super) fn node_folders(data: &Path) -> Result<Vec<PathBuf>> {
+    let mut folders = vec![];
     for entry in files::read_dir(data)? {
         let path = entry?.path();
         if files::is_file(path.join(ORIGIN_FILE)) {
-            found.push(path);
+            folders.push(path);
         }
     }
-    found.sort();
-    Ok(found)
+    folders.sort();
+    Ok(folders)
 }
 
 /// Checks the files in `folders`, and replaces them with those of one node.
@@ -78,8 +80,10 @@ pub(super) async fn merge(node: &Node, folders: &[PathBuf]) -> Result<Vec<Check>
         parts.push((folder.as_path(), read_origin(folder).await?));
     }
     match parts.as_slice() {
-        [(folder, Origin { first: None, .. })] => move_up(folder, &node.paths.data).await?,
-        _ => checks.push(compare_counts(&run(node, &parts).await?)),
+        [(folder, Origin { first: None, .. })] => {
+            move_to_data_dir(folder, &node.paths.data).await?
+        }
+        _ => checks.push(compare_counts(&run_merge(node, &parts).await?)),
     }
     Ok(checks)
 }
@@ -94,8 +98,9 @@ async fn read_origin(folder: &Path) -> Result<Origin> {
     Ok(origin)
 }
 
-/// The files of a first node that was alone work as they are.
-async fn move_up(folder: &Path, data: &Path) -> Result<()> {
+/// Moves a folder's files up into the data directory. The files of a first node that was alone need
+/// no merge.
+async fn move_to_data_dir(folder: &Path, data: &Path) -> Result<()> {
     unblocked::remove_file(folder.join(ORIGIN_FILE)).await?;
     for entry in files::read_dir(folder)? {
         let entry = entry?;
@@ -104,23 +109,31 @@ async fn move_up(folder: &Path, data: &Path) -> Result<()> {
     remove_dir(folder).await
 }
 
-/// Returns a row for each queue and stream, with the messages that were `found` and `restored`.
-async fn run(node: &Node, parts: &[(&Path, Origin)]) -> Result<Vec<Value>> {
-    let mut old = vec![];
+/// Runs `merge.erl`. Returns a row for each queue and stream, with the numbers of messages that
+/// were `found` and `restored`.
+async fn run_merge(node: &Node, parts: &[(&Path, Origin)]) -> Result<Vec<Value>> {
+    let mut old_nodes = vec![];
     for (number, (folder, origin)) in parts.iter().enumerate() {
-        let mut member = with_paths(node, number + 1, folder);
+        let mut member = temporary_node(node, number + 1, folder);
         member.plan.address = origin.address;
-        member.plan.settings.extend(origin.first.map(|at| (FIRST_AT.to_string(), at.to_string())));
-        let name = if origin.first.is_some() { name_at(origin.address) } else { FIRST.into() };
-        let interface = config::term(origin.address);
+        member.plan.settings.extend(
+            origin.first.map(|first| (FIRST_ADDRESS_SETTING.to_string(), first.to_string())),
+        );
+        let name = if origin.first.is_some() {
+            node_name_at(origin.address)
+        } else {
+            FIRST_NODE_NAME.into()
+        };
+        let interface = config::erlang_address(origin.address);
         let network = format!("-kernel inet_dist_use_interface {interface} -name {name}");
-        old.push(prepare(&member, &network).await?);
+        old_nodes.push(prepare_node(&member, &network).await?);
     }
-    let target = with_paths(node, 0, &node.paths.data);
-    let new = prepare(&target, &format!("-dist_listen false -name {FIRST}")).await?;
-    let work = node.paths.data.join(WORK_DIR);
-    node.put_dir(&work).await?;
-    let plan = json!({ "old": old, "new": new, "work": work });
+    let target = temporary_node(node, 0, &node.paths.data);
+    let new_node =
+        prepare_node(&target, &format!("-dist_listen false -name {FIRST_NODE_NAME}")).await?;
+    let work_dir = node.paths.data.join(WORK_DIR);
+    node.put_dir(&work_dir).await?;
+    let plan = json!({ "old": old_nodes, "new": new_node, "work": work_dir });
     let run_dir = &node.paths.run;
     node.put_files(vec![
         private_file(run_dir.join("mainstay_merge.erl"), PROGRAM),
@@ -128,47 +141,49 @@ async fn run(node: &Node, parts: &[(&Path, Origin)]) -> Result<Vec<Value>> {
     ])
     .await?;
     give_to(node, &node.paths.data).await?;
-    let mut tool = ToolCommand {
+    let mut command = ToolCommand {
         working_dir: run_dir.clone(),
         offline: true,
         ..node.tool_command("erl", ["-noinput", "+pc", "unicode", "-eval", RUN_PROGRAM])
     };
-    let own = [("LANG", "C.UTF-8"), ("ERL_CRASH_DUMP_SECONDS", "0")];
-    tool.env.extend(own.map(|(name, value)| (name.to_string(), value.to_string())));
-    tool.env.insert("HOME".into(), run_dir.display().to_string());
-    let out = node.runtime.exec(tool).await?;
-    if out.status != 0 {
-        let sentence = format!(
+    let variables = [("LANG", "C.UTF-8"), ("ERL_CRASH_DUMP_SECONDS", "0")];
+    command.env.extend(variables.map(|(name, value)| (name.to_string(), value.to_string())));
+    command.env.insert("HOME".into(), run_dir.display().to_string());
+    let output = node.runtime.exec(command).await?;
+    if output.status != 0 {
+        let message = format!(
             "the messages of the backup's {} could not be restored: {}",
             pluralize(parts.len(), "node"),
-            failure(&out.stderr, &String::from_utf8_lossy(&out.stdout))
+            describe_failure(&output.stderr, &String::from_utf8_lossy(&output.stdout))
         );
-        return Err(Error::failed(ErrorCode::ToolFailed, sentence));
+        return Err(Error::failed(ErrorCode::ToolFailed, message));
     }
-    remove_dir(&work).await?;
+    remove_dir(&work_dir).await?;
     let report = unblocked::read(run_dir.join("report.json")).await?;
     serde_json::from_slice(&report).map_err(Error::internal)
 }
 
-/// A temporary node on `data`, with directories of its own below those of `node`.
-fn with_paths(node: &Node, number: usize, data: &Path) -> Node {
-    let own = number.to_string();
+/// Returns a temporary node on `data`, with its own run and socket directories below those of
+/// `node`.
+fn temporary_node(node: &Node, number: usize, data: &Path) -> Node {
+    let subdir = number.to_string();
     let paths = NodePaths {
         data: data.to_owned(),
-        run: node.paths.run.join(&own),
-        sockets: node.paths.sockets.join(&own),
+        run: node.paths.run.join(&subdir),
+        sockets: node.paths.sockets.join(&subdir),
         ..node.paths.clone()
     };
     Node { paths, ..node.clone() }
 }
 
 /// Writes the configuration of a temporary node, and returns how to start it.
-async fn prepare(node: &Node, network: &str) -> Result<Value> {
+async fn prepare_node(node: &Node, network: &str) -> Result<Value> {
     let service = config::service(node);
     node.put_dir(&node.paths.run).await?;
     node.put_dir(&node.paths.sockets).await?;
     node.put_files(service.files).await?;
-    let args: Vec<&str> = FLAGS.split_whitespace().chain(network.split_whitespace()).collect();
+    let args: Vec<&str> =
+        ERLANG_FLAGS.split_whitespace().chain(network.split_whitespace()).collect();
     Ok(json!({
         "program": service.spec.program,
         "args": args,
@@ -178,8 +193,9 @@ async fn prepare(node: &Node, network: &str) -> Result<Value> {
     }))
 }
 
-/// The program's reason, and the last error that a node or the compiler has reported.
-fn failure(stderr: &str, stdout: &str) -> String {
+/// Returns the reason that `merge.erl` gave, and the last error that a node or the compiler
+/// reported.
+fn describe_failure(stderr: &str, stdout: &str) -> String {
     let is_error = |line: &&str| line.contains("[error]") || line.starts_with("mainstay_merge.erl");
     let reason = stderr.lines().rfind(|line| !line.trim().is_empty());
     let lines: Vec<String> = reason
@@ -194,17 +210,18 @@ fn compare_counts(queues: &[Value]) -> Check {
     const NAME: &str = "message_counts";
     let count = |queue: &Value, field: &str| queue[field].as_u64().unwrap_or(0);
     let total = |field: &str| queues.iter().map(|queue| count(queue, field)).sum::<u64>();
-    let short: Vec<&Value> =
+    let incomplete: Vec<&Value> =
         queues.iter().filter(|queue| count(queue, "restored") < count(queue, "found")).collect();
-    if short.is_empty() {
+    if incomplete.is_empty() {
         let detail = format!("all {} were restored", pluralize(total("found"), "message"));
         return Check::new(NAME, true, detail);
     }
-    let lost: u64 = short.iter().map(|&one| count(one, "found") - count(one, "restored")).sum();
+    let lost: u64 =
+        incomplete.iter().map(|&queue| count(queue, "found") - count(queue, "restored")).sum();
     let detail = format!(
         "{lost} of {} messages are missing, in the queues {}",
         total("found"),
-        named(short)
+        format_names(incomplete)
     );
     Check::new(NAME, false, detail)
 }

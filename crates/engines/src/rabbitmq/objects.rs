@@ -2,7 +2,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, get, named, placed_queues},
+    api::{api, current_queues, format_names, get},
 };
 use crate::http::{elements, text};
 use async_trait::async_trait;
@@ -11,10 +11,10 @@ use mainstay_model::objects::{ClusterObjects, ObjectKind, QueueStats};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-const STATISTICS: &str =
+const STATISTICS_PATH: &str =
     "queues?columns=vhost,name,messages,messages_ready,messages_unacknowledged,consumers";
-/// A queue in one of these states reports nothing, so its statistics are from before.
-const UNAVAILABLE: [&str; 4] = ["down", "minority", "crashed", "stopped"];
+/// A queue in one of these states reports nothing, so its statistics are outdated.
+const UNAVAILABLE_STATES: [&str; 4] = ["down", "minority", "crashed", "stopped"];
 
 #[async_trait]
 impl ObjectLister for RabbitMq {
@@ -24,18 +24,19 @@ impl ObjectLister for RabbitMq {
 
     async fn list_objects(&self, node: &Node) -> Result<ClusterObjects> {
         let api = api(node);
-        let placed = placed_queues(&api).await?;
-        let mut found = ClusterObjects::new(ObjectKind::Queues);
-        let statistics = match get(&api, "reading the statistics of queues", STATISTICS).await {
+        let queues = current_queues(&api).await?;
+        let mut objects = ClusterObjects::new(ObjectKind::Queues);
+        let statistics = match get(&api, "reading the statistics of queues", STATISTICS_PATH).await
+        {
             Ok(statistics) => statistics,
             Err(e) => {
-                found.warnings.push(format!("the figures of queues are unknown: {}", e.message));
+                objects.warnings.push(format!("the figures of queues are unknown: {}", e.message));
                 Value::Null
             }
         };
-        found.queues = queue_stats(&placed, &statistics);
-        found.warnings.extend(unavailable_warning(&placed));
-        Ok(found)
+        objects.queues = queue_stats(&queues, &statistics);
+        objects.warnings.extend(unavailable_warning(&queues));
+        Ok(objects)
     }
 }
 
@@ -44,29 +45,30 @@ fn key(queue: &Value) -> (&str, &str) {
 }
 
 fn is_available(queue: &Value) -> bool {
-    !UNAVAILABLE.contains(&text(&queue["state"]))
+    !UNAVAILABLE_STATES.contains(&text(&queue["state"]))
 }
 
-/// Such queues have no series, so without a warning no rule on `/metrics` would notice them.
-fn unavailable_warning(placed: &[Value]) -> Option<String> {
-    let names = named(placed.iter().filter(|queue| !is_available(queue)));
+/// Warns about unavailable queues. They have no series in `/metrics`, so no alert rule would notice
+/// them otherwise.
+fn unavailable_warning(queues: &[Value]) -> Option<String> {
+    let names = format_names(queues.iter().filter(|queue| !is_available(queue)));
     (!names.is_empty())
         .then(|| format!("these queues are unavailable: {names}; check that all nodes run"))
 }
 
-/// A new queue has no statistics for some seconds.
-fn queue_stats(placed: &[Value], statistics: &Value) -> Vec<QueueStats> {
+/// Joins the queues with their statistics. A new queue has none for some seconds.
+fn queue_stats(queues: &[Value], statistics: &Value) -> Vec<QueueStats> {
     let statistics: BTreeMap<_, _> =
         elements(statistics).map(|queue| (key(queue), queue)).collect();
-    let mut all = vec![];
-    for queue in placed {
+    let mut stats = vec![];
+    for queue in queues {
         let (vhost, name) = key(queue);
         let figures = statistics.get(&(vhost, name)).copied().filter(|_| is_available(queue));
         let figure = |field: &str| figures.and_then(|figures| figures[field].as_u64());
-        // Some types of queues have another word for the same state.
+        // Some queue types report `live` for `running`.
         let state =
             queue["state"].as_str().map(|state| if state == "live" { "running" } else { state });
-        all.push(QueueStats {
+        stats.push(QueueStats {
             vhost: vhost.into(),
             name: name.into(),
             queue_type: queue["type"].as_str().map(String::from),
@@ -77,7 +79,7 @@ fn queue_stats(placed: &[Value], statistics: &Value) -> Vec<QueueStats> {
             consumers: figure("consumers"),
         });
     }
-    all
+    stats
 }
 
 #[cfg(test)]
@@ -87,7 +89,7 @@ mod tests {
 
     #[test]
     fn missing_and_outdated_statistics_are_unknown() {
-        let placed = [
+        let queues = [
             json!({ "vhost": "/", "name": "jobs", "state": "running" }),
             json!({ "vhost": "new", "name": "jobs", "state": "running" }),
             json!({ "vhost": "/", "name": "split", "state": "minority" }),
@@ -97,11 +99,11 @@ mod tests {
             { "vhost": "new", "name": "jobs" },
             { "vhost": "/", "name": "split", "messages": 7, "consumers": 1 },
         ]);
-        let all = queue_stats(&placed, &statistics);
-        let figures: Vec<_> = all.iter().map(|queue| (queue.messages, queue.consumers)).collect();
+        let stats = queue_stats(&queues, &statistics);
+        let figures: Vec<_> = stats.iter().map(|queue| (queue.messages, queue.consumers)).collect();
         assert_eq!(figures, [(Some(3), Some(0)), (None, None), (None, None)]);
-        let warning = unavailable_warning(&placed).unwrap();
+        let warning = unavailable_warning(&queues).unwrap();
         assert!(warning.contains(": split;"), "{warning}");
-        assert_eq!(unavailable_warning(&placed[..2]), None);
+        assert_eq!(unavailable_warning(&queues[..2]), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The user as which Mainstay calls the server's API.
+//! The user with which Mainstay logs in to the management API.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::engine::Node;
@@ -12,8 +12,9 @@ pub(super) fn own_password(node: &Node) -> String {
     hex::encode(derived(node, "management"))
 }
 
-/// As definitions. A broker that imports some at its start has no user `guest`.
-pub(super) fn own_user(node: &Node) -> String {
+/// Returns the definitions that create Mainstay's user. A broker that imports definitions at its
+/// start does not create the user `guest`.
+pub(super) fn definitions_json(node: &Node) -> String {
     let salt = &derived(node, "salt")[..4];
     let hash = STANDARD
         .encode([salt, &Sha256::digest([salt, own_password(node).as_bytes()].concat())].concat());

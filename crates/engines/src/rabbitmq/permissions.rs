@@ -1,10 +1,10 @@
-//! Gives the broker the managed users of the plan, with their permissions on virtual hosts.
+//! Creates the plan's managed users in the broker, with their permissions on virtual hosts.
 //!
-//! Backups have the users of their time. A tag marks those that Mainstay made, so that one which
-//! the plan no longer has is deleted from restored data.
+//! A backup has the users that existed when it was taken. A tag marks the users that Mainstay
+//! created, so that any that are no longer in the plan are deleted from restored data.
 
 use super::{
-    api::{api, delete, get, has, segment},
+    api::{api, contains_name, delete, get, percent_encode},
     definitions,
     logins::{self, MAX_CONNECTIONS},
 };
@@ -23,11 +23,11 @@ pub(super) async fn list(api: &Api) -> Result<Value> {
 
 /// Lists the names of the virtual hosts.
 pub(super) async fn virtual_hosts(api: &Api) -> Result<Vec<String>> {
-    let all = get(api, "listing virtual hosts", "vhosts?disable_stats=true").await?;
-    Ok(elements(&all).map(|vhost| text(&vhost["name"]).to_string()).collect())
+    let vhosts = get(api, "listing virtual hosts", "vhosts?disable_stats=true").await?;
+    Ok(elements(&vhosts).map(|vhost| text(&vhost["name"]).to_string()).collect())
 }
 
-/// The definition of a user's permission on one virtual host.
+/// Returns the definition of a user's permission on one virtual host.
 pub(super) fn permission(login: &str, vhost: &str, access: DbAccess) -> Value {
     const ALL: &str = ".*";
     const NONE: &str = "^$";
@@ -42,10 +42,10 @@ pub(super) fn permission(login: &str, vhost: &str, access: DbAccess) -> Value {
 
 /// Whether a login has a permission on this virtual host.
 pub(super) fn is_granted(permissions: &Value, login: &str, vhost: &str) -> bool {
-    elements(permissions).any(|one| one["user"] == login && one["vhost"] == vhost)
+    elements(permissions).any(|entry| entry["user"] == login && entry["vhost"] == vhost)
 }
 
-/// The tag of a user that has this access to all virtual hosts, also to later ones.
+/// Returns the tag of a user that has this access to all virtual hosts, including future ones.
 fn unlimited_tag(access: DbAccess) -> String {
     format!("mainstay-all-{}", access.as_str())
 }
@@ -54,7 +54,8 @@ fn covers(user: &DbUser, vhost: &str) -> bool {
     user.databases.is_empty() || user.databases.iter().any(|name| name == vhost)
 }
 
-/// A disabled user has no password, and neither has a second login that is not in use.
+/// Returns the definition of a login. A disabled user has no password, and neither has an unused
+/// second login.
 fn user_definition(account: &DbAccount, login: &str) -> Value {
     let user = &account.user;
     let mut tags = vec![MANAGED_TAG.to_string()];
@@ -78,14 +79,15 @@ pub(super) async fn put_account(node: &Node, account: &DbAccount) -> Result<()> 
     for login in account.logins() {
         let wanted: Vec<_> =
             vhosts.iter().map(|vhost| permission(login, vhost, user.access)).collect();
-        let some = json!({ "users": [user_definition(account, login)], "permissions": wanted });
-        definitions::add(node, ACTION, &some).await?;
-        let path = format!("users/{}/permissions", segment(login));
+        let user_definitions =
+            json!({ "users": [user_definition(account, login)], "permissions": wanted });
+        definitions::add(node, ACTION, &user_definitions).await?;
+        let path = format!("users/{}/permissions", percent_encode(login));
         let granted = get(&api, ACTION, &path).await?;
         let surplus: Vec<_> = elements(&granted)
-            .map(|one| text(&one["vhost"]))
+            .map(|entry| text(&entry["vhost"]))
             .filter(|vhost| !covers(user, vhost))
-            .map(|vhost| format!("permissions/{}/{}", segment(vhost), segment(login)))
+            .map(|vhost| format!("permissions/{}/{}", percent_encode(vhost), percent_encode(login)))
             .collect();
         for path in surplus {
             delete(&api, ACTION, &path).await?;
@@ -94,17 +96,17 @@ pub(super) async fn put_account(node: &Node, account: &DbAccount) -> Result<()> 
     Ok(())
 }
 
-/// The server closes the user's connections.
+/// Deletes a user. The server also closes its connections.
 pub(super) async fn delete_user(api: &Api, name: &str) -> Result<()> {
-    delete(api, "deleting a user", &format!("users/{}", segment(name))).await
+    delete(api, "deleting a user", &format!("users/{}", percent_encode(name))).await
 }
 
-/// Deletes the logins that Mainstay made and the plan does not have.
+/// Deletes the logins that Mainstay created and that are not in the plan.
 pub(super) async fn delete_unplanned(node: &Node) -> Result<()> {
     let api = api(node);
     let users = logins::list(&api).await?;
     let unplanned: Vec<_> = elements(&users)
-        .filter(|user| has(&user["tags"], MANAGED_TAG))
+        .filter(|user| contains_name(&user["tags"], MANAGED_TAG))
         .map(|user| text(&user["name"]))
         .filter(|name| !node.plan.accounts.has_login(name))
         .collect();
@@ -123,26 +125,27 @@ pub(super) async fn put_all_accounts(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Admits the users of all virtual hosts to those that were made in the management page. This runs
-/// beside operations, so it goes by the tags and not by a plan that may be outdated.
-pub(super) async fn cover_new_virtual_hosts(node: &Node) -> Result<()> {
+/// Gives the users that have access to all virtual hosts their permissions on those that were
+/// created in the management page. This runs concurrently with operations, so it relies on the tags
+/// and not on a plan that may be outdated.
+pub(super) async fn grant_new_virtual_hosts(node: &Node) -> Result<()> {
     let api = api(node);
     let vhosts = virtual_hosts(&api).await?;
     // A user that is being limited loses its tag before its permissions, so they are read in the
     // opposite order.
     let granted = list(&api).await?;
     let users = logins::list(&api).await?;
-    let mut lacking = vec![];
+    let mut missing = vec![];
     for access in DbAccess::ALL {
         let tag = unlimited_tag(access);
-        for user in elements(&users).filter(|user| has(&user["tags"], &tag)) {
+        for user in elements(&users).filter(|user| contains_name(&user["tags"], &tag)) {
             let login = text(&user["name"]);
-            let new = vhosts.iter().filter(|vhost| !is_granted(&granted, login, vhost));
-            lacking.extend(new.map(|vhost| permission(login, vhost, access)));
+            let new_vhosts = vhosts.iter().filter(|vhost| !is_granted(&granted, login, vhost));
+            missing.extend(new_vhosts.map(|vhost| permission(login, vhost, access)));
         }
     }
-    if lacking.is_empty() {
+    if missing.is_empty() {
         return Ok(());
     }
-    definitions::add(node, ACTION, &json!({ "permissions": lacking })).await
+    definitions::add(node, ACTION, &json!({ "permissions": missing })).await
 }

@@ -8,30 +8,31 @@ pub(super) const CLASSIC: &str = "classic";
 
 pub(super) const QUORUM: &str = "quorum";
 
-/// An operator policy, which RabbitMQ combines with a user's policy and with a queue's arguments:
-/// the lowest limit holds. A new virtual host gets it with the priority 0, and of policies with one
-/// priority the first by name applies.
-pub(super) const POLICY: &str = "zz-no-delivery-limit";
+/// The name of the operator policy that lifts the delivery limit. RabbitMQ combines it with a
+/// user's policy and a queue's arguments, and the lowest limit applies. The name sorts last,
+/// because a new virtual host gets the policy with priority 0, and among equal priorities the first
+/// name wins.
+pub(super) const POLICY_NAME: &str = "zz-no-delivery-limit";
 
-/// Out of reach. With -1, returned messages would go to the back of their queue, and 4.0.5 would
-/// reconfigure each queue at every tick.
+/// A delivery limit that is never reached. With -1, returned messages would go to the back of their
+/// queue, and 4.0.5 would reconfigure each queue at every tick.
 pub(super) const DELIVERY_LIMIT: i64 = 1_000_000_000_000;
 
-/// Anything but `classic` is `quorum`.
-pub(super) fn known(name: &str) -> &'static str {
+/// Returns `classic` for that name, and `quorum` for any other.
+pub(super) fn normalize_queue_type(name: &str) -> &'static str {
     if name == CLASSIC { CLASSIC } else { QUORUM }
 }
 
 pub(super) fn queue_type(node: &Node) -> &'static str {
-    node.plan.settings.get(QUEUE_TYPE).map_or(QUORUM, |name| known(name))
+    node.plan.settings.get(QUEUE_TYPE).map_or(QUORUM, |name| normalize_queue_type(name))
 }
 
-/// Lines of `rabbitmq.conf`.
+/// Returns the lines of `rabbitmq.conf` that set both defaults.
 pub(super) fn configuration(node: &Node) -> [String; 3] {
     [
         format!("{QUEUE_TYPE} = {}", queue_type(node)),
         // A client may declare its quorum queue again after the default has become `classic`.
         "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = true".into(),
-        format!("default_policies.operator.{POLICY}.delivery_limit = {DELIVERY_LIMIT}"),
+        format!("default_policies.operator.{POLICY_NAME}.delivery_limit = {DELIVERY_LIMIT}"),
     ]
 }

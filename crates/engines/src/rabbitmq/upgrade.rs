@@ -3,7 +3,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, get, members, tool},
+    api::{api, get, list_members, run_cli},
     member::Member,
 };
 use crate::http::{elements, text};
@@ -31,12 +31,12 @@ impl MinorUpgrades for RabbitMq {
         refuse_skip(cluster, from, &node.installed.version)?;
         let disabled = disabled_flags(node).await?;
         if !disabled.is_empty() {
-            let sentence = format!(
+            let message = format!(
                 "RabbitMQ needs all stable feature flags before an upgrade, and these are \
                  disabled: {}; run `mainstay cluster upgrade {cluster} --finalize` first",
                 disabled.join(", ")
             );
-            return Err(Error::conflict(ErrorCode::WrongVersion, sentence));
+            return Err(Error::conflict(ErrorCode::WrongVersion, message));
         }
         Ok(vec![
             "RabbitMQ does not support downgrades, also while the new feature flags are disabled"
@@ -52,10 +52,10 @@ impl MinorUpgrades for RabbitMq {
         if disabled.is_empty() {
             return Ok(None);
         }
-        if members(&api(node)).await?.values().any(|runs| !runs) {
-            let sentence = "RabbitMQ enables feature flags only while all nodes run; start or \
+        if list_members(&api(node)).await?.values().any(|is_running| !is_running) {
+            let message = "RabbitMQ enables feature flags only while all nodes run; start or \
                             remove those that do not";
-            return Err(Error::conflict(ErrorCode::NodesMissing, sentence));
+            return Err(Error::conflict(ErrorCode::NodesMissing, message));
         }
         Ok(Some(format!("these feature flags will be enabled: {}", disabled.join(", "))))
     }
@@ -63,21 +63,22 @@ impl MinorUpgrades for RabbitMq {
     async fn raise_level(&self, node: &Node) -> Result<()> {
         let name = Member::read(node).await?.name(node);
         // The tool leaves out the experimental flags.
-        tool(node, "rabbitmqctl", &name, &["enable_feature_flag", "all"]).await?;
+        run_cli(node, "rabbitmqctl", &name, &["enable_feature_flag", "all"]).await?;
         let disabled = disabled_flags(node).await?;
         if disabled.is_empty() {
             return Ok(());
         }
-        let sentence = format!(
+        let message = format!(
             "these feature flags are still disabled: {}; the log of {} says why",
             disabled.join(", "),
             node.plan.name
         );
-        Err(Error::unavailable(ErrorCode::UpgradeFailed, sentence))
+        Err(Error::unavailable(ErrorCode::UpgradeFailed, message))
     }
 }
 
-/// Any version before 4.2 can go to 4.2. From there on, none may be skipped.
+/// Refuses an upgrade that skips a minor version. The exception is 4.2, which any earlier version
+/// can upgrade to.
 fn refuse_skip(cluster: &str, from: &str, to: &str) -> Result<()> {
     let (major, minor) = minor_series(from);
     let furthest = (major, minor + 1).max((4, 2));
@@ -85,18 +86,19 @@ fn refuse_skip(cluster: &str, from: &str, to: &str) -> Result<()> {
         return Ok(());
     }
     let next = format!("{}.{}", furthest.0, furthest.1);
-    let sentence = format!(
+    let message = format!(
         "RabbitMQ {major}.{minor} cannot skip version {next}; run `mainstay cluster upgrade \
          {cluster} --to {next}` and finalize that upgrade first"
     );
-    Err(Error::conflict(ErrorCode::WrongVersion, sentence))
+    Err(Error::conflict(ErrorCode::WrongVersion, message))
 }
 
 async fn disabled_flags(node: &Node) -> Result<Vec<String>> {
     Ok(stable_and_disabled(&get(&api(node), "listing the feature flags", "feature-flags").await?))
 }
 
-/// A flag that is being enabled, or that some node lacks, counts as disabled.
+/// Lists the stable flags that are not enabled. That includes a flag that is being enabled, or that
+/// some node lacks.
 fn stable_and_disabled(flags: &Value) -> Vec<String> {
     elements(flags)
         .filter(|flag| flag["stability"] == "stable" && flag["state"] != "enabled")

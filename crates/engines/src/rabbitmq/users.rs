@@ -1,4 +1,4 @@
-//! A login for each application, limited to virtual hosts.
+//! Additional users, which can be limited to virtual hosts.
 
 use super::{RabbitMq, api::api, guest::GUEST, logins, permissions};
 use async_trait::async_trait;
@@ -15,7 +15,7 @@ use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
 #[async_trait]
 impl UserManager for RabbitMq {
-    /// Backups have them, but a restore replaces them with those of the plan.
+    /// Backups contain users, but a restore replaces them with the plan's users.
     fn are_in_data(&self) -> bool {
         false
     }
@@ -27,7 +27,7 @@ impl UserManager for RabbitMq {
         }
         check_enforceable(user)?;
         check_scope(user, &DatabaseManager::list(self, node).await?)?;
-        if exists(node, name).await? { Err(made_by_hand(name)) } else { Ok(()) }
+        if user_exists(node, name).await? { Err(made_by_hand(name)) } else { Ok(()) }
     }
 
     async fn check_change(
@@ -42,24 +42,25 @@ impl UserManager for RabbitMq {
     }
 
     async fn second_login(&self, node: &Node, name: &str) -> Result<Option<String>> {
-        let second = format!("{name}_alt");
+        let second_login = format!("{name}_alt");
         let account = node.plan.accounts.find(name);
-        let is_own = account.is_some_and(|account| account.second_login.as_ref() == Some(&second));
-        if !is_own && exists(node, &second).await? {
-            let sentence = format!(
+        let is_own =
+            account.is_some_and(|account| account.second_login.as_ref() == Some(&second_login));
+        if !is_own && user_exists(node, &second_login).await? {
+            let message = format!(
                 "an overlap needs the second login \"{}\", but another user has that name",
-                sanitize(&second)
+                sanitize(&second_login)
             );
-            return Err(Error::conflict(ErrorCode::UserTaken, sentence)
+            return Err(Error::conflict(ErrorCode::UserTaken, message)
                 .with_hint("delete that user, or rotate without an overlap"));
         }
-        Ok(Some(second))
+        Ok(Some(second_login))
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
         match node.plan.accounts.find(name) {
             Some(account) => permissions::put_account(node, account).await?,
-            // It is deleted by its name, as an import may have taken its tag.
+            // The user is deleted by its name, because an import may have removed its tag.
             None => permissions::delete_user(&api(node), name).await?,
         }
         permissions::delete_unplanned(node).await
@@ -82,19 +83,19 @@ impl UserManager for RabbitMq {
     }
 }
 
-async fn exists(node: &Node, name: &str) -> Result<bool> {
+async fn user_exists(node: &Node, name: &str) -> Result<bool> {
     let users = logins::list(&api(node)).await?;
     Ok(logins::find(&users, name).is_some())
 }
 
 fn check_enforceable(user: &DbUser) -> Result<()> {
     if user.is_replication_user() {
-        let sentence = "RabbitMQ has no replication users; choose read-only, read-write or owner";
-        return Err(Error::invalid("access", sentence));
+        let message = "RabbitMQ has no replication users; choose read-only, read-write or owner";
+        return Err(Error::invalid("access", message));
     }
     if user.has_statement_timeout() {
-        let sentence = "RabbitMQ has no statements, so its users have no statement timeout";
-        return Err(Error::invalid("statement_timeout_ms", sentence));
+        let message = "RabbitMQ has no statements, so its users have no statement timeout";
+        return Err(Error::invalid("statement_timeout_ms", message));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::{
     RabbitMq,
-    api::{api, delete, segment},
+    api::{api, delete, percent_encode},
     defaults, definitions, permissions,
 };
 use async_trait::async_trait;
@@ -28,16 +28,16 @@ impl DatabaseManager for RabbitMq {
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
         let owner = permissions::permission(&node.plan.accounts.user.user, name, DbAccess::Owner);
-        let new = json!({ "vhosts": [{ "name": name }], "permissions": [owner] });
-        definitions::add(node, "creating a virtual host", &new).await?;
+        let vhost_definitions = json!({ "vhosts": [{ "name": name }], "permissions": [owner] });
+        definitions::add(node, "creating a virtual host", &vhost_definitions).await?;
         defaults::apply(node).await?;
         permissions::put_all_accounts(node).await
     }
 
-    /// The server closes the connections to it.
+    /// Deletes a virtual host. The server also closes the connections to it.
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
-        // The server sends nothing before it has deleted all queues.
+        // The server sends no response until it has deleted all queues.
         let api = api(node).with_timeout(definitions::REQUEST_TIMEOUT);
-        delete(&api, "deleting a virtual host", &format!("vhosts/{}", segment(name))).await
+        delete(&api, "deleting a virtual host", &format!("vhosts/{}", percent_encode(name))).await
     }
 }

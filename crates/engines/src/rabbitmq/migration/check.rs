@@ -1,14 +1,14 @@
-//! The checks before a migration.
+//! The preflight checks of a migration.
 
 use super::{
     limits::{can_hold, settings},
-    queues::{self, is_moved, names},
+    queues::{self, is_movable, some_names},
     source::{MANAGEMENT_PORT, Source},
     target,
 };
 use crate::{
     http::{elements, text},
-    rabbitmq::api::has,
+    rabbitmq::api::contains_name,
 };
 use mainstay_drivers::{
     Result,
@@ -30,7 +30,7 @@ use tokio::{
 };
 
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-/// That of quorum queues since RabbitMQ 4.0.
+/// The default delivery limit of quorum queues since RabbitMQ 4.0.
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 
 pub(super) async fn check(
@@ -39,43 +39,45 @@ pub(super) async fn check(
 ) -> Result<MigrationPreflight> {
     let mut checks = vec![match target::contents(node).await? {
         None => MigrationCheck::ok("target", "the cluster is empty"),
-        Some(found) => MigrationCheck::stop(
+        Some(contents) => MigrationCheck::stop(
             "target",
-            format!("the cluster is not empty; it has {found}"),
+            format!("the cluster is not empty; it has {contents}"),
             "migrate into a new cluster",
         ),
     }];
     let Some(login) = source else { return Ok(only(checks)) };
-    let (definitions, all) = match timeout(WITHIN, read(node, login)).await {
-        Ok(Ok(found)) => found,
+    let (definitions, source_queues) = match timeout(WITHIN, read_source(node, login)).await {
+        Ok(Ok(source_data)) => source_data,
         failed => {
-            checks.push(failed.ok().and_then(|read| read.err()).unwrap_or_else(silent));
+            checks.push(failed.ok().and_then(|result| result.err()).unwrap_or_else(silent));
             return Ok(only(checks));
         }
     };
     checks.push(MigrationCheck::ok("login", format!("{} is an administrator", said(&login.user))));
-    checks.push(amqp_port(login).await);
+    checks.push(check_amqp_port(login).await);
     checks.push(match target::select(node, &definitions, &login.database) {
-        Ok(selection) => left_out([selection.notes, left_behind(&all)].concat()),
+        Ok(selection) => {
+            check_left_out([selection.notes, unmoved_message_notes(&source_queues)].concat())
+        }
         Err(e) => MigrationCheck::stop(
             "definitions",
             e.message,
             "replace them at the source, or migrate only another virtual host",
         ),
     });
-    checks.extend(judge_queues(&all));
-    let bytes = all
+    checks.extend(check_queues(&source_queues));
+    let bytes = source_queues
         .iter()
-        .filter(|queue| is_moved(queue))
+        .filter(|queue| is_movable(queue))
         .filter_map(|queue| queue["message_bytes"].as_u64())
         .fold(0, u64::saturating_add);
     checks.push(room(bytes, node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes));
-    let tables = all.iter().filter(|queue| !queues::is_temporary(queue)).count() as u64;
+    let tables = source_queues.iter().filter(|queue| !queues::is_temporary(queue)).count() as u64;
     Ok(MigrationPreflight { bytes, tables, drains_source: true, ..only(checks) })
 }
 
 /// Reads the source's definitions and queues, or returns the check that says why it cannot.
-async fn read(
+async fn read_source(
     node: &Node,
     login: &SourceDatabase,
 ) -> std::result::Result<(Value, Vec<Value>), MigrationCheck> {
@@ -83,7 +85,7 @@ async fn read(
         let fix = format!("correct the URL or the CA; the only option is {MANAGEMENT_PORT}");
         MigrationCheck::stop("options", e.message, &fix)
     })?;
-    let refused = |e: mainstay_model::Error| {
+    let failed_check = |e: mainstay_model::Error| {
         let fix = if e.code == ErrorCode::CertificateRefused {
             "name the source's CA with --ca-file, or use the host name that the certificate has"
         } else if e.code == ErrorCode::SourceInvalid {
@@ -96,23 +98,29 @@ async fn read(
         };
         MigrationCheck::stop("login", e.message, fix)
     };
-    let definitions = source.definitions().await.map_err(refused)?;
+    let definitions = source.definitions().await.map_err(failed_check)?;
     let is_stored = |user: &Value| {
         let tags = &user["tags"];
         user["name"] == login.user.as_str()
-            && (has(tags, "administrator") || text(tags).contains("administrator"))
+            && (contains_name(tags, "administrator") || text(tags).contains("administrator"))
     };
-    // The shovels log in as a temporary user, which only RabbitMQ's own store of users can hold.
+    // The shovels log in as a temporary user, which only RabbitMQ's internal authentication backend
+    // can hold.
     if !elements(&definitions["users"]).any(is_stored) {
-        let found =
+        let finding =
             format!("the source itself does not store the administrator {}", said(&login.user));
-        return Err(MigrationCheck::stop("login", found, "use one that is not from LDAP or OAuth"));
+        return Err(MigrationCheck::stop(
+            "login",
+            finding,
+            "use one that is not from LDAP or OAuth",
+        ));
     }
-    Ok((definitions, source.queues_in_detail().await.map_err(refused)?))
+    Ok((definitions, source.queues_in_detail().await.map_err(failed_check)?))
 }
 
-/// The shovels connect only after the point of no return, so a wrong port has to show here.
-async fn amqp_port(login: &SourceDatabase) -> MigrationCheck {
+/// Checks that the port speaks AMQP. The shovels connect only after the point of no return, so a
+/// wrong port must be found here.
+async fn check_amqp_port(login: &SourceDatabase) -> MigrationCheck {
     const METHOD_FRAME: u8 = 1;
     let address = SocketAddr::new(login.address, login.port);
     let fix = "name the AMQP port in the URL: usually 5671 for amqps://, and 5672 for amqp://";
@@ -133,7 +141,7 @@ async fn amqp_port(login: &SourceDatabase) -> MigrationCheck {
     }
 }
 
-fn left_out(notes: Vec<String>) -> MigrationCheck {
+fn check_left_out(notes: Vec<String>) -> MigrationCheck {
     if notes.is_empty() {
         return MigrationCheck::ok("definitions", "all definitions can be copied");
     }
@@ -141,18 +149,19 @@ fn left_out(notes: Vec<String>) -> MigrationCheck {
     MigrationCheck::warning("definitions", notes.join("; "), fix)
 }
 
-/// One sentence for each kind of queue whose messages stay, and that the definitions do not show.
-pub(super) fn left_behind(all: &[Value]) -> Vec<String> {
-    let streams = names(all.iter().filter(|queue| queue["type"] == "stream"))
+/// Returns a note for each kind of queue whose messages stay at the source, and that the
+/// definitions do not reveal.
+pub(super) fn unmoved_message_notes(source_queues: &[Value]) -> Vec<String> {
+    let streams = some_names(source_queues.iter().filter(|queue| queue["type"] == "stream"))
         .map(|streams| format!("left out the messages of streams, which start empty: {streams}"));
-    let exclusive = names(all.iter().filter(|queue| queue["exclusive"] == true))
+    let exclusive = some_names(source_queues.iter().filter(|queue| queue["exclusive"] == true))
         .map(|queues| format!("left out exclusive queues, with their messages: {queues}"));
     streams.into_iter().chain(exclusive).collect()
 }
 
-fn judge_queues(all: &[Value]) -> Vec<MigrationCheck> {
-    let filled = match queues::filled(all) {
-        Ok(filled) => filled,
+fn check_queues(source_queues: &[Value]) -> Vec<MigrationCheck> {
+    let nonempty = match queues::with_messages(source_queues) {
+        Ok(nonempty) => nonempty,
         Err(e) => return vec![MigrationCheck::stop("messages", e.message, "check the source")],
     };
     let mut checks = vec![MigrationCheck::warning(
@@ -160,7 +169,7 @@ fn judge_queues(all: &[Value]) -> Vec<MigrationCheck> {
         format!(
             "the source's queues are emptied, which cannot be undone: {} will be moved to the \
              cluster. After an interruption, some may arrive twice",
-            pluralize(queues::total(&filled), "message")
+            pluralize(queues::total_messages(&nonempty), "message")
         ),
         "stop all publishers and consumers of the source first",
     )];
@@ -170,19 +179,20 @@ fn judge_queues(all: &[Value]) -> Vec<MigrationCheck> {
          that also applies when it is dead-lettered",
         "if consumers need the original routing key, let them empty the source's queues first",
     ));
-    checks.extend(queues::consumed(all).map(|consumed| {
+    checks.extend(queues::names_with_consumers(source_queues).map(|consumed| {
         MigrationCheck::warning(
             "consumers",
             format!("these queues have consumers or unacknowledged messages: {consumed}"),
             "stop them, or the migration fails before it moves a message",
         )
     }));
-    let moved = || all.iter().filter(|queue| is_moved(queue) && queue["messages"] != 0);
+    let movable =
+        || source_queues.iter().filter(|queue| is_movable(queue) && queue["messages"] != 0);
     let is_limited = |queue: &&Value| {
         let limits = ["message-ttl", "expires", "max-length", "max-length-bytes"];
         limits.into_iter().any(|limit| settings(queue, limit).next().is_some())
     };
-    checks.extend(names(moved().filter(is_limited)).map(|limited| {
+    checks.extend(some_names(movable().filter(is_limited)).map(|limited| {
         MigrationCheck::warning(
             "limits",
             format!(
@@ -194,19 +204,19 @@ fn judge_queues(all: &[Value]) -> Vec<MigrationCheck> {
     }));
     let counts_deliveries = |queue: &&Value| {
         let mut limits = settings(queue, "delivery-limit").filter_map(Value::as_u64);
-        queue["type"] == "quorum" && limits.any(|most| most < DEFAULT_DELIVERY_LIMIT)
+        queue["type"] == "quorum" && limits.any(|limit| limit < DEFAULT_DELIVERY_LIMIT)
     };
-    checks.extend(names(moved().filter(counts_deliveries)).map(|strict| {
+    checks.extend(some_names(movable().filter(counts_deliveries)).map(|low_limit| {
         MigrationCheck::warning(
             "delivery limits",
             format!(
                 "an interruption counts as a failed delivery at the source, so these queues with \
-                 a low delivery limit may drop or dead-letter messages: {strict}"
+                 a low delivery limit may drop or dead-letter messages: {low_limit}"
             ),
             "raise their delivery limit, or consume their messages first",
         )
     }));
-    checks.extend(names(moved().filter(|queue| !can_hold(queue, &[*queue]))).map(|full| {
+    checks.extend(some_names(movable().filter(|queue| !can_hold(queue, &[*queue]))).map(|full| {
         MigrationCheck::stop(
             "full queues",
             format!("these queues are above their length limit, or report no size: {full}"),
@@ -224,18 +234,23 @@ mod tests {
 
     #[test]
     fn consumers_and_limits_are_warnings_and_a_full_queue_is_an_obstacle() {
-        let with = |messages: u64| {
-            judge_queues(&[json!({
+        let checks_for = |messages: u64| {
+            check_queues(&[json!({
                 "vhost": "/", "name": "orders", "type": "quorum", "messages": messages,
                 "consumers": 1, "arguments": { "x-max-length": 10 },
                 "effective_policy_definition": { "delivery-limit": 2 },
             })])
         };
-        let checks = with(10);
-        let found: Vec<&str> = checks.iter().map(|check| check.name.as_str()).collect();
-        assert_eq!(found, ["messages", "routing keys", "consumers", "limits", "delivery limits"]);
+        let checks = checks_for(10);
+        let check_names: Vec<&str> = checks.iter().map(|check| check.name.as_str()).collect();
+        assert_eq!(
+            check_names,
+            ["messages", "routing keys", "consumers", "limits", "delivery limits"]
+        );
         assert!(checks[0].detail.contains("emptied"), "{checks:?}");
         assert_eq!(describe_blockers(&checks), None);
-        assert!(describe_blockers(&with(11)).is_some_and(|why| why.contains("above their")));
+        assert!(
+            describe_blockers(&checks_for(11)).is_some_and(|reason| reason.contains("above their"))
+        );
     }
 }

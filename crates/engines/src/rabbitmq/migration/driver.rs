@@ -3,14 +3,14 @@
 
 use super::{
     check,
-    queues::{self, REPORT_TIME},
+    queues::{self, REPORT_DELAY},
     selection, shovels,
     source::Source,
     target,
 };
 use crate::rabbitmq::{
     RabbitMq,
-    api::{self, placed_queues},
+    api::{self, current_queues},
     definitions,
 };
 use async_trait::async_trait;
@@ -27,7 +27,7 @@ use std::{io::Read, path::Path};
 use tokio::time::sleep;
 
 /// The management API refuses a larger import.
-const LARGEST_DUMP: u64 = 20_000_000;
+const MAX_DUMP_BYTES: u64 = 20_000_000;
 
 impl SourceStaysWritable for RabbitMq {}
 
@@ -43,12 +43,13 @@ impl Migrator for RabbitMq {
 
     /// The mark lists the queues that have messages, with their lengths.
     async fn stop_writes(&self, node: &Node, source: &SourceDatabase) -> Result<String> {
-        sleep(REPORT_TIME).await;
-        let all = Source::new(node, source)?.queues().await?;
-        Ok(Value::Array(queues::filled(&all)?).to_string())
+        sleep(REPORT_DELAY).await;
+        let source_queues = Source::new(node, source)?.queues().await?;
+        Ok(Value::Array(queues::with_messages(&source_queues)?).to_string())
     }
 
-    /// The broker would go on with an import that was dropped, so a cancellation waits for it.
+    /// The copy ignores a cancellation until it is done, because the broker would continue an
+    /// import whose request was dropped.
     async fn copy(
         &self,
         node: &Node,
@@ -57,12 +58,12 @@ impl Migrator for RabbitMq {
     ) -> Result<Vec<String>> {
         progress.start_phase("copying the definitions");
         let broker = Source::new(node, source)?;
-        let all = broker.definitions().await?;
-        let selection = target::select(node, &all, &source.database)?;
+        let exported = broker.definitions().await?;
+        let selection = target::select(node, &exported, &source.database)?;
         target::fill(node, &selection.definitions).await?;
-        let left_behind = check::left_behind(&broker.queues().await?);
+        let unmoved = check::unmoved_message_notes(&broker.queues().await?);
         let users = Vec::from_iter(selection::users_note(&selection.definitions));
-        Ok([users, selection.notes, left_behind].concat())
+        Ok([users, selection.notes, unmoved].concat())
     }
 
     async fn load_dump(
@@ -73,9 +74,9 @@ impl Migrator for RabbitMq {
     ) -> Result<Vec<String>> {
         progress.start_phase("importing the definitions");
         let dump = dump.to_path_buf();
-        let read = tokio::task::spawn_blocking(move || read_dump(&dump));
-        let all = read.await.map_err(Error::internal)??;
-        let mut selection = target::select(node, &all, "")?;
+        let reading = tokio::task::spawn_blocking(move || read_dump(&dump));
+        let exported = reading.await.map_err(Error::internal)??;
+        let mut selection = target::select(node, &exported, "")?;
         target::fill(node, &selection.definitions).await?;
         selection.notes.extend(selection::users_note(&selection.definitions));
         selection
@@ -85,7 +86,7 @@ impl Migrator for RabbitMq {
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        let tables = placed_queues(&api::api(node)).await?.len() as u64;
+        let tables = current_queues(&api::api(node)).await?.len() as u64;
         Ok(MigratedData { tables, rows: None, notes: vec![] })
     }
 
@@ -100,21 +101,29 @@ impl Migrator for RabbitMq {
         mark: &str,
         _quickly: bool,
     ) -> Result<MigratedData> {
-        sleep(REPORT_TIME).await;
+        sleep(REPORT_DELAY).await;
         let broker = Source::new(node, source)?;
-        let all = broker.queues_in_detail().await?;
-        if let Some(consumed) = queues::consumed(&all) {
-            return Err(in_use(&format!("these queues of the source have consumers: {consumed}")));
+        let source_queues = broker.queues_in_detail().await?;
+        if let Some(consumed) = queues::names_with_consumers(&source_queues) {
+            return Err(source_in_use_error(&format!(
+                "these queues of the source have consumers: {consumed}"
+            )));
         }
-        // Messages that expire make the queues shorter without any client.
-        if queues::total(&queues::filled(&all)?) > queues::total(&read_mark(mark)?) {
-            return Err(in_use("messages were published to the source during the migration"));
+        // Only growth counts: expiring messages make the queues shorter without any client.
+        if queues::total_messages(&queues::with_messages(&source_queues)?)
+            > queues::total_messages(&read_mark(mark)?)
+        {
+            return Err(source_in_use_error(
+                "messages were published to the source during the migration",
+            ));
         }
-        let theirs = broker.definitions().await?;
-        let wanted = target::select(node, &theirs, &source.database)?.definitions;
-        let found = definitions::export(node).await?;
-        if let Some(other) = selection::first_difference(&wanted, &found) {
-            return Err(in_use(&format!("the definitions of both sides differ ({other})")));
+        let exported = broker.definitions().await?;
+        let wanted = target::select(node, &exported, &source.database)?.definitions;
+        let imported = definitions::export(node).await?;
+        if let Some(difference) = selection::first_difference(&wanted, &imported) {
+            return Err(source_in_use_error(&format!(
+                "the definitions of both sides differ ({difference})"
+            )));
         }
         self.count_target(node).await
     }
@@ -129,8 +138,8 @@ impl Migrator for RabbitMq {
         let before = read_mark(mark)?;
         let broker = Source::new(node, source)?;
         shovels::drain(node, &broker, progress).await?;
-        let all = target::queues(node).await?;
-        let after = queues::filled(&all)?;
+        let target_queues = target::queues(node).await?;
+        let after = queues::with_messages(&target_queues)?;
         let mut notes = queues::differences(&before, &after);
         if !after.is_empty() {
             notes.push(format!(
@@ -139,7 +148,11 @@ impl Migrator for RabbitMq {
                 node.plan.cluster_name
             ));
         }
-        Ok(MigratedData { tables: all.len() as u64, rows: Some(queues::total(&after)), notes })
+        Ok(MigratedData {
+            tables: target_queues.len() as u64,
+            rows: Some(queues::total_messages(&after)),
+            notes,
+        })
     }
 }
 
@@ -147,26 +160,26 @@ fn read_mark(mark: &str) -> Result<Vec<Value>> {
     serde_json::from_str(mark).map_err(Error::internal)
 }
 
-fn in_use(found: &str) -> Error {
-    let sentence = format!(
-        "{found}; no message was moved. Stop the applications that use the source, and start the \
+fn source_in_use_error(finding: &str) -> Error {
+    let message = format!(
+        "{finding}; no message was moved. Stop the applications that use the source, and start the \
          migration again"
     );
-    Error::conflict(ErrorCode::SourceChanged, sentence)
+    Error::conflict(ErrorCode::SourceChanged, message)
 }
 
 fn read_dump(dump: &Path) -> Result<Value> {
     let mut bytes = vec![];
-    unpacked(dump)?.take(LARGEST_DUMP + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if bytes.len() as u64 > LARGEST_DUMP {
-        let sentence = "the dump is larger than 20 MB, which RabbitMQ does not import at once";
-        return Err(Error::invalid("file", sentence));
+    unpacked(dump)?.take(MAX_DUMP_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > MAX_DUMP_BYTES {
+        let message = "the dump is larger than 20 MB, which RabbitMQ does not import at once";
+        return Err(Error::invalid("file", message));
     }
-    let all: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-    if !all["vhosts"].is_array() {
-        let sentence = "the dump is not the definitions of a whole broker in JSON; make it with \
+    let exported: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    if !exported["vhosts"].is_array() {
+        let message = "the dump is not the definitions of a whole broker in JSON; make it with \
                         `rabbitmqctl export_definitions FILE`";
-        return Err(Error::invalid("file", sentence));
+        return Err(Error::invalid("file", message));
     }
-    Ok(all)
+    Ok(exported)
 }

@@ -1,4 +1,4 @@
-//! Whether messages fit within the length limits of a queue.
+//! Checks whether messages fit within the length limits of a queue.
 //!
 //! A full queue drops its oldest messages or refuses new ones. A shovel returns a refused message
 //! to the source again and again, until the delivery limit there drops it.
@@ -9,7 +9,8 @@ use serde_json::Value;
 const LENGTH_LIMITS: [(&str, &str); 2] =
     [("max-length", "messages"), ("max-length-bytes", "message_bytes")];
 
-/// The values that the queue's arguments and its policies have for a setting such as `expires`.
+/// Returns the values that the queue's arguments and its policies have for a setting such as
+/// `expires`.
 pub(super) fn settings<'a>(
     queue: &'a Value,
     name: &str,
@@ -23,13 +24,15 @@ pub(super) fn has_length_limit(queue: &Value) -> bool {
     LENGTH_LIMITS.into_iter().any(|(limit, _)| settings(queue, limit).next().is_some())
 }
 
-/// Whether `queue` can hold the messages of all `parts`. An amount that is unknown does not fit.
+/// Whether `queue` can hold the messages of all `parts` together. An unknown amount does not fit
+/// into a limit.
 pub(super) fn can_hold(queue: &Value, parts: &[&Value]) -> bool {
     LENGTH_LIMITS.into_iter().all(|(limit, field)| {
-        let amount = parts.iter().try_fold(0u64, |sum, one| sum.checked_add(one[field].as_u64()?));
+        let amount =
+            parts.iter().try_fold(0u64, |sum, part| sum.checked_add(part[field].as_u64()?));
         settings(queue, limit)
             .filter_map(Value::as_u64)
-            .all(|most| amount.is_some_and(|amount| amount <= most))
+            .all(|max| amount.is_some_and(|amount| amount <= max))
     })
 }
 

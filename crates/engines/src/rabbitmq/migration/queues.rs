@@ -1,17 +1,19 @@
-//! Which queues have messages that can be moved, and how many.
+//! Finds the queues with messages that can be moved, and counts those messages.
 
-use crate::{http::text, rabbitmq::api::named};
+use crate::{http::text, rabbitmq::api::format_names};
 use mainstay_drivers::Result;
 use mainstay_engine_support::migrating::said;
 use mainstay_model::{Error, ErrorCode};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-/// A quorum queue reports its length every five seconds.
-pub(super) const REPORT_TIME: Duration = Duration::from_secs(6);
+/// The time after which every queue has reported its length. A quorum queue does so every five
+/// seconds.
+pub(super) const REPORT_DELAY: Duration = Duration::from_secs(6);
 
 /// The fields of a queue that come from statistics, and the request for them.
-pub(super) const DETAILS: [&str; 3] = ["consumers", "message_bytes", "effective_policy_definition"];
+pub(super) const DETAIL_FIELDS: [&str; 3] =
+    ["consumers", "message_bytes", "effective_policy_definition"];
 pub(super) const DETAILS_PATH: &str =
     "queues?columns=vhost,name,consumers,message_bytes,effective_policy_definition";
 
@@ -22,14 +24,16 @@ pub(super) fn key(queue: &Value) -> QueueKey {
     (text(&queue["vhost"]).into(), text(&queue["name"]).into())
 }
 
-/// Copies these fields from the entries of `other` that have them to the same queues in `all`.
-pub(super) fn merge(all: &mut [Value], other: &[Value], fields: &[&str]) {
-    let by_key: BTreeMap<QueueKey, &Value> = other.iter().map(|one| (key(one), one)).collect();
-    for queue in all {
-        let same = by_key.get(&key(queue));
-        if let (Some(same), Some(queue)) = (same, queue.as_object_mut()) {
-            let known = fields.iter().filter(|field| !same[**field].is_null());
-            queue.extend(known.map(|field| (field.to_string(), same[*field].clone())));
+/// Copies `fields` from the entries of `details` to the same queues in `queues`. A field that an
+/// entry lacks is skipped.
+pub(super) fn merge(queues: &mut [Value], details: &[Value], fields: &[&str]) {
+    let by_key: BTreeMap<QueueKey, &Value> =
+        details.iter().map(|entry| (key(entry), entry)).collect();
+    for queue in queues {
+        let entry = by_key.get(&key(queue));
+        if let (Some(entry), Some(queue)) = (entry, queue.as_object_mut()) {
+            let present = fields.iter().filter(|field| !entry[**field].is_null());
+            queue.extend(present.map(|field| (field.to_string(), entry[*field].clone())));
         }
     }
 }
@@ -42,67 +46,70 @@ pub(super) fn is_temporary(queue: &Value) -> bool {
         || text(&queue["name"]).starts_with("amq.")
 }
 
-/// Reading does not empty a stream, so a shovel would neither end nor know where to continue.
-pub(super) fn is_moved(queue: &Value) -> bool {
+/// Whether a shovel can move the queue's messages. Reading does not empty a stream, so a shovel
+/// would neither end nor know where to resume.
+pub(super) fn is_movable(queue: &Value) -> bool {
     !is_temporary(queue) && queue["type"] != "stream"
 }
 
-/// The first few names, fit to be shown. `None` if there are none.
-pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a Value>) -> Option<String> {
-    let all: Vec<&Value> = all.into_iter().collect();
-    (!all.is_empty()).then(|| said(&named(all)))
+/// Lists the first few names, sanitized for a message. Returns `None` if there are none.
+pub(super) fn some_names<'a>(queues: impl IntoIterator<Item = &'a Value>) -> Option<String> {
+    let queues: Vec<&Value> = queues.into_iter().collect();
+    (!queues.is_empty()).then(|| said(&format_names(queues)))
 }
 
-/// The queues whose messages are moved and that have some, each with only its key and its length.
-pub(super) fn filled(all: &[Value]) -> Result<Vec<Value>> {
-    let moved = || all.iter().filter(|queue| is_moved(queue));
-    if let Some(silent) = names(moved().filter(|queue| !queue["messages"].is_u64())) {
-        let sentence = format!(
-            "these queues report no length: {silent}; start the nodes that are down, and try again"
+/// Returns the movable queues that have messages, each with only its key and its length. Fails if a
+/// queue reports no length.
+pub(super) fn with_messages(queues: &[Value]) -> Result<Vec<Value>> {
+    let movable = || queues.iter().filter(|queue| is_movable(queue));
+    if let Some(unreported) = some_names(movable().filter(|queue| !queue["messages"].is_u64())) {
+        let message = format!(
+            "these queues report no length: {unreported}; start the nodes that are down, and try again"
         );
-        return Err(Error::unavailable(ErrorCode::SourceUnreadable, sentence));
+        return Err(Error::unavailable(ErrorCode::SourceUnreadable, message));
     }
-    let short = |queue: &Value| {
+    let summary = |queue: &Value| {
         let (vhost, name) = key(queue);
-        json!({ "vhost": vhost, "name": name, "messages": length(queue) })
+        json!({ "vhost": vhost, "name": name, "messages": message_count(queue) })
     };
-    Ok(moved().filter(|queue| length(queue) > 0).map(short).collect())
+    Ok(movable().filter(|queue| message_count(queue) > 0).map(summary).collect())
 }
 
-fn length(queue: &Value) -> u64 {
+fn message_count(queue: &Value) -> u64 {
     queue["messages"].as_u64().unwrap_or_default()
 }
 
-pub(super) fn total(all: &[Value]) -> u64 {
-    all.iter().map(length).fold(0, u64::saturating_add)
+pub(super) fn total_messages(queues: &[Value]) -> u64 {
+    queues.iter().map(message_count).fold(0, u64::saturating_add)
 }
 
-/// The queues from which a client of the source takes messages.
-pub(super) fn consumed(all: &[Value]) -> Option<String> {
-    let has = |queue: &Value, field: &str| queue[field].as_u64().is_some_and(|count| count > 0);
-    names(all.iter().filter(|queue| {
-        is_moved(queue) && (has(queue, "consumers") || has(queue, "messages_unacknowledged"))
+/// Names the queues from which a client of the source takes messages.
+pub(super) fn names_with_consumers(queues: &[Value]) -> Option<String> {
+    let is_positive =
+        |queue: &Value, field: &str| queue[field].as_u64().is_some_and(|count| count > 0);
+    some_names(queues.iter().filter(|queue| {
+        is_movable(queue)
+            && (is_positive(queue, "consumers") || is_positive(queue, "messages_unacknowledged"))
     }))
 }
 
-/// One sentence for each way in which the lengths in the target differ from those at the source
-/// before the move.
+/// Returns notes about the queues that have fewer or more messages in the target than they had at
+/// the source before the move.
 pub(super) fn differences(before: &[Value], after: &[Value]) -> Vec<String> {
-    let shorter =
-        |these: &[Value], those: &[Value]| {
-            let lengths: BTreeMap<QueueKey, u64> =
-                those.iter().map(|queue| (key(queue), length(queue))).collect();
-            names(these.iter().filter(|queue| {
-                lengths.get(&key(queue)).copied().unwrap_or_default() < length(queue)
-            }))
-        };
-    let fewer = shorter(before, after).map(|queues| {
+    let longer_in_first = |first: &[Value], second: &[Value]| {
+        let lengths: BTreeMap<QueueKey, u64> =
+            second.iter().map(|queue| (key(queue), message_count(queue))).collect();
+        some_names(first.iter().filter(|queue| {
+            lengths.get(&key(queue)).copied().unwrap_or_default() < message_count(queue)
+        }))
+    };
+    let fewer = longer_in_first(before, after).map(|queues| {
         format!(
             "these queues have fewer messages than they had at the source, as some expired, were \
              dropped by a limit or were consumed there: {queues}"
         )
     });
-    let more = shorter(after, before).map(|queues| {
+    let more = longer_in_first(after, before).map(|queues| {
         format!(
             "these queues have more messages than they had at the source, as some were published \
              or dead-lettered meanwhile, or are duplicates from an interruption: {queues}"
@@ -123,15 +130,16 @@ mod tests {
     fn only_lasting_queues_with_messages_are_moved() {
         let stream = json!({ "vhost": "/", "name": "log", "type": "stream" });
         let reply = json!({ "vhost": "/", "name": "reply", "auto_delete": true, "messages": 1 });
-        let all = [queue("orders", 2), queue("idle", 0), queue("amq.gen-1", 1), stream, reply];
-        assert_eq!(filled(&all).unwrap(), [queue("orders", 2)]);
+        let queues = [queue("orders", 2), queue("idle", 0), queue("amq.gen-1", 1), stream, reply];
+        assert_eq!(with_messages(&queues).unwrap(), [queue("orders", 2)]);
     }
 
     #[test]
     fn a_queue_without_a_length_is_not_empty() {
-        let mut all = [json!({ "vhost": "/", "name": "a" }), json!({ "vhost": "/", "name": "b" })];
-        merge(&mut all, &[queue("a", 0)], &["messages"]);
-        let error = filled(&all).unwrap_err();
+        let mut queues =
+            [json!({ "vhost": "/", "name": "a" }), json!({ "vhost": "/", "name": "b" })];
+        merge(&mut queues, &[queue("a", 0)], &["messages"]);
+        let error = with_messages(&queues).unwrap_err();
         assert!(error.message.contains("no length: b;"), "{error}");
     }
 

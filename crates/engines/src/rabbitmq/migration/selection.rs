@@ -1,11 +1,11 @@
 //! Chooses which definitions of another broker the cluster gets, and finds those that it lacks.
 
-use super::queues::{QueueKey, is_temporary, key, names};
+use super::queues::{QueueKey, is_temporary, key, some_names};
 use crate::{
     http::{elements, text},
     rabbitmq::{
         permissions::permission,
-        queue_type::{CLASSIC, POLICY, QUEUE_TYPE},
+        queue_type::{CLASSIC, POLICY_NAME, QUEUE_TYPE},
     },
 };
 use mainstay_drivers::Result;
@@ -14,15 +14,15 @@ use mainstay_model::{Error, ErrorCode, db_user::DbAccess};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// How many users or exchanges a sentence names.
-const MOST_NAMED: usize = 20;
-/// The types that need no plugin.
+/// The most users or exchanges that a message names.
+const MAX_NAMED: usize = 20;
+/// The exchange types that need no plugin.
 const EXCHANGE_TYPES: [&str; 5] = ["direct", "fanout", "topic", "headers", "x-local-random"];
-/// Every virtual host has these, and no export lists them.
+/// Every virtual host has these exchanges, and no export lists them.
 const STOCK_EXCHANGES: [&str; 6] =
     ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match", "amq.rabbitmq.trace"];
-/// What has to be equal on both sides.
-const COMPARED: [(&str, &[&str]); 9] = [
+/// The fields of each kind of definition that must be equal on both sides.
+const COMPARED_FIELDS: [(&str, &[&str]); 9] = [
     ("users", &["name", "password_hash"]),
     ("vhosts", &["name"]),
     ("permissions", &["user", "vhost", "configure", "write", "read"]),
@@ -37,57 +37,66 @@ const COMPARED: [(&str, &[&str]); 9] = [
 pub(super) struct Selection {
     /// The definitions to import.
     pub definitions: Value,
-    /// One sentence for each kind of thing that is left out.
+    /// One sentence for each kind of definition that is left out.
     pub notes: Vec<String>,
 }
 
-/// Selects from `all` the virtual host `only`, or every one if that is empty. The cluster's user
-/// `owner` gets each of them. Users for whose names `is_taken` holds are left out.
+/// Selects the definitions of the virtual host `only_vhost`, or of all virtual hosts if that is
+/// empty. The cluster's user `owner` gets permissions on each. Users for whose names `is_taken`
+/// returns true are left out.
 pub(super) fn select(
-    all: &Value,
-    only: &str,
+    exported: &Value,
+    only_vhost: &str,
     owner: &str,
     is_taken: impl Fn(&str) -> bool,
 ) -> Result<Selection> {
-    let listed = |kind: &str, field: &str| -> Vec<Value> {
-        let is_chosen = |one: &&Value| one.is_object() && (only.is_empty() || one[field] == only);
-        elements(&all[kind]).filter(is_chosen).cloned().collect()
+    let entries_of = |kind: &str, field: &str| -> Vec<Value> {
+        let is_chosen = |entry: &&Value| {
+            entry.is_object() && (only_vhost.is_empty() || entry[field] == only_vhost)
+        };
+        elements(&exported[kind]).filter(is_chosen).cloned().collect()
     };
     let mut notes: Vec<String> = vec![];
-    let mut leave_out = |what: &str, some: &[Value]| {
-        notes.extend(names(some).map(|names| format!("left out {what}: {names}")));
+    let mut leave_out = |description: &str, entries: &[Value]| {
+        notes.extend(some_names(entries).map(|names| format!("left out {description}: {names}")));
     };
-    let exchanges = listed("exchanges", "vhost");
+    let exchanges = entries_of("exchanges", "vhost");
     refuse_plugin_types(&exchanges)?;
-    let vhosts: Vec<Value> = listed("vhosts", "name").iter().map(virtual_host).collect();
+    let vhosts: Vec<Value> = entries_of("vhosts", "name").iter().map(vhost_definition).collect();
 
-    let mut permissions = listed("permissions", "vhost");
-    let (clashing, users): (Vec<Value>, Vec<Value>) = elements(&all["users"])
+    let mut permissions = entries_of("permissions", "vhost");
+    let (clashing, users): (Vec<Value>, Vec<Value>) = elements(&exported["users"])
         .filter(|user| user.is_object())
-        .filter(|user| only.is_empty() || permissions.iter().any(|one| one["user"] == user["name"]))
-        .map(without_own_tags)
+        .filter(|user| {
+            only_vhost.is_empty() || permissions.iter().any(|entry| entry["user"] == user["name"])
+        })
+        .map(without_mainstay_tags)
         .partition(|user| is_taken(text(&user["name"])));
     leave_out("users whose names the cluster has or reserves", &clashing);
     let logins: BTreeSet<&str> = users.iter().map(|user| text(&user["name"])).collect();
-    let mut topic_permissions = listed("topic_permissions", "vhost");
-    permissions.retain(|one| logins.contains(text(&one["user"])));
-    topic_permissions.retain(|one| logins.contains(text(&one["user"])));
-    let owned = |vhost: &Value| permission(owner, text(&vhost["name"]), DbAccess::Owner);
-    permissions.extend(vhosts.iter().map(owned));
+    let mut topic_permissions = entries_of("topic_permissions", "vhost");
+    permissions.retain(|entry| logins.contains(text(&entry["user"])));
+    topic_permissions.retain(|entry| logins.contains(text(&entry["user"])));
+    let owner_permission = |vhost: &Value| permission(owner, text(&vhost["name"]), DbAccess::Owner);
+    permissions.extend(vhosts.iter().map(owner_permission));
 
-    let (parameters, of_plugins): (Vec<Value>, Vec<Value>) = listed("parameters", "vhost")
-        .into_iter()
-        .filter(|one| one["name"] != POLICY)
-        .partition(|one| matches!(text(&one["component"]), "operator_policy" | "vhost-limits"));
-    leave_out("shovels, federation upstreams and other parameters of plugins", &of_plugins);
+    let (parameters, plugin_parameters): (Vec<Value>, Vec<Value>) =
+        entries_of("parameters", "vhost")
+            .into_iter()
+            .filter(|entry| entry["name"] != POLICY_NAME)
+            .partition(|entry| {
+                matches!(text(&entry["component"]), "operator_policy" | "vhost-limits")
+            });
+    leave_out("shovels, federation upstreams and other parameters of plugins", &plugin_parameters);
     let is_identity = |name: &str| {
         matches!(name, "cluster_name" | "cluster_tags" | "internal_cluster_id")
             || name.starts_with("mainstay-")
     };
-    let global = elements(&all["global_parameters"]).filter(|one| !is_identity(text(&one["name"])));
+    let global =
+        elements(&exported["global_parameters"]).filter(|entry| !is_identity(text(&entry["name"])));
     leave_out("global parameters", &global.cloned().collect::<Vec<_>>());
 
-    let mut policies = listed("policies", "vhost");
+    let mut policies = entries_of("policies", "vhost");
     let mut trimmed: Vec<Value> = vec![];
     for policy in &mut policies {
         if remove_unsupported_keys(policy) {
@@ -98,27 +107,27 @@ pub(super) fn select(
     leave_out("the keys for mirroring and federation in the policies", &trimmed);
 
     let (temporary, queues): (Vec<Value>, Vec<Value>) =
-        listed("queues", "vhost").into_iter().map(with_type).partition(is_temporary);
+        entries_of("queues", "vhost").into_iter().map(with_explicit_type).partition(is_temporary);
     leave_out("auto-delete and server-named queues, with their messages", &temporary);
     let known_queues: BTreeSet<QueueKey> = queues.iter().map(key).collect();
     let known_exchanges: BTreeSet<QueueKey> = exchanges.iter().map(key).collect();
-    let mut bindings = listed("bindings", "vhost");
-    let bound = bindings.len();
+    let mut bindings = entries_of("bindings", "vhost");
+    let binding_count = bindings.len();
     bindings.retain(|binding| {
-        let end =
+        let key_at =
             |field: &str| (text(&binding["vhost"]).to_string(), text(&binding[field]).to_string());
         let is_exchange = |field: &str| {
             STOCK_EXCHANGES.contains(&text(&binding[field]))
-                || known_exchanges.contains(&end(field))
+                || known_exchanges.contains(&key_at(field))
         };
         is_exchange("source")
             && match text(&binding["destination_type"]) {
-                "queue" => known_queues.contains(&end("destination")),
+                "queue" => known_queues.contains(&key_at("destination")),
                 _ => is_exchange("destination"),
             }
     });
-    if bindings.len() < bound {
-        let count = bound - bindings.len();
+    if bindings.len() < binding_count {
+        let count = binding_count - bindings.len();
         notes
             .push(format!("left out bindings of queues or exchanges that are not copied: {count}"));
     }
@@ -137,33 +146,34 @@ pub(super) fn select(
     Ok(Selection { definitions, notes })
 }
 
-/// Without such an exchange, the messages that applications publish to it would have no route.
+/// Refuses exchanges whose type needs a plugin. Without such an exchange, the messages that
+/// applications publish to it would have no route.
 fn refuse_plugin_types(exchanges: &[Value]) -> Result<()> {
-    let describe = |one: &Value| {
-        let (vhost, name) = key(one);
-        format!("{name} (type {}, virtual host {vhost})", text(&one["type"]))
+    let describe = |entry: &Value| {
+        let (vhost, name) = key(entry);
+        format!("{name} (type {}, virtual host {vhost})", text(&entry["type"]))
     };
-    let unknown = exchanges.iter().filter(|one| !EXCHANGE_TYPES.contains(&text(&one["type"])));
-    let Some(unknown) = enumerate(unknown.map(describe)) else { return Ok(()) };
-    let sentence = format!(
+    let unknown = exchanges.iter().filter(|entry| !EXCHANGE_TYPES.contains(&text(&entry["type"])));
+    let Some(unknown) = join_descriptions(unknown.map(describe)) else { return Ok(()) };
+    let message = format!(
         "these exchanges need a plugin that the cluster lacks: {unknown}; delete them at the \
          source or from the file, or replace them with exchanges of one of the types {}",
         EXCHANGE_TYPES.join(", ")
     );
-    Err(Error::failed(ErrorCode::SourceInvalid, sentence))
+    Err(Error::failed(ErrorCode::SourceInvalid, message))
 }
 
-/// Names the users in `definitions` with their tags, as they can log in but Mainstay lists them
-/// nowhere.
+/// Returns a note that names the users in `definitions` with their tags, because they can log in,
+/// but Mainstay lists them nowhere.
 pub(super) fn users_note(definitions: &Value) -> Option<String> {
     let describe = |user: &Value| {
         let name = text(&user["name"]);
         match tags(&user["tags"]).as_slice() {
             [] => format!("{name} (no tags)"),
-            some => format!("{name} (tags: {})", some.join(", ")),
+            user_tags => format!("{name} (tags: {})", user_tags.join(", ")),
         }
     };
-    let users = enumerate(elements(&definitions["users"]).map(describe))?;
+    let users = join_descriptions(elements(&definitions["users"]).map(describe))?;
     Some(format!(
         "imported these users with their passwords and permissions: {users}. `db-user list` does \
          not show them; manage them in RabbitMQ's management page"
@@ -171,34 +181,35 @@ pub(super) fn users_note(definitions: &Value) -> Option<String> {
 }
 
 /// Joins the first descriptions, and counts the others. `None` if there are none.
-fn enumerate(descriptions: impl Iterator<Item = String>) -> Option<String> {
-    let mut all: Vec<String> = descriptions.map(|one| said(&one)).collect();
-    if all.len() > MOST_NAMED {
-        let more = all.len() - MOST_NAMED;
-        all.truncate(MOST_NAMED);
-        all.push(format!("and {more} more"));
+fn join_descriptions(descriptions: impl Iterator<Item = String>) -> Option<String> {
+    let mut sanitized: Vec<String> = descriptions.map(|description| said(&description)).collect();
+    if sanitized.len() > MAX_NAMED {
+        let more = sanitized.len() - MAX_NAMED;
+        sanitized.truncate(MAX_NAMED);
+        sanitized.push(format!("and {more} more"));
     }
-    (!all.is_empty()).then(|| all.join(", "))
+    (!sanitized.is_empty()).then(|| sanitized.join(", "))
 }
 
-/// Older brokers export tags as one text with commas.
+/// Returns the tags in a list, or in the comma-separated string that older brokers export.
 fn tags(value: &Value) -> Vec<&str> {
     let listed = elements(value).map(text).chain(text(value).split(','));
     listed.map(str::trim).filter(|tag| !tag.is_empty()).collect()
 }
 
-/// Mainstay would delete a user that has the tags of its managed users.
-fn without_own_tags(user: &Value) -> Value {
-    let mut kept = tags(&user["tags"]);
-    kept.retain(|tag| !tag.starts_with("mainstay-"));
+/// Removes Mainstay's tags, because Mainstay would delete an unplanned user that has them.
+fn without_mainstay_tags(user: &Value) -> Value {
+    let mut other_tags = tags(&user["tags"]);
+    other_tags.retain(|tag| !tag.starts_with("mainstay-"));
     let mut user = user.clone();
-    user["tags"] = json!(kept);
+    user["tags"] = json!(other_tags);
     user
 }
 
-/// Keeps the source's default queue type. With the cluster's, RabbitMQ would refuse the clients
-/// that declare their classic queues without naming the type.
-fn virtual_host(vhost: &Value) -> Value {
+/// Returns a virtual host's definition with the source's default queue type. With the cluster's
+/// default, RabbitMQ would refuse clients that declare their classic queues without naming the
+/// type.
+fn vhost_definition(vhost: &Value) -> Value {
     let field = |name: &str| vhost["metadata"].get(name).unwrap_or(&vhost[name]).clone();
     let default = field(QUEUE_TYPE);
     let default = default.as_str().filter(|kind| matches!(*kind, "quorum" | "stream"));
@@ -212,8 +223,8 @@ fn virtual_host(vhost: &Value) -> Value {
     json!({ "name": vhost["name"], "metadata": metadata })
 }
 
-/// Names the queue's type, so that no default changes it.
-fn with_type(mut queue: Value) -> Value {
+/// Adds the queue's type to its arguments, so that no default changes it.
+fn with_explicit_type(mut queue: Value) -> Value {
     let kind = queue["type"].as_str().filter(|kind| matches!(*kind, "quorum" | "stream"));
     let kind = json!(kind.unwrap_or(CLASSIC));
     let mut arguments = queue["arguments"].as_object().cloned().unwrap_or_default();
@@ -232,19 +243,21 @@ fn remove_unsupported_keys(policy: &mut Value) -> bool {
     keys.len() < before
 }
 
-/// Describes the first of the `wanted` definitions that `found` lacks or has with another content.
-pub(super) fn first_difference(wanted: &Value, found: &Value) -> Option<String> {
-    COMPARED.into_iter().find_map(|(kind, fields)| {
-        let content = |one: &Value| {
-            let mut values: Value = fields.iter().map(|field| one[*field].clone()).collect();
+/// Describes the first of the `wanted` definitions that `imported` lacks or has with another
+/// content.
+pub(super) fn first_difference(wanted: &Value, imported: &Value) -> Option<String> {
+    COMPARED_FIELDS.into_iter().find_map(|(kind, fields)| {
+        let content = |entry: &Value| {
+            let mut values: Value = fields.iter().map(|field| entry[*field].clone()).collect();
             values.sort_all_objects();
             values.to_string()
         };
-        let there: BTreeSet<String> = elements(&found[kind]).map(content).collect();
-        let other = elements(&wanted[kind]).find(|one| !there.contains(&content(one)))?;
-        let name = text(&other[*fields.first()?]);
-        let place = other["vhost"].as_str().map(|vhost| format!(" in {vhost}")).unwrap_or_default();
-        Some(said(&format!("{kind}: {name}{place}")))
+        let present: BTreeSet<String> = elements(&imported[kind]).map(content).collect();
+        let missing = elements(&wanted[kind]).find(|entry| !present.contains(&content(entry)))?;
+        let name = text(&missing[*fields.first()?]);
+        let location =
+            missing["vhost"].as_str().map(|vhost| format!(" in {vhost}")).unwrap_or_default();
+        Some(said(&format!("{kind}: {name}{location}")))
     })
 }
 
@@ -284,8 +297,8 @@ mod tests {
         })
     }
 
-    fn chosen(all: &Value) -> Result<Selection> {
-        select(all, "shop", "admin", |name| name == "admin")
+    fn chosen(exported: &Value) -> Result<Selection> {
+        select(exported, "shop", "admin", |name| name == "admin")
     }
 
     #[test]
@@ -308,11 +321,11 @@ mod tests {
 
     #[test]
     fn an_exchange_of_a_plugin_is_refused() {
-        let mut all = broker();
-        all["exchanges"] =
+        let mut exported = broker();
+        exported["exchanges"] =
             json!([{ "vhost": "shop", "name": "later", "type": "x-delayed-message" }]);
-        let named = "later (type x-delayed-message, virtual host shop); delete them";
-        assert!(chosen(&all).is_err_and(|e| e.message.contains(named)));
+        let expected = "later (type x-delayed-message, virtual host shop); delete them";
+        assert!(chosen(&exported).is_err_and(|e| e.message.contains(expected)));
     }
 
     #[test]

@@ -3,18 +3,18 @@
 //!
 //! RabbitMQ writes a shovel's URI to the log of its metadata store, where it outlives the shovel
 //! and gets into backups of the files. So the URI never has the user's login, but that of a
-//! temporary user of the source. The plugin is on only during the move, and only on this node.
+//! temporary user of the source. The plugin is enabled only during the move, and only on this node.
 
 use super::{
     limits::{can_hold, has_length_limit},
-    queues::{self, QueueKey, REPORT_TIME, key, names},
+    queues::{self, QueueKey, REPORT_DELAY, key, some_names},
     source::Source,
     target,
 };
 use crate::{
     http::{elements, text},
     rabbitmq::{
-        api::{api, delete, get, segment, tool},
+        api::{api, delete, get, percent_encode, run_cli},
         config::{PLUGINS, PLUGINS_FILE},
         definitions,
         member::Member,
@@ -35,22 +35,24 @@ use tokio::time::{Instant, sleep};
 
 const PLUGIN: &str = "rabbitmq_shovel";
 const ACTION: &str = "moving messages";
-/// Each shovel is a connection to the source.
-const MOST_SHOVELS: usize = 16;
+/// The most shovels at a time. Each one is a connection to the source.
+const MAX_SHOVELS: usize = 16;
 /// An interruption duplicates at most this many messages of a queue.
 const PREFETCH: u32 = 100;
 /// How long the number of messages at the source may fail to reach a new low.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// A queue reports its size every five seconds, and the statistics collect it as often.
-const STATISTICS_TIME: Duration = Duration::from_secs(11);
-/// Other clusters on the same disk need the rest.
-const LEAST_FREE: u64 = 512 << 20;
+/// The time after which the statistics have a queue's size. A queue reports it every five seconds,
+/// and the statistics collect it as often.
+const STATISTICS_DELAY: Duration = Duration::from_secs(11);
+/// The move stops at this much free disk space, which other clusters on the disk need.
+const MIN_FREE_BYTES: u64 = 512 << 20;
 /// Erlang accepts a wildcard certificate only with this option, which a URI cannot hold.
 const ACCEPT_WILDCARDS: &str = "application:set_env(amqp_client, ssl_options, \
     [{customize_hostname_check, \
     [{match_fun, public_key:pkix_verify_hostname_match_fun(https)}]}]).";
 
-/// Returns when the source's queues are empty. Also after an error, it removes what it has created.
+/// Moves messages until the source's queues are empty. It removes its shovels and its temporary
+/// user even after an error.
 pub(super) async fn drain(node: &Node, source: &Source<'_>, progress: &Progress) -> Result<()> {
     let mut shovels = Shovels {
         node,
@@ -61,11 +63,11 @@ pub(super) async fn drain(node: &Node, source: &Source<'_>, progress: &Progress)
         bounded: BTreeSet::new(),
         without_room: vec![],
     };
-    let moved = shovels.run(progress).await;
+    let run_result = shovels.run(progress).await;
     let stopped = shovels.stop_all().await;
-    let deleted = source.delete(&format!("users/{}", segment(&shovels.user))).await;
+    let deleted = source.delete(&format!("users/{}", percent_encode(&shovels.user))).await;
     let leftover = format!("the temporary user {} may be left at the source", shovels.user);
-    match (moved.and(stopped), deleted) {
+    match (run_result.and(stopped), deleted) {
         (result, Ok(())) => result,
         (Err(e), Err(_)) | (Ok(()), Err(e)) => Err(e.with_hint(leftover)),
     }
@@ -79,7 +81,7 @@ struct Shovels<'a> {
     password: Secret,
     /// The queues that have a shovel.
     running: BTreeSet<QueueKey>,
-    /// The queues with a length limit that have had a shovel. They get no second one, as the
+    /// The queues with a length limit that have had a shovel. They get no second one, because the
     /// target may not yet have counted the messages of the first.
     bounded: BTreeSet<QueueKey>,
     /// The source's queues whose messages the target's queues cannot hold.
@@ -94,51 +96,53 @@ impl Shovels<'_> {
         let cleared_at = Instant::now();
         self.prepare().await?;
         let mut fewest = u64::MAX;
-        let mut advanced_at = Instant::now();
-        let mut filled_at = Instant::now();
+        let mut last_progress = Instant::now();
+        let mut last_nonempty = Instant::now();
         loop {
             sleep(Duration::from_secs(1)).await;
             self.check_may_continue(progress).await?;
-            let is_stalled = advanced_at.elapsed() > STALL_TIMEOUT;
-            let filled = match self.filled().await {
-                Ok(filled) => filled,
-                // Starting over would duplicate messages, so a short outage is waited for.
+            let is_stalled = last_progress.elapsed() > STALL_TIMEOUT;
+            let nonempty = match self.nonempty_queues().await {
+                Ok(nonempty) => nonempty,
+                // Starting over would duplicate messages, so a short outage is tolerated.
                 Err(e) if e.is_transient() && !is_stalled => {
-                    filled_at = Instant::now();
+                    last_nonempty = Instant::now();
                     continue;
                 }
                 Err(e) => return Err(e),
             };
-            let left = queues::total(&filled);
-            if left < fewest {
-                fewest = left;
-                advanced_at = Instant::now();
-                let messages = pluralize(left, "message");
+            let remaining = queues::total_messages(&nonempty);
+            if remaining < fewest {
+                fewest = remaining;
+                last_progress = Instant::now();
+                let messages = pluralize(remaining, "message");
                 progress.start_phase(&format!("{ACTION}; the source still has {messages}"));
-            } else if is_stalled && left > 0 {
-                return Err(names(&self.without_room)
-                    .map_or_else(|| stalled(self.node, &filled), |full| no_room(&full)));
+            } else if is_stalled && remaining > 0 {
+                return Err(some_names(&self.without_room).map_or_else(
+                    || stalled_error(self.node, &nonempty),
+                    |full| length_limit_error(&full),
+                ));
             }
-            self.adjust(&filled, cleared_at.elapsed() > STATISTICS_TIME).await?;
-            if left > 0 {
-                filled_at = Instant::now();
-            } else if filled_at.elapsed() > REPORT_TIME {
+            self.adjust_shovels(&nonempty, cleared_at.elapsed() > STATISTICS_DELAY).await?;
+            if remaining > 0 {
+                last_nonempty = Instant::now();
+            } else if last_nonempty.elapsed() > REPORT_DELAY {
                 return Ok(());
             }
         }
     }
 
-    /// The source's queues that still have messages, with their lengths and sizes.
-    async fn filled(&self) -> Result<Vec<Value>> {
-        let all = self.source.queues_in_detail().await?;
-        let mut filled = queues::filled(&all)?;
-        queues::merge(&mut filled, &all, &["message_bytes"]);
-        Ok(filled)
+    /// Returns the source's queues that still have messages, with their lengths and sizes.
+    async fn nonempty_queues(&self) -> Result<Vec<Value>> {
+        let source_queues = self.source.queues_in_detail().await?;
+        let mut nonempty = queues::with_messages(&source_queues)?;
+        queues::merge(&mut nonempty, &source_queues, &["message_bytes"]);
+        Ok(nonempty)
     }
 
     async fn prepare(&self) -> Result<()> {
         let user = json!({ "password": self.password.reveal(), "tags": "" });
-        self.source.put(&format!("users/{}", segment(&self.user)), &user).await?;
+        self.source.put(&format!("users/{}", percent_encode(&self.user)), &user).await?;
         if let Some(ca) = &self.source.login.ca {
             self.node.put_files(vec![private_file(self.ca_file(), ca.as_str())]).await?;
         }
@@ -155,53 +159,60 @@ impl Shovels<'_> {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, format!("{ACTION} was cancelled")));
         }
-        let free = self.node.runtime.host_resources(&self.node.paths.root).await?.disk_free_bytes;
-        if free < LEAST_FREE {
+        let free_bytes =
+            self.node.runtime.host_resources(&self.node.paths.root).await?.disk_free_bytes;
+        if free_bytes < MIN_FREE_BYTES {
             let name = &self.node.plan.name;
-            let sentence = format!("{name} has only {} MB free; free disk space", free >> 20);
-            return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence));
+            let message = format!("{name} has only {} MB free; free disk space", free_bytes >> 20);
+            return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, message));
         }
         Ok(())
     }
 
-    /// Stops the shovels of empty queues, and starts some for the `filled` ones. A queue's length
-    /// includes its unacknowledged messages, so the target has confirmed all of an empty one.
-    /// `is_counted` says that the target has counted what an interrupted move has brought.
-    async fn adjust(&mut self, filled: &[Value], is_counted: bool) -> Result<()> {
+    /// Stops the shovels of empty queues, and starts shovels for the `nonempty` ones. A queue's
+    /// length includes its unacknowledged messages, so the target has confirmed every message of an
+    /// empty queue. `is_counted` means that the target's statistics include the messages of an
+    /// interrupted move.
+    async fn adjust_shovels(&mut self, nonempty: &[Value], is_counted: bool) -> Result<()> {
         let api = api(self.node);
-        let wanted: BTreeSet<QueueKey> = filled.iter().map(key).collect();
+        let wanted: BTreeSet<QueueKey> = nonempty.iter().map(key).collect();
         let emptied: Vec<QueueKey> = self.running.difference(&wanted).cloned().collect();
         for queue in emptied {
             delete(&api, ACTION, &shovel_path(&queue.0, &shovel_name(&queue.1))).await?;
             self.running.remove(&queue);
         }
         // RabbitMQ confirms and drops a message whose queue does not exist.
-        let own = target::queues(self.node).await?;
-        let own: BTreeMap<QueueKey, &Value> = own.iter().map(|queue| (key(queue), queue)).collect();
-        if let Some(absent) = names(filled.iter().filter(|queue| !own.contains_key(&key(queue)))) {
-            let sentence = format!(
+        let target_queues = target::queues(self.node).await?;
+        let target_queues: BTreeMap<QueueKey, &Value> =
+            target_queues.iter().map(|queue| (key(queue), queue)).collect();
+        if let Some(absent) =
+            some_names(nonempty.iter().filter(|queue| !target_queues.contains_key(&key(queue))))
+        {
+            let message = format!(
                 "these queues are new at the source, or have expired in the cluster: {absent}; \
                  declare them in the cluster's management page"
             );
-            return Err(Error::failed(ErrorCode::NotCopied, sentence));
+            return Err(Error::failed(ErrorCode::NotCopied, message));
         }
         self.without_room.clear();
-        for theirs in filled {
-            let queue = key(theirs);
+        for source_queue in nonempty {
+            let queue = key(source_queue);
             // Without its policies, the limits of a queue are unknown.
-            let ours = own.get(&queue).filter(|one| !one["effective_policy_definition"].is_null());
-            let Some(&ours) = ours else { continue };
-            let is_limited = has_length_limit(ours);
+            let target_queue = target_queues
+                .get(&queue)
+                .filter(|entry| !entry["effective_policy_definition"].is_null());
+            let Some(&target_queue) = target_queue else { continue };
+            let is_limited = has_length_limit(target_queue);
             let has_to_wait = is_limited && (!is_counted || self.bounded.contains(&queue));
-            if has_to_wait || self.running.len() >= MOST_SHOVELS || self.running.contains(&queue) {
+            if has_to_wait || self.running.len() >= MAX_SHOVELS || self.running.contains(&queue) {
                 continue;
             }
-            if !can_hold(ours, &[ours, theirs]) {
-                self.without_room.push(theirs.clone());
+            if !can_hold(target_queue, &[target_queue, source_queue]) {
+                self.without_room.push(source_queue.clone());
                 continue;
             }
-            let most = theirs["messages"].as_u64().filter(|_| is_limited);
-            self.start(&queue.0, &queue.1, most).await?;
+            let max_messages = source_queue["messages"].as_u64().filter(|_| is_limited);
+            self.start_shovel(&queue.0, &queue.1, max_messages).await?;
             if is_limited {
                 self.bounded.insert(queue.clone());
             }
@@ -210,19 +221,25 @@ impl Shovels<'_> {
         Ok(())
     }
 
-    /// The shovel moves `most` messages, so that later ones cannot fill the target's queue.
-    async fn start(&self, vhost: &str, queue: &str, most: Option<u64>) -> Result<()> {
-        // Some versions want the right to configure a queue even to ask whether it exists.
-        let rights = json!({ "configure": ".*", "write": "^$", "read": ".*" });
-        let path = format!("permissions/{}/{}", segment(vhost), segment(&self.user));
-        self.source.put(&path, &rights).await?;
+    /// Starts a shovel. With `max_messages`, it moves only that many messages, so that later ones
+    /// cannot fill the target's queue.
+    async fn start_shovel(
+        &self,
+        vhost: &str,
+        queue: &str,
+        max_messages: Option<u64>,
+    ) -> Result<()> {
+        // Some versions require the `configure` permission even to check whether a queue exists.
+        let permissions = json!({ "configure": ".*", "write": "^$", "read": ".*" });
+        let path = format!("permissions/{}/{}", percent_encode(vhost), percent_encode(&self.user));
+        self.source.put(&path, &permissions).await?;
         let value = json!({
             "src-uri": self.source_uri(vhost),
             "src-queue": queue,
             "src-predeclared": true,
             "src-prefetch-count": PREFETCH,
-            "src-delete-after": most.map_or_else(|| json!("never"), Value::from),
-            "dest-uri": format!("amqp:///{}", segment(vhost)),
+            "src-delete-after": max_messages.map_or_else(|| json!("never"), Value::from),
+            "dest-uri": format!("amqp:///{}", percent_encode(vhost)),
             "dest-queue": queue,
             "dest-predeclared": true,
             "ack-mode": "on-confirm",
@@ -237,32 +254,36 @@ impl Shovels<'_> {
 
     fn source_uri(&self, vhost: &str) -> String {
         let login = self.source.login;
-        let place = format!(
+        let address_and_vhost = format!(
             "{}:{}@{}/{}",
-            segment(&self.user),
-            segment(self.password.reveal()),
+            percent_encode(&self.user),
+            percent_encode(self.password.reveal()),
             SocketAddr::new(login.address, login.port),
-            segment(vhost)
+            percent_encode(vhost)
         );
         match login.tls {
-            SourceTls::Off => format!("amqp://{place}"),
+            SourceTls::Off => format!("amqp://{address_and_vhost}"),
             SourceTls::Require => {
-                format!("amqps://{place}?verify=verify_none{}", self.server_name())
+                format!("amqps://{address_and_vhost}?verify=verify_none{}", self.sni_parameter())
             }
             SourceTls::Verify => {
-                let own = login.ca.as_ref().map(|_| arg(&self.ca_file()));
-                let ca = segment(own.as_deref().unwrap_or(trusted_certificates()));
-                format!("amqps://{place}?verify=verify_peer&cacertfile={ca}{}", self.server_name())
+                let own_ca = login.ca.as_ref().map(|_| arg(&self.ca_file()));
+                let ca = percent_encode(own_ca.as_deref().unwrap_or(trusted_certificates()));
+                format!(
+                    "amqps://{address_and_vhost}?verify=verify_peer&cacertfile={ca}{}",
+                    self.sni_parameter()
+                )
             }
         }
     }
 
-    /// The URI has the address, so the name that the certificate must have is a parameter.
-    fn server_name(&self) -> String {
+    /// Returns the URI parameter with the host name that the certificate must have. The URI itself
+    /// has the IP address.
+    fn sni_parameter(&self) -> String {
         let host = &self.source.login.host;
         match host.parse::<IpAddr>() {
             Ok(_) => String::new(),
-            Err(_) => format!("&server_name_indication={}", segment(host)),
+            Err(_) => format!("&server_name_indication={}", percent_encode(host)),
         }
     }
 
@@ -274,10 +295,10 @@ impl Shovels<'_> {
 
     async fn delete_shovels(&self) -> Result<()> {
         let api = api(self.node);
-        let all = get(&api, ACTION, "parameters").await?;
-        let paths: Vec<String> = elements(&all)
-            .filter(|one| one["component"] == "shovel")
-            .map(|one| shovel_path(text(&one["vhost"]), text(&one["name"])))
+        let parameters = get(&api, ACTION, "parameters").await?;
+        let paths: Vec<String> = elements(&parameters)
+            .filter(|parameter| parameter["component"] == "shovel")
+            .map(|parameter| shovel_path(text(&parameter["vhost"]), text(&parameter["name"])))
             .collect();
         for path in paths {
             delete(&api, ACTION, &path).await?;
@@ -287,7 +308,7 @@ impl Shovels<'_> {
 
     async fn run_tool(&self, name: &str, args: &[&str]) -> Result<()> {
         let member = Member::read(self.node).await?.name(self.node);
-        tool(self.node, name, &member, args).await
+        run_cli(self.node, name, &member, args).await
     }
 
     fn ca_file(&self) -> PathBuf {
@@ -295,33 +316,34 @@ impl Shovels<'_> {
     }
 }
 
-/// A queue's own name may be too long for the name of the shovel's connection.
+/// Derives a shovel's name from a hash. The queue's own name may be too long for the name of the
+/// shovel's connection.
 fn shovel_name(queue: &str) -> String {
     format!("mainstay-{}", hex::encode(Sha256::digest(queue.as_bytes())))
 }
 
 fn shovel_path(vhost: &str, name: &str) -> String {
-    format!("parameters/shovel/{}/{}", segment(vhost), segment(name))
+    format!("parameters/shovel/{}/{}", percent_encode(vhost), percent_encode(name))
 }
 
-fn no_room(queues: &str) -> Error {
-    let sentence = format!(
+fn length_limit_error(queues: &str) -> Error {
+    let message = format!(
         "the rest of these queues stays at the source, as it would exceed their length limit in \
          the cluster, where an interruption may have left duplicates: {queues}. Raise the limit \
          in the cluster's management page, or consume the rest at the source"
     );
-    Error::failed(ErrorCode::NotCopied, sentence)
+    Error::failed(ErrorCode::NotCopied, message)
 }
 
-fn stalled(node: &Node, filled: &[Value]) -> Error {
-    let sentence = format!(
+fn stalled_error(node: &Node, nonempty: &[Value]) -> Error {
+    let message = format!(
         "these queues at the source have not become shorter for {} s, and still have {}: {}. Stop \
          the source's publishers and consumers, and look in the log of {} for a shovel's error, \
          an alarm, or a message above max_message_size",
         STALL_TIMEOUT.as_secs(),
-        pluralize(queues::total(filled), "message"),
-        names(filled).unwrap_or_default(),
+        pluralize(queues::total_messages(nonempty), "message"),
+        some_names(nonempty).unwrap_or_default(),
         node.plan.name
     );
-    Error::failed(ErrorCode::NotCopied, sentence)
+    Error::failed(ErrorCode::NotCopied, message)
 }

@@ -1,9 +1,9 @@
-//! The management API of the broker that is migrated.
+//! A client for the management API of the source broker.
 
-use super::queues::{self, DETAILS, DETAILS_PATH};
+use super::queues::{self, DETAIL_FIELDS, DETAILS_PATH};
 use crate::{
     http::{JsonResponse, basic_auth, elements},
-    rabbitmq::config::management,
+    rabbitmq::config::management_address,
 };
 use mainstay_drivers::{Result, egress::EgressPolicy, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::migrating::said;
@@ -29,8 +29,8 @@ pub(super) struct Source<'a> {
 
 fn management_port(options: &BTreeMap<String, String>, tls: SourceTls) -> Result<u16> {
     if let Some(unknown) = options.keys().find(|key| *key != MANAGEMENT_PORT) {
-        let sentence = format!("the option {} is unknown", said(unknown));
-        return Err(Error::invalid("options", sentence));
+        let message = format!("the option {} is unknown", said(unknown));
+        return Err(Error::invalid("options", message));
     }
     let Some(port) = options.get(MANAGEMENT_PORT) else {
         return Ok(if tls == SourceTls::Off { 15672 } else { 15671 });
@@ -40,12 +40,12 @@ fn management_port(options: &BTreeMap<String, String>, tls: SourceTls) -> Result
 }
 
 impl<'a> Source<'a> {
-    /// Connects to nothing yet. An error means that an option or the CA is invalid.
+    /// Builds the client without connecting. Fails if an option or the CA is invalid.
     pub fn new(node: &Node, login: &'a SourceDatabase) -> Result<Self> {
         let port = management_port(&login.options, login.tls)?;
         let address = SocketAddr::new(login.address, port);
-        let own = management(node.plan.address, node.plan.port);
-        EgressPolicy::new(vec![own]).check_address(MANAGEMENT_PORT, address)?;
+        let own_address = management_address(node.plan.address, node.plan.port);
+        EgressPolicy::new(vec![own_address]).check_address(MANAGEMENT_PORT, address)?;
         let client = Client::builder()
             .no_proxy()
             .redirect(Policy::none())
@@ -77,87 +77,89 @@ impl<'a> Source<'a> {
         self.call(Method::PUT, path, Some(body)).await.map(drop)
     }
 
-    /// Succeeds also if there is no such thing.
+    /// Deletes a resource. One that does not exist counts as deleted.
     pub async fn delete(&self, path: &str) -> Result<()> {
         self.call(Method::DELETE, path, None).await.map(drop)
     }
 
     async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
-        let deletes = method == Method::DELETE;
+        let is_delete = method == Method::DELETE;
         let login = basic_auth(&self.login.user, self.login.password.reveal());
         let url = format!("{}/api/{path}", self.url);
         let mut request = self.client.request(method, url).header(AUTHORIZATION, login);
         if let Some(body) = body {
             request = request.json(body);
         }
-        let response = request.send().await.map_err(|e| self.no_answer(&e))?;
+        let response = request.send().await.map_err(|e| self.transport_error(&e))?;
         let status = response.status();
-        let bytes = response.bytes().await.map_err(|e| self.no_answer(&e))?;
-        let answer =
+        let bytes = response.bytes().await.map_err(|e| self.transport_error(&e))?;
+        let parsed =
             JsonResponse { status, body: serde_json::from_slice(&bytes).unwrap_or_default() };
-        if status.is_success() || (deletes && answer.is_not_found()) {
-            return Ok(answer.body);
+        if status.is_success() || (is_delete && parsed.is_not_found()) {
+            return Ok(parsed.body);
         }
-        let refused = match answer.refuses_login() {
+        let subject = match parsed.refuses_login() {
             true => format!("the login of {}", said(&self.login.user)),
             false => format!("/api/{path}"),
         };
-        let reason = said(&answer.reason());
-        let sentence = format!("the source at {} refused {refused}: {reason}", self.url);
+        let reason = said(&parsed.reason());
+        let message = format!("the source at {} refused {subject}: {reason}", self.url);
         Err(match status.is_server_error() {
-            true => Error::unavailable(ErrorCode::SourceRefused, sentence),
-            false => Error::failed(ErrorCode::SourceRefused, sentence),
+            true => Error::unavailable(ErrorCode::SourceRefused, message),
+            false => Error::failed(ErrorCode::SourceRefused, message),
         })
     }
 
-    fn no_answer(&self, e: &reqwest::Error) -> Error {
+    fn transport_error(&self, e: &reqwest::Error) -> Error {
         if format!("{e:?}").contains("InvalidCertificate") {
-            let sentence =
+            let message =
                 format!("the certificate of {} is not trusted, or is for another name", self.url);
-            return Error::failed(ErrorCode::CertificateRefused, sentence);
+            return Error::failed(ErrorCode::CertificateRefused, message);
         }
-        let sentence = format!("the management API of the source does not answer at {}", self.url);
-        Error::unavailable(ErrorCode::SourceUnreachable, sentence)
+        let message = format!("the management API of the source does not answer at {}", self.url);
+        Error::unavailable(ErrorCode::SourceUnreachable, message)
     }
 
-    /// Anything but a list is an error, as it must not pass for a broker without queues.
+    /// Gets a list. Any other response is an error, because it must not look like a broker without
+    /// queues.
     async fn list(&self, path: &str) -> Result<Vec<Value>> {
         match self.get(path).await? {
-            Value::Array(all) => Ok(all),
+            Value::Array(entries) => Ok(entries),
             _ => {
-                let sentence = format!("{} is not the management API of RabbitMQ", self.url);
-                Err(Error::failed(ErrorCode::SourceUnreadable, sentence))
+                let message = format!("{} is not the management API of RabbitMQ", self.url);
+                Err(Error::failed(ErrorCode::SourceUnreadable, message))
             }
         }
     }
 
-    /// The queues of the virtual hosts that are migrated, with their lengths. RabbitMQ leaves a
-    /// slow queue out of the list of lengths, so that list alone cannot show that all are empty.
+    /// Lists the queues of the migrated virtual hosts, with their lengths. RabbitMQ leaves a slow
+    /// queue out of the list of lengths, so that list alone cannot show that all queues are empty.
     pub async fn queues(&self) -> Result<Vec<Value>> {
-        let mut all = self.list("queues?disable_stats=true").await?;
+        let mut source_queues = self.list("queues?disable_stats=true").await?;
         let vhost = self.login.database.as_str();
-        all.retain(|queue| vhost.is_empty() || queue["vhost"] == vhost);
+        source_queues.retain(|queue| vhost.is_empty() || queue["vhost"] == vhost);
         let lengths = self.list("queues?disable_stats=true&enable_queue_totals=true").await?;
-        queues::merge(&mut all, &lengths, &["messages", "messages_unacknowledged"]);
-        Ok(all)
+        queues::merge(&mut source_queues, &lengths, &["messages", "messages_unacknowledged"]);
+        Ok(source_queues)
     }
 
-    /// Like `queues`, with consumers, sizes and policies if the source collects statistics.
+    /// Does the same as `queues`, and adds consumers, sizes and policies if the source collects
+    /// statistics.
     pub async fn queues_in_detail(&self) -> Result<Vec<Value>> {
-        let mut all = self.queues().await?;
-        queues::merge(&mut all, &self.list(DETAILS_PATH).await?, &DETAILS);
-        Ok(all)
+        let mut source_queues = self.queues().await?;
+        queues::merge(&mut source_queues, &self.list(DETAILS_PATH).await?, &DETAIL_FIELDS);
+        Ok(source_queues)
     }
 
     /// Exports the definitions of the whole broker, which only an administrator may do.
     pub async fn definitions(&self) -> Result<Value> {
-        let all = self.get("definitions").await?;
+        let exported = self.get("definitions").await?;
         let vhost = self.login.database.as_str();
-        if elements(&all["vhosts"]).any(|one| vhost.is_empty() || one["name"] == vhost) {
-            return Ok(all);
+        if elements(&exported["vhosts"]).any(|entry| vhost.is_empty() || entry["name"] == vhost) {
+            return Ok(exported);
         }
-        let sentence = format!("the source has no virtual host {}", said(vhost));
-        Err(Error::failed(ErrorCode::SourceInvalid, sentence.trim_end()))
+        let message = format!("the source has no virtual host {}", said(vhost));
+        Err(Error::failed(ErrorCode::SourceInvalid, message.trim_end()))
     }
 }
 

@@ -1,7 +1,7 @@
-//! Fills the cluster with definitions, and makes it empty again.
+//! Imports definitions into the target cluster, and empties it again.
 
 use super::{
-    queues::{DETAILS, DETAILS_PATH, merge, names},
+    queues::{DETAIL_FIELDS, DETAILS_PATH, merge, some_names},
     selection::{self, Selection},
 };
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
         copies, defaults, definitions,
         guest::GUEST,
         logins, permissions,
-        queue_type::POLICY,
+        queue_type::POLICY_NAME,
         virtual_hosts::DEFAULT,
     },
 };
@@ -28,46 +28,52 @@ fn is_own_user(node: &Node, name: &str) -> bool {
     is_mainstays(name) || name == GUEST || name == accounts.user.user || accounts.has_login(name)
 }
 
-/// The virtual hosts that an empty cluster may have: the default, and those of managed users.
+/// Returns the virtual hosts that an empty cluster may have: the default one, and those of managed
+/// users.
 fn own_virtual_hosts(node: &Node) -> BTreeSet<&str> {
-    let named = node.plan.accounts.users.iter().flat_map(|account| &account.user.databases);
-    named.map(String::as_str).chain([DEFAULT]).collect()
+    let user_vhosts = node.plan.accounts.users.iter().flat_map(|account| &account.user.databases);
+    user_vhosts.map(String::as_str).chain([DEFAULT]).collect()
 }
 
-/// Selects what this cluster gets of the definitions `all`. An empty `vhost` means all of them.
-pub(super) fn select(node: &Node, all: &Value, vhost: &str) -> Result<Selection> {
-    selection::select(all, vhost, &node.plan.accounts.user.user, |name| is_own_user(node, name))
+/// Selects the definitions that this cluster gets. An empty `vhost` means all virtual hosts.
+pub(super) fn select(node: &Node, exported: &Value, vhost: &str) -> Result<Selection> {
+    selection::select(exported, vhost, &node.plan.accounts.user.user, |name| {
+        is_own_user(node, name)
+    })
 }
 
-/// Names what `clear` would delete permanently. `None` if the cluster is empty.
+/// Names some of the definitions that `clear` would delete permanently. Returns `None` if the
+/// cluster is empty.
 pub(super) async fn contents(node: &Node) -> Result<Option<String>> {
-    let all = definitions::export(node).await?;
+    let exported = definitions::export(node).await?;
     let vhosts = own_virtual_hosts(node);
     let is_own = |kind: &str, name: &str| match kind {
         "users" => is_own_user(node, name),
         "vhosts" => vhosts.contains(name),
-        "parameters" => name == POLICY,
+        "parameters" => name == POLICY_NAME,
         _ => false,
     };
     let kinds = ["queues", "exchanges", "policies", "parameters", "users", "vhosts"];
-    let found = kinds.into_iter().find_map(|kind| {
-        let others = elements(&all[kind]).filter(|one| !is_own(kind, text(&one["name"])));
-        Some(format!("{kind}: {}", names(others)?))
+    let description = kinds.into_iter().find_map(|kind| {
+        let others = elements(&exported[kind]).filter(|entry| !is_own(kind, text(&entry["name"])));
+        Some(format!("{kind}: {}", some_names(others)?))
     });
-    Ok(found.or_else(|| elements(&all["bindings"]).next().map(|_| "bindings".to_string())))
+    Ok(description
+        .or_else(|| elements(&exported["bindings"]).next().map(|_| "bindings".to_string())))
 }
 
-/// The cluster's queues with their lengths, sizes and policies, as far as they have reported them.
+/// Lists the cluster's queues, with the lengths, sizes and policies that they have reported.
 pub(super) async fn queues(node: &Node) -> Result<Vec<Value>> {
-    let own = api(node);
-    let mut all = api::placed_queues(&own).await?;
-    merge(&mut all, &api::queues(&own).await?, &["messages"]);
-    let details = api::get(&own, "listing queues", DETAILS_PATH).await?;
-    merge(&mut all, &elements(&details).cloned().collect::<Vec<_>>(), &DETAILS);
-    Ok(all)
+    let client = api(node);
+    let mut queues = api::current_queues(&client).await?;
+    merge(&mut queues, &api::queues_with_lengths(&client).await?, &["messages"]);
+    let details = api::get(&client, "listing queues", DETAILS_PATH).await?;
+    merge(&mut queues, &elements(&details).cloned().collect::<Vec<_>>(), &DETAIL_FIELDS);
+    Ok(queues)
 }
 
-/// Deleting a virtual host deletes all that is in it. Those of an empty cluster are created again.
+/// Deletes all virtual hosts with their contents, and all imported users. It then recreates the
+/// virtual hosts of an empty cluster.
 pub(super) async fn clear(node: &Node) -> Result<()> {
     let api = api(node);
     for vhost in permissions::virtual_hosts(&api).await? {
@@ -87,7 +93,7 @@ pub(super) async fn clear(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Imports the definitions, in place of what an interrupted import has left.
+/// Imports the definitions, after deleting anything that an interrupted import has left.
 pub(super) async fn fill(node: &Node, wanted: &Value) -> Result<()> {
     if contents(node).await?.is_some() {
         clear(node).await?;
@@ -99,5 +105,5 @@ pub(super) async fn fill(node: &Node, wanted: &Value) -> Result<()> {
     defaults::apply(node).await?;
     permissions::put_all_accounts(node).await?;
     // The arguments of a queue from a single node may ask for only one member.
-    copies::replenish(node).await
+    copies::add_missing_members(node).await
 }
