@@ -1,11 +1,11 @@
-//! Gives Kafka the passwords and access rules of a plan's accounts. All nodes share them through
-//! the cluster's metadata, which is in no backup.
+//! Sets up the SCRAM credentials and ACLs of a plan's accounts. All nodes share them through the
+//! cluster's metadata, which backups do not contain.
 
 use super::{
     Kafka,
-    acls::{self, ACTION, Rule, WILDCARD},
+    acls::{self, ACTION, Acl, WILDCARD},
     retention,
-    wire::{Link, explained, retry, text},
+    wire::{Connection, check_error, retry, str_bytes},
 };
 use async_trait::async_trait;
 use aws_lc_rs::pbkdf2;
@@ -21,52 +21,54 @@ use mainstay_model::{ClusterName, Error, Secret, credentials::Credentials, db_us
 use std::{collections::BTreeSet, num::NonZeroU32};
 
 pub(super) const USER: &str = "app";
-const ROUNDS: NonZeroU32 = NonZeroU32::new(4096).unwrap();
+const SCRAM_ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).unwrap();
 const SCRAM_SHA_512: i8 = 2;
 
-/// The logins that work besides the cluster's own, each with its user and its password.
-fn logins(node: &Node) -> Vec<(&DbUser, &str, &Secret)> {
-    let mut all = vec![];
+/// Lists the enabled logins other than the cluster's own, each with its user and its password.
+fn additional_logins(node: &Node) -> Vec<(&DbUser, &str, &Secret)> {
+    let mut logins = vec![];
     for account in node.plan.accounts.users.iter().filter(|account| !account.user.disabled) {
         for login in account.logins() {
-            all.extend(account.password_of(login).map(|password| (&account.user, login, password)));
+            logins.extend(
+                account.password_of(login).map(|password| (&account.user, login, password)),
+            );
         }
     }
-    all
+    logins
 }
 
-fn rules(node: &Node) -> BTreeSet<Rule> {
-    let mut all = acls::of_cluster_user(USER);
-    for (user, login, _) in logins(node) {
-        all.extend(acls::of_user(user, login));
+fn planned_acls(node: &Node) -> BTreeSet<Acl> {
+    let mut planned = acls::cluster_user_acls(USER);
+    for (user, login, _) in additional_logins(node) {
+        planned.extend(acls::user_acls(user, login));
     }
-    all
+    planned
 }
 
 fn upsertion(login: &str, password: &Secret) -> ScramCredentialUpsertion {
     let salt = rand::random::<[u8; 16]>();
     let mut hash = vec![0; 64];
     let password = password.reveal().as_bytes();
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, ROUNDS, &salt, password, &mut hash);
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, SCRAM_ITERATIONS, &salt, password, &mut hash);
     ScramCredentialUpsertion::default()
-        .with_name(text(login))
+        .with_name(str_bytes(login))
         .with_mechanism(SCRAM_SHA_512)
-        .with_iterations(ROUNDS.get() as i32)
+        .with_iterations(SCRAM_ITERATIONS.get() as i32)
         .with_salt(salt.to_vec().into())
         .with_salted_password(hash.into())
 }
 
-/// Sets the passwords of the user `only`, or of all users, and deletes the logins that the plan
-/// lacks.
-async fn set_passwords(node: &Node, only: Option<&str>) -> Result<()> {
+/// Sets the passwords of the user `only_user` or of all users, and deletes the logins that are not
+/// in the plan.
+async fn set_passwords(node: &Node, only_user: Option<&str>) -> Result<()> {
     let mut wanted = BTreeSet::from([USER]);
     let mut passwords = vec![];
-    if only.is_none() {
+    if only_user.is_none() {
         passwords.push((USER.to_string(), node.plan.accounts.user.password.clone()));
     }
-    for (user, login, password) in logins(node) {
+    for (user, login, password) in additional_logins(node) {
         wanted.insert(login);
-        if only.is_none_or(|name| name == user.name) {
+        if only_user.is_none_or(|name| name == user.name) {
             passwords.push((login.to_string(), password.clone()));
         }
     }
@@ -83,38 +85,40 @@ async fn alter_logins(
     wanted: &BTreeSet<&str>,
 ) -> Result<()> {
     const ALREADY_DELETED: i16 = 91;
-    let mut link = Link::own(node).await?;
-    let known = link.ask(&DescribeUserScramCredentialsRequest::default().with_users(None)).await?;
-    explained(ACTION, known.error_code, known.error_message.as_deref())?;
+    let mut connection = Connection::open_local(node).await?;
+    let existing =
+        connection.send(&DescribeUserScramCredentialsRequest::default().with_users(None)).await?;
+    check_error(ACTION, existing.error_code, existing.error_message.as_deref())?;
     let mut request =
         AlterUserScramCredentialsRequest::default().with_upsertions(upsertions.to_vec());
-    for one in known.results {
-        if !wanted.contains(one.user.as_str()) {
-            let deletion = ScramCredentialDeletion::default().with_name(one.user);
+    for result in existing.results {
+        if !wanted.contains(result.user.as_str()) {
+            let deletion = ScramCredentialDeletion::default().with_name(result.user);
             request.deletions.push(deletion.with_mechanism(SCRAM_SHA_512));
         }
     }
     if request.upsertions.is_empty() && request.deletions.is_empty() {
         return Ok(());
     }
-    let done = link.ask(&request).await?;
-    done.results
-        .iter()
-        .filter(|one| one.error_code != ALREADY_DELETED)
-        .try_for_each(|one| explained(ACTION, one.error_code, one.error_message.as_deref()))
+    let response = connection.send(&request).await?;
+    response.results.iter().filter(|result| result.error_code != ALREADY_DELETED).try_for_each(
+        |result| check_error(ACTION, result.error_code, result.error_message.as_deref()),
+    )
 }
 
-/// Makes one user as the plan says. Clients that are refused stay refused.
+/// Applies the plan's credentials and ACLs for one user. If all clients are refused, they stay
+/// refused.
 pub(super) async fn apply_user(node: &Node, name: &str) -> Result<()> {
     set_passwords(node, Some(name)).await?;
-    acls::set(node, &rules(node), |login| login != WILDCARD).await
+    acls::reconcile(node, &planned_acls(node), |login| login != WILDCARD).await
 }
 
-/// Called at each start, so that clients find the retention that the cluster's setting names. It
-/// leaves passwords and further users alone: a node that was down during a change knows old ones.
-pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
-    let own = acls::of_cluster_user(USER);
-    acls::set(node, &own, |login| login == USER || login == WILDCARD).await?;
+/// Admits clients after each start, and ends any raised retention that is due, so that clients find
+/// the retention of the cluster's setting. It does not touch passwords and additional users,
+/// because a node that was down during a change has old ones in its plan.
+pub(super) async fn admit_clients(node: &Node) -> Result<()> {
+    let wanted = acls::cluster_user_acls(USER);
+    acls::reconcile(node, &wanted, |login| login == USER || login == WILDCARD).await?;
     retention::follow_setting(node).await
 }
 
@@ -126,11 +130,11 @@ impl AccountManager for Kafka {
 
     async fn ensure(&self, node: &Node) -> Result<()> {
         set_passwords(node, None).await?;
-        acls::set(node, &rules(node), |_| true).await
+        acls::reconcile(node, &planned_acls(node), |_| true).await
     }
 
-    /// Open connections lose their rights too.
+    /// Kafka checks ACLs for each request, so open connections lose their rights too.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        acls::set(node, &acls::refusals(), |login| login == WILDCARD).await
+        acls::reconcile(node, &acls::deny_all_acls(), |login| login == WILDCARD).await
     }
 }

@@ -1,11 +1,11 @@
-//! Gives a node its share of the partitions. Up to three nodes have all of them; a further one gets
-//! nothing unless copies are moved to it.
+//! Gives a node its share of the partitions. With up to three nodes, each has all partitions. A
+//! further node has none until replicas are reassigned to it.
 
 use super::{
     cluster::{Cluster, Partition, reassign},
-    config::{COPIES, broker_id},
-    members::{has_peers, members, until_none},
-    wire::{Link, retry},
+    config::{MAX_REPLICAS, broker_id},
+    members::{has_peers, running_voters, wait_until_none},
+    wire::{Connection, retry},
 };
 use mainstay_drivers::{Result, engine::Node};
 use std::{
@@ -14,73 +14,77 @@ use std::{
 };
 use tokio::time::timeout;
 
-/// How long a broker may take to hear of a change that the controller has confirmed.
+/// How long a broker may take to learn of a change that the controller has confirmed.
 const METADATA_DELAY: Duration = Duration::from_secs(10);
 
-/// Moves copies to a node that has less than half of its share, and returns when it has them. The
-/// start of any other node moves nothing.
+/// Reassigns replicas to a node that has less than half of its share, and waits until they are in
+/// sync. For any other node it does nothing.
 pub(super) async fn take_share(node: &Node) -> Result<()> {
     if !has_peers(node) {
         return Ok(());
     }
-    let own = broker_id(&node.plan.name);
-    let is_due = retry(|| async {
-        let mut link = Link::own(node).await?;
-        let cluster = Cluster::over(&mut link).await?;
-        let members = members(&mut link, &cluster).await?;
-        Ok(lacks_share(&cluster.partitions, &members, own))
+    let own_id = broker_id(&node.plan.name);
+    let needs_replicas = retry(|| async {
+        let mut connection = Connection::open_local(node).await?;
+        let cluster = Cluster::read_from(&mut connection).await?;
+        let members = running_voters(&mut connection, &cluster).await?;
+        Ok(lacks_share(&cluster.partitions, &members, own_id))
     })
     .await?;
-    if !is_due {
+    if !needs_replicas {
         return Ok(());
     }
     let moved = retry(|| async {
-        let mut link = Link::own(node).await?;
-        let cluster = Cluster::over(&mut link).await?;
-        let changes = moves(&cluster.partitions, own);
-        reassign(&mut link, &changes).await?;
+        let mut connection = Connection::open_local(node).await?;
+        let cluster = Cluster::read_from(&mut connection).await?;
+        let changes = plan_reassignments(&cluster.partitions, own_id);
+        reassign(&mut connection, &changes).await?;
         Ok(changes.iter().map(|(partition, _)| partition.name()).collect::<BTreeSet<_>>())
     })
     .await?;
     // This wait is short, because another node may have taken the same partition meanwhile.
-    let is_unlisted = |p: &Partition| moved.contains(&p.name()) && !p.replicas.contains(&own);
-    timeout(METADATA_DELAY, until_none(node, is_unlisted)).await.unwrap_or(Ok(()))?;
-    until_none(node, |p| p.leader >= 0 && p.is_behind_on(own)).await
+    let is_unlisted = |p: &Partition| moved.contains(&p.name()) && !p.replicas.contains(&own_id);
+    timeout(METADATA_DELAY, wait_until_none(node, is_unlisted)).await.unwrap_or(Ok(()))?;
+    wait_until_none(node, |p| p.leader >= 0 && p.is_behind_on(own_id)).await
 }
 
-fn lacks_share(partitions: &[Partition], members: &[i32], own: i32) -> bool {
-    let all: usize = partitions.iter().map(|partition| partition.replicas.len()).sum();
-    let has = partitions.iter().filter(|partition| partition.replicas.contains(&own)).count();
-    members.len() > COPIES && members.contains(&own) && has * 2 * members.len() < all
+fn lacks_share(partitions: &[Partition], members: &[i32], own_id: i32) -> bool {
+    let total: usize = partitions.iter().map(|partition| partition.replicas.len()).sum();
+    let own_count =
+        partitions.iter().filter(|partition| partition.replicas.contains(&own_id)).count();
+    members.len() > MAX_REPLICAS
+        && members.contains(&own_id)
+        && own_count * 2 * members.len() < total
 }
 
-/// New lists of replicas in which `own` replaces the broker with the most copies. Only the
-/// partitions so far are counted, so that each topic is spread, and not just their sum. The first
-/// of a list is the one that Kafka makes the leader within minutes.
-fn moves(partitions: &[Partition], own: i32) -> Vec<(&Partition, Vec<i32>)> {
+/// Returns new replica lists in which `own_id` replaces the broker with the most replicas. Only the
+/// partitions visited so far are counted, so that each topic is balanced, and not just the total.
+/// The first replica of a list is the preferred leader, which Kafka elects within minutes.
+fn plan_reassignments(partitions: &[Partition], own_id: i32) -> Vec<(&Partition, Vec<i32>)> {
     let count = |counts: &BTreeMap<i32, usize>, id: &i32| counts.get(id).copied().unwrap_or(0);
-    let mut copies = BTreeMap::<i32, usize>::new();
-    let mut firsts = BTreeMap::<i32, usize>::new();
+    let mut replica_counts = BTreeMap::<i32, usize>::new();
+    let mut leader_counts = BTreeMap::<i32, usize>::new();
     let mut changes = vec![];
     for partition in partitions {
         let mut replicas = partition.replicas.clone();
-        // A move must not take a good copy from a partition that lacks one already.
-        let may_move = partition.in_sync.len() == replicas.len() && !replicas.contains(&own);
-        let fullest = replicas.iter().copied().max_by_key(|id| count(&copies, id));
+        // A move must not take an in-sync replica from a partition that is already
+        // under-replicated.
+        let may_move = partition.in_sync.len() == replicas.len() && !replicas.contains(&own_id);
+        let fullest = replicas.iter().copied().max_by_key(|id| count(&replica_counts, id));
         if let Some(fullest) = fullest
             && may_move
-            && count(&copies, &fullest) > count(&copies, &own)
+            && count(&replica_counts, &fullest) > count(&replica_counts, &own_id)
         {
             replicas.retain(|id| *id != fullest);
-            replicas.insert(0, own);
-            replicas.sort_by_key(|id| count(&firsts, id));
+            replicas.insert(0, own_id);
+            replicas.sort_by_key(|id| count(&leader_counts, id));
             changes.push((partition, replicas.clone()));
         }
         for id in &replicas {
-            *copies.entry(*id).or_default() += 1;
+            *replica_counts.entry(*id).or_default() += 1;
         }
         if let Some(first) = replicas.first() {
-            *firsts.entry(*first).or_default() += 1;
+            *leader_counts.entry(*first).or_default() += 1;
         }
     }
     changes
@@ -90,8 +94,8 @@ fn moves(partitions: &[Partition], own: i32) -> Vec<(&Partition, Vec<i32>)> {
 mod tests {
     use super::*;
 
-    /// As Kafka places 60 partitions on three brokers.
-    fn on_three() -> Vec<Partition> {
+    /// Returns 60 partitions, placed on three brokers as Kafka does it.
+    fn on_three_brokers() -> Vec<Partition> {
         let partition = |index: i32| {
             let replicas: Vec<i32> = (0..3).map(|place| (index + place) % 3 + 1).collect();
             Partition { index, in_sync: replicas.clone(), replicas, ..Partition::default() }
@@ -99,9 +103,9 @@ mod tests {
         (0..60).map(partition).collect()
     }
 
-    fn with_broker(partitions: &[Partition], own: i32) -> Vec<Partition> {
+    fn with_broker(partitions: &[Partition], own_id: i32) -> Vec<Partition> {
         let mut after = partitions.to_vec();
-        for (partition, replicas) in moves(partitions, own) {
+        for (partition, replicas) in plan_reassignments(partitions, own_id) {
             let moved = &mut after[partition.index as usize];
             moved.in_sync.clone_from(&replicas);
             moved.replicas = replicas;
@@ -111,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_fourth_and_a_fifth_node_get_their_share_of_copies_and_leaders() {
-        let mut partitions = on_three();
+        let mut partitions = on_three_brokers();
         for nodes in [4, 5] {
             let members: Vec<i32> = (1..=nodes).collect();
             assert!(lacks_share(&partitions, &members, nodes));
@@ -124,17 +128,17 @@ mod tests {
                 assert!(!lacks_share(&partitions, &members, *member));
             }
             for partition in &partitions {
-                assert_eq!(partition.replicas.iter().collect::<BTreeSet<_>>().len(), COPIES);
+                assert_eq!(partition.replicas.iter().collect::<BTreeSet<_>>().len(), MAX_REPLICAS);
             }
         }
     }
 
     #[test]
     fn a_partition_that_lacks_a_copy_is_not_moved() {
-        let mut partitions = on_three();
+        let mut partitions = on_three_brokers();
         for partition in &mut partitions {
             partition.in_sync.retain(|id| *id != 2);
         }
-        assert!(moves(&partitions, 4).is_empty());
+        assert!(plan_reassignments(&partitions, 4).is_empty());
     }
 }

@@ -1,15 +1,15 @@
-//! Record batches, changed so that another cluster can have them as its segments. The messages in
+//! Rewrites record batches so that another cluster can use them as its segments. The messages in
 //! them are not touched.
 //!
-//! - The leader's epoch becomes 0, as that of a new partition.
-//! - Producers get ids that no cluster hands out. Else a new producer with the id of an old one
+//! - The leader epoch becomes 0, as in a new partition.
+//! - Producers get IDs that no cluster assigns. Otherwise a new producer with the ID of an old one
 //!   would have its first messages dropped as duplicates.
 //! - Transactions that are open at the end are aborted. Nobody else would end them, and consumers
-//!   would wait for ever.
+//!   would wait forever.
 
 use std::collections::BTreeMap;
 
-/// Where the fields of a batch begin.
+/// The positions of the fields in a batch's header, and the header's size.
 const LENGTH: usize = 8;
 const LEADER_EPOCH: usize = 12;
 const MAGIC: usize = 16;
@@ -22,26 +22,29 @@ const PRODUCER_EPOCH: usize = 51;
 const COUNT: usize = 57;
 const HEADER: usize = 61;
 
+/// Flags in the low byte of the attributes.
 const TRANSACTIONAL: u8 = 0x10;
 const CONTROL: u8 = 0x20;
-const FAR: i64 = 1 << 40;
+/// Added to each producer ID, to move it far beyond those that a cluster assigns.
+const PRODUCER_ID_SHIFT: i64 = 1 << 40;
 
-fn field<const N: usize>(batch: &[u8], at: usize) -> [u8; N] {
-    std::array::from_fn(|i| batch[at + i])
+fn field<const N: usize>(batch: &[u8], position: usize) -> [u8; N] {
+    std::array::from_fn(|i| batch[position + i])
 }
 
-fn seal(batch: &mut [u8]) {
-    let sum = crc32c::crc32c(&batch[ATTRIBUTES..]);
-    batch[CRC..ATTRIBUTES].copy_from_slice(&sum.to_be_bytes());
+fn update_crc(batch: &mut [u8]) {
+    let crc = crc32c::crc32c(&batch[ATTRIBUTES..]);
+    batch[CRC..ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// The size of the batch that begins with these bytes; `None` if they are too few to say.
+/// Returns the size of the batch that starts with these bytes, or `None` if there are too few
+/// bytes.
 pub(super) fn size(bytes: &[u8]) -> Option<usize> {
     (bytes.len() >= LEADER_EPOCH)
         .then(|| LEADER_EPOCH + u32::from_be_bytes(field(bytes, LENGTH)) as usize)
 }
 
-/// The offsets of one whole batch, or why it is none.
+/// Validates one whole batch. Returns its offsets, or the reason why it is invalid.
 pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str> {
     if batch.len() < HEADER || batch[MAGIC] != 2 {
         return Err("is not a batch of format 2");
@@ -68,31 +71,32 @@ pub(super) fn is_marker(batch: &[u8]) -> bool {
     batch[ATTRIBUTES + 1] & CONTROL != 0
 }
 
-/// The producer of a batch that belongs to a transaction. `batch` has passed [`offsets`].
+/// Returns the producer of a batch that belongs to a transaction. `batch` has passed [`offsets`].
 pub(super) fn transactional_producer(batch: &[u8]) -> Option<i64> {
     (batch[ATTRIBUTES + 1] & TRANSACTIONAL != 0).then(|| i64::from_be_bytes(field(batch, PRODUCER)))
 }
 
-/// Replaces a marker that ends a transaction with one that aborts it, unless `keeps` says otherwise
-/// for its producer. Other batches stay. `batch` has passed [`offsets`].
+/// Replaces a transaction marker with an abort marker, unless `keeps` returns true for its
+/// producer. Other batches stay as they are. `batch` has passed [`offsets`].
 pub(super) fn abort_unless(batch: &mut Vec<u8>, keeps: impl FnOnce(i64) -> bool) {
     let producer = i64::from_be_bytes(field(batch, PRODUCER));
     if batch[ATTRIBUTES + 1] & CONTROL != 0 && !keeps(producer) {
         let offset = i64::from_be_bytes(field(batch, 0));
-        *batch = abort(offset, producer, field(batch, PRODUCER_EPOCH), field(batch, MAX_TIME));
+        *batch =
+            abort_marker(offset, producer, field(batch, PRODUCER_EPOCH), field(batch, MAX_TIME));
     }
 }
 
-/// For the batches of one partition, in order.
+/// Rewrites the batches of one partition in their order, and tracks its open transactions.
 #[derive(Default)]
 pub(super) struct Adapter {
-    /// By producer: its epoch, and the time of its last batch.
+    /// The open transactions by producer: its epoch, and the time of its last batch.
     open: BTreeMap<i64, ([u8; 2], [u8; 8])>,
     pub has_transactions: bool,
 }
 
 impl Adapter {
-    /// `batch` has passed [`offsets`].
+    /// Rewrites the leader epoch and the producer ID. `batch` has passed [`offsets`].
     pub fn adapt(&mut self, batch: &mut [u8]) {
         batch[LEADER_EPOCH..MAGIC].fill(0);
         let producer = i64::from_be_bytes(field(batch, PRODUCER));
@@ -100,11 +104,11 @@ impl Adapter {
         if producer < 0 {
             return;
         }
-        let producer = producer.saturating_add(FAR);
+        let producer = producer.saturating_add(PRODUCER_ID_SHIFT);
         batch[PRODUCER..PRODUCER_EPOCH].copy_from_slice(&producer.to_be_bytes());
-        seal(batch);
+        update_crc(batch);
         self.has_transactions |= flags & TRANSACTIONAL != 0;
-        // Compaction leaves empty batches, which begin and end nothing that has messages.
+        // Compaction leaves empty control batches, which end no transaction that has messages.
         if flags & CONTROL != 0 && field(batch, COUNT) != [0; 4] {
             self.open.remove(&producer);
         } else if flags & TRANSACTIONAL != 0 && flags & CONTROL == 0 {
@@ -112,16 +116,16 @@ impl Adapter {
         }
     }
 
-    /// The batch at `offset` that aborts one of the transactions that are still open.
-    pub fn abort_one(&mut self, offset: i64) -> Option<Vec<u8>> {
+    /// Returns a marker at `offset` that aborts one of the transactions that are still open.
+    pub fn abort_next(&mut self, offset: i64) -> Option<Vec<u8>> {
         let (producer, (epoch, time)) = self.open.pop_first()?;
-        Some(abort(offset, producer, epoch, time))
+        Some(abort_marker(offset, producer, epoch, time))
     }
 }
 
-fn abort(offset: i64, producer: i64, epoch: [u8; 2], time: [u8; 8]) -> Vec<u8> {
-    // Its length, attributes, time and offset; a key of version 0 that says "abort"; a value of
-    // version 0 and epoch 0; no headers.
+fn abort_marker(offset: i64, producer: i64, epoch: [u8; 2], time: [u8; 8]) -> Vec<u8> {
+    // The record's length, attributes, time and offset; a key of version 0 that means "abort"; a
+    // value of version 0 and epoch 0; no headers.
     const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
     let length = (HEADER + RECORD.len() - LEADER_EPOCH) as u32;
     let head = [
@@ -145,7 +149,7 @@ fn abort(offset: i64, producer: i64, epoch: [u8; 2], time: [u8; 8]) -> Vec<u8> {
         &RECORD,
     ]
     .concat();
-    seal(&mut batch);
+    update_crc(&mut batch);
     batch
 }
 
@@ -155,39 +159,40 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn batch(offset: i64, producer: i64, flags: u8) -> Vec<u8> {
-        let mut made = abort(offset, producer, [0, 3], [0; 8]);
-        (made[ATTRIBUTES + 1], made[MAGIC - 1]) = (flags, 9);
-        seal(&mut made);
-        made
+        let mut bytes = abort_marker(offset, producer, [0, 3], [0; 8]);
+        bytes[ATTRIBUTES + 1] = flags;
+        bytes[MAGIC - 1] = 9;
+        update_crc(&mut bytes);
+        bytes
     }
 
     #[test]
     fn only_open_transactions_are_aborted() {
         let mut adapter = Adapter::default();
-        let all =
+        let inputs =
             [(1, TRANSACTIONAL), (2, TRANSACTIONAL), (3, 0), (-1, 0), (1, TRANSACTIONAL | CONTROL)];
-        for (offset, (producer, flags)) in (0..).zip(all) {
-            let mut one = batch(offset, producer, flags);
-            adapter.adapt(&mut one);
+        for (offset, (producer, flags)) in (0..).zip(inputs) {
+            let mut bytes = batch(offset, producer, flags);
+            adapter.adapt(&mut bytes);
             assert_eq!(
-                (offsets(&one), size(&one), field(&one, LEADER_EPOCH)),
-                (Ok(offset..offset + 1), Some(one.len()), [0; 4])
+                (offsets(&bytes), size(&bytes), field(&bytes, LEADER_EPOCH)),
+                (Ok(offset..offset + 1), Some(bytes.len()), [0; 4])
             );
             assert_eq!(
-                i64::from_be_bytes(field(&one, PRODUCER)),
-                if producer < 0 { -1 } else { producer + FAR }
+                i64::from_be_bytes(field(&bytes, PRODUCER)),
+                if producer < 0 { -1 } else { producer + PRODUCER_ID_SHIFT }
             );
         }
-        let abort = adapter.abort_one(5).unwrap();
+        let abort = adapter.abort_next(5).unwrap();
         assert_eq!(
             (
                 offsets(&abort),
                 i64::from_be_bytes(field(&abort, PRODUCER)),
                 field(&abort, PRODUCER_EPOCH)
             ),
-            (Ok(5..6), 2 + FAR, [0, 3])
+            (Ok(5..6), 2 + PRODUCER_ID_SHIFT, [0, 3])
         );
-        assert_eq!(adapter.abort_one(6), None);
+        assert_eq!(adapter.abort_next(6), None);
     }
 
     #[test]
@@ -195,13 +200,13 @@ mod tests {
         const TYPE: usize = HEADER + 8;
         let mut commit = batch(5, 7, TRANSACTIONAL | CONTROL);
         commit[TYPE] = 1;
-        seal(&mut commit);
+        update_crc(&mut commit);
         let after = |mut batch: Vec<u8>, kept: i64| {
             abort_unless(&mut batch, |producer| producer == kept);
             batch
         };
         assert_eq!(after(commit.clone(), 7), commit);
-        assert_eq!(after(commit, 8), abort(5, 7, [0, 3], [0; 8]));
+        assert_eq!(after(commit, 8), abort_marker(5, 7, [0, 3], [0; 8]));
         assert_eq!(after(batch(5, 7, TRANSACTIONAL), 8), batch(5, 7, TRANSACTIONAL));
     }
 
@@ -209,14 +214,14 @@ mod tests {
     fn damaged_batches_are_refused_without_a_panic() {
         let mut random = StdRng::seed_from_u64(14);
         for _ in 0..20_000 {
-            let mut one =
+            let mut bytes =
                 batch(i64::from(random.random::<u32>()), random.random(), random.random());
-            let at = random.random_range(0..one.len());
-            one[at] ^= random.random_range(1..=255);
-            one.truncate(random.random_range(at + 1..=one.len() + 200));
-            assert!(at < MAGIC || offsets(&one).is_err(), "byte {at}");
-            if offsets(&one).is_ok() {
-                Adapter::default().adapt(&mut one);
+            let position = random.random_range(0..bytes.len());
+            bytes[position] ^= random.random_range(1..=255);
+            bytes.truncate(random.random_range(position + 1..=bytes.len() + 200));
+            assert!(position < MAGIC || offsets(&bytes).is_err(), "byte {position}");
+            if offsets(&bytes).is_ok() {
+                Adapter::default().adapt(&mut bytes);
             }
         }
     }

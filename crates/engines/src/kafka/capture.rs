@@ -1,23 +1,23 @@
-//! A backup: the segments of every partition at least up to where it ended when the backup began,
-//! then a list of topics and groups.
+//! Takes a backup: the segments of every partition, at least up to the partition's end when the
+//! backup began, and then a manifest of topics and groups.
 //!
-//! The groups' offsets are read first, so after a restore a consumer may get a message again, and
+//! The groups' offsets are read first, so after a restore a consumer may get a message again, but
 //! skips none.
 //!
 //! The first pass copies each partition up to the floor of a [cut](super::cut). If compaction or
-//! retention has moved the end of one behind that floor, a later cut is made, and another pass
-//! catches up with it. The last pass adds the tails. They come last because what they abort cannot
+//! retention has moved a partition's end past that floor, a later cut is made, and another pass
+//! catches up with it. The last pass adds the tails. They come last, because an abort marker cannot
 //! be taken back once it is stored.
 
 use super::{
     cluster::{Cluster, Partition},
     groups,
-    manifest::{Index, LAST_PASS, Log, MANIFEST, Manifest, Topic, folder},
-    partition_reader::{PartitionReader, deleted, overtaken},
-    resource_settings::{own_settings, settings},
+    manifest::{IndexLimits, LAST_PASS, MANIFEST, Manifest, PartitionLog, Topic, pass_folder},
+    partition_reader::{PartitionReader, overtaken_error, topic_deleted_error},
+    resource_settings::{describe_settings, overridden_settings},
     retention::{self, RETENTION},
     transactions::{Brokers, Tail},
-    wire::{Link, retry},
+    wire::{Connection, retry},
 };
 use mainstay_drivers::{
     Result,
@@ -38,18 +38,18 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// Among the tools of a backup that has share groups and the settings of groups.
-pub(super) const FORMAT: &str = "manifest";
-/// Kafka counts the bytes and the offsets of a segment in 31 bits.
-const SEGMENT: u64 = 1 << 30;
+/// A key in the `tools` of a backup that has share groups and the settings of groups.
+pub(super) const FORMAT_KEY: &str = "manifest";
+/// The limit for the bytes and for the offsets of a segment. Kafka counts both in 31 bits.
+const MAX_SEGMENT_SIZE: u64 = 1 << 30;
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
     let mut facts = facts_now(node);
-    let first = retry(|| survey(node)).await?;
-    facts.tools.insert(FORMAT.into(), "2".into());
-    facts.history = first.cluster.id.clone();
-    facts.estimates = [("topics".to_string(), first.manifest.topics.len() as u64)].into();
-    let mut segments = Segments {
+    let state = retry(|| read_cluster_state(node)).await?;
+    facts.tools.insert(FORMAT_KEY.into(), "2".into());
+    facts.history = state.cluster.id.clone();
+    facts.estimates = [("topics".to_string(), state.manifest.topics.len() as u64)].into();
+    let mut segments = SegmentSource {
         handle: Handle::current(),
         node: node.clone(),
         progress: progress.clone(),
@@ -57,60 +57,61 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         manifest: Manifest::default(),
         readers: BTreeMap::new(),
         pass: 0,
-        left: VecDeque::new(),
-        reading: None,
+        pending: VecDeque::new(),
+        current: None,
         stage: Stage::New,
     };
-    segments.aim_at(first)?;
+    segments.extend_to(state)?;
     Ok(Box::new(segments))
 }
 
-/// The cluster at one cut.
-struct Survey {
+/// The cluster's topics, groups and partition ends at one cut.
+struct ClusterState {
     cluster: Cluster,
     manifest: Manifest,
-    /// By the name of the partition.
+    /// The tails by the name of their partition.
     tails: BTreeMap<String, Tail>,
 }
 
-async fn survey(node: &Node) -> Result<Survey> {
+async fn read_cluster_state(node: &Node) -> Result<ClusterState> {
     let cluster = Cluster::read(node).await?;
     let mut manifest = Manifest::default();
-    // Also Kafka's own, which have the groups.
+    // Every partition needs a leader, including the internal ones that store the groups.
     cluster.partitions.iter().try_for_each(|partition| cluster.leader_of(partition).map(drop))?;
     let brokers = Brokers::connect(node, &cluster).await?;
     groups::read(node, &cluster, &mut manifest).await?;
-    let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
-    manifest.partitions = spans
+    let offset_ranges = cluster.offset_ranges(node, cluster.user_partitions().collect()).await?;
+    manifest.partitions = offset_ranges
         .into_iter()
-        .map(|(name, offsets)| (name, Log { offsets, ..Log::default() }))
+        .map(|(name, offsets)| (name, PartitionLog { offsets, ..PartitionLog::default() }))
         .collect();
     let tails = brokers.cut(node, &cluster, &mut manifest).await?;
     for offsets in manifest.groups.values_mut().chain(manifest.share_groups.values_mut()) {
-        offsets.retain(|one| manifest.partitions.contains_key(&one.partition_name()));
+        offsets.retain(|offset| manifest.partitions.contains_key(&offset.partition_name()));
     }
     manifest.groups.retain(|_, offsets| !offsets.is_empty());
     manifest.share_groups.retain(|_, offsets| !offsets.is_empty());
-    for partition in cluster.of_customers() {
+    for partition in cluster.user_partitions() {
         manifest.topics.entry(partition.topic.clone()).or_default().partitions += 1;
     }
-    let mut link = Link::own(node).await?;
+    let mut connection = Connection::open_local(node).await?;
     for (name, topic) in &mut manifest.topics {
-        describe(&mut link, name, topic).await?;
+        describe_topic(&mut connection, name, topic).await?;
     }
-    Ok(Survey { cluster, manifest, tails })
+    Ok(ClusterState { cluster, manifest, tails })
 }
 
-async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> {
+async fn describe_topic(connection: &mut Connection, name: &str, topic: &mut Topic) -> Result<()> {
     const TOPIC: i8 = 2;
-    const SET_FOR_TOPIC: i8 = 1;
-    /// Of the index by time, which has the larger ones.
+    const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+    /// The size of an entry in the time index, which is larger than one in the offset index.
     const ENTRY_BYTES: u64 = 12;
-    let all = settings(link, TOPIC, name).await?;
+    let configs = describe_settings(connection, TOPIC, name).await?;
     let value = |name: &str| {
-        all.iter()
-            .find(|one| one.name.as_str() == name)
-            .and_then(|one| one.value.as_deref())
+        configs
+            .iter()
+            .find(|config| config.name.as_str() == name)
+            .and_then(|config| config.value.as_deref())
             .unwrap_or("")
     };
     let number = |key: &str| {
@@ -125,40 +126,42 @@ async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> 
         .parse()
         .ok()
         .filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
-    topic.index = Index {
+    topic.index = IndexLimits {
         entries: number("segment.index.bytes")? / ENTRY_BYTES,
         interval: number("index.interval.bytes")?,
     };
-    topic.settings = own_settings(&all, SET_FOR_TOPIC);
+    topic.settings = overridden_settings(&configs, DYNAMIC_TOPIC_CONFIG);
     retention::unmark(&mut topic.settings);
     Ok(())
 }
 
-type Shared = Arc<Mutex<PartitionReader>>;
+type SharedReader = Arc<Mutex<PartitionReader>>;
 
-struct Segment {
-    reading: Shared,
+/// Reads a partition's batches as one segment file, until the segment is full.
+struct SegmentReader {
+    reader: SharedReader,
     name: String,
     base: i64,
-    index: Index,
+    index: IndexLimits,
     batches: u64,
     batch: Cursor<Vec<u8>>,
 }
 
-impl Read for Segment {
+impl Read for SegmentReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.batch.position() == self.batch.get_ref().len() as u64 {
-            let mut reading = self.reading.lock();
-            let size = reading.log.segments[&self.name];
-            let has_room = size < SEGMENT && self.index.has_room(self.batches, size);
+            let mut reader = self.reader.lock();
+            let size = reader.log.segments[&self.name];
+            let has_room = size < MAX_SEGMENT_SIZE && self.index.has_room(self.batches, size);
             let fits = |offsets: &Range<i64>| {
-                size == 0 || has_room && ((offsets.end - self.base) as u64) < SEGMENT
+                size == 0 || has_room && ((offsets.end - self.base) as u64) < MAX_SEGMENT_SIZE
             };
-            if reading.peek().map_err(io::Error::other)?.as_ref().is_some_and(fits)
-                && let Some((offsets, batch)) = reading.ready.pop_front()
+            if reader.peek().map_err(io::Error::other)?.as_ref().is_some_and(fits)
+                && let Some((offsets, batch)) = reader.ready.pop_front()
             {
-                reading.log.segments.insert(self.name.clone(), size + batch.len() as u64);
-                (reading.written, self.batch) = (Some(offsets.end), Cursor::new(batch));
+                reader.log.segments.insert(self.name.clone(), size + batch.len() as u64);
+                reader.written = Some(offsets.end);
+                self.batch = Cursor::new(batch);
                 self.batches += 1;
             }
         }
@@ -171,43 +174,49 @@ enum Stage {
     New,
     Partitions,
     Tails,
-    Listed,
+    Finished,
 }
 
-struct Segments {
+/// The backup's source, which yields the folders, the segments and at last the manifest.
+struct SegmentSource {
     handle: Handle,
     node: Node,
     progress: Progress,
     facts: BackupMetadata,
     manifest: Manifest,
-    /// By the name of the partition.
-    readers: BTreeMap<String, Shared>,
+    /// The readers by the name of their partition.
+    readers: BTreeMap<String, SharedReader>,
     pass: u8,
-    /// The partitions that this pass has yet to read.
-    left: VecDeque<String>,
-    reading: Option<String>,
+    /// The partitions that this pass still has to read.
+    pending: VecDeque<String>,
+    /// The partition that is being read.
+    current: Option<String>,
     stage: Stage,
 }
 
-fn file(size: Option<u64>, open: FileOpener) -> SourceEntryKind {
+fn file_entry(size: Option<u64>, open: FileOpener) -> SourceEntryKind {
     SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
 }
 
-impl Segments {
-    /// Makes the backup end at the cut of `survey`.
-    fn aim_at(&mut self, survey: Survey) -> Result<()> {
-        let Survey { cluster, manifest, mut tails } = survey;
-        let now: BTreeMap<String, &Partition> =
-            cluster.of_customers().map(|partition| (partition.name(), partition)).collect();
+impl SegmentSource {
+    /// Makes the backup end at the cut of `state`.
+    fn extend_to(&mut self, state: ClusterState) -> Result<()> {
+        let ClusterState { cluster, manifest, mut tails } = state;
+        let partitions: BTreeMap<String, &Partition> =
+            cluster.user_partitions().map(|partition| (partition.name(), partition)).collect();
         for (name, reader) in &self.readers {
             let reader = reader.lock();
-            if now.get(name).is_none_or(|now| now.to_fetch != reader.partition.to_fetch) {
-                return Err(deleted(&reader.partition.topic));
+            if partitions
+                .get(name)
+                .is_none_or(|current| current.fetch_topic != reader.partition.fetch_topic)
+            {
+                return Err(topic_deleted_error(&reader.partition.topic));
             }
         }
-        for (name, partition) in now {
-            let found = manifest.partitions.get(&name).cloned().zip(tails.remove(&name));
-            let (log, tail) = found.ok_or_else(|| Error::internal("a partition has no offsets"))?;
+        for (name, partition) in partitions {
+            let log_and_tail = manifest.partitions.get(&name).cloned().zip(tails.remove(&name));
+            let (log, tail) =
+                log_and_tail.ok_or_else(|| Error::internal("a partition has no offsets"))?;
             let reader = self.readers.entry(name).or_insert_with(|| {
                 let handle = self.handle.clone();
                 let node = self.node.clone();
@@ -215,28 +224,28 @@ impl Segments {
                 let reader = PartitionReader::new(handle, node, progress, partition.clone(), log);
                 Arc::new(Mutex::new(reader))
             });
-            reader.lock().aim_at(tail);
+            reader.lock().extend_to(tail);
         }
         self.manifest = manifest;
         Ok(())
     }
 
-    /// Returns the folder of the pass.
+    /// Starts a pass, and returns the entry of its folder.
     fn begin_pass(&mut self) -> (PathBuf, SourceEntryKind) {
         let unwritten = self.readers.iter().filter(|(_, reader)| !reader.lock().is_written());
-        self.left = unwritten.map(|(name, _)| name.clone()).collect();
-        (folder(self.pass).into(), SourceEntryKind::Dir)
+        self.pending = unwritten.map(|(name, _)| name.clone()).collect();
+        (pass_folder(self.pass).into(), SourceEntryKind::Dir)
     }
 
     /// Decides what follows a pass that has reached the floor of the cut.
     fn end_pass(&mut self) -> Result<()> {
         self.pass += 1;
-        let passed = self.readers.iter().find(|(_, reader)| reader.lock().has_passed_cut());
-        match passed.map(|(name, _)| name.clone()) {
-            Some(name) if self.pass == LAST_PASS => Err(overtaken(&name)),
+        let past_cut = self.readers.iter().find(|(_, reader)| reader.lock().has_passed_cut());
+        match past_cut.map(|(name, _)| name.clone()) {
+            Some(name) if self.pass == LAST_PASS => Err(overtaken_error(&name)),
             Some(_) => {
-                let later = self.handle.block_on(retry(|| survey(&self.node)))?;
-                self.aim_at(later)
+                let later = self.handle.block_on(retry(|| read_cluster_state(&self.node)))?;
+                self.extend_to(later)
             }
             None => {
                 for reader in self.readers.values() {
@@ -248,100 +257,108 @@ impl Segments {
         }
     }
 
-    /// Where a segment begins is known when the one before it was read. An empty last one says
-    /// where the partition ends.
+    /// Returns the partition's next segment. Its base offset is known only when the previous
+    /// segment has been read. An empty last segment records where the partition ends.
     fn next_segment(&mut self, partition: String) -> Result<Option<(PathBuf, SourceEntryKind)>> {
         let shared = &self.readers[&partition];
+        // The previous segment holds the other reference until it has been read.
         while Arc::strong_count(shared) > 1 {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let mut reading = shared.lock();
-        let next = reading.peek()?;
-        if next.is_none() && reading.is_written() {
+        let mut reader = shared.lock();
+        let next = reader.peek()?;
+        if next.is_none() && reader.is_written() {
             return Ok(None);
         }
-        let mut base = next.as_ref().map_or(reading.log.offsets.end, |offsets| offsets.start);
-        let start = reading.log.offsets.start;
-        // Compaction may have taken the first messages. Their offsets stay in range: a consumer
-        // that is out of range skips to the end.
-        if reading.written.is_none() && next.is_some() && (0..1 << 30).contains(&(base - start)) {
+        let mut base = next.as_ref().map_or(reader.log.offsets.end, |offsets| offsets.start);
+        let start = reader.log.offsets.start;
+        // Compaction may have removed the first messages. Their offsets must stay in range, because
+        // a consumer whose offset is out of range skips to the end.
+        if reader.written.is_none() && next.is_some() && (0..1 << 30).contains(&(base - start)) {
             base = start;
         }
         let name = format!("{base:020}.log");
         // A segment may replace the empty last one of an earlier pass.
-        let replaced = reading.log.segments.insert(name.clone(), 0);
-        if replaced.is_some_and(|size| size > 0 || reading.log.pass_of(&name) == self.pass) {
+        let replaced = reader.log.segments.insert(name.clone(), 0);
+        if replaced.is_some_and(|size| size > 0 || reader.log.pass_of(&name) == self.pass) {
             return Err(Error::failed(
                 ErrorCode::NotRead,
                 format!("a segment of {partition} was not read"),
             ));
         }
         if self.pass > 0 {
-            reading.log.passes.insert(name.clone(), self.pass);
+            reader.log.passes.insert(name.clone(), self.pass);
         }
-        if reading.written.is_none() {
-            reading.log.offsets.start = reading.log.offsets.start.max(base);
+        if reader.written.is_none() {
+            reader.log.offsets.start = reader.log.offsets.start.max(base);
         }
-        reading.written = next.map_or(Some(base), |_| reading.written);
-        let index = self.manifest.topics[&reading.partition.topic].index;
-        let path = reading.log.path(&partition, &name);
-        let segment = Segment {
-            reading: shared.clone(),
+        reader.written = next.map_or(Some(base), |_| reader.written);
+        let index = self.manifest.topics[&reader.partition.topic].index;
+        let path = reader.log.path(&partition, &name);
+        let segment = SegmentReader {
+            reader: shared.clone(),
             name,
             base,
             index,
             batches: 0,
             batch: Cursor::default(),
         };
-        self.reading = Some(partition);
-        Ok(Some((path, file(None, Box::new(|| Ok(Box::new(segment)))))))
+        self.current = Some(partition);
+        Ok(Some((path, file_entry(None, Box::new(|| Ok(Box::new(segment)))))))
     }
 
-    fn entry(&mut self) -> Result<Option<(PathBuf, SourceEntryKind)>> {
+    fn next_entry(&mut self) -> Result<Option<(PathBuf, SourceEntryKind)>> {
         if self.stage == Stage::New {
             self.stage = Stage::Partitions;
             return Ok(Some(self.begin_pass()));
         }
         if let Some(segment) =
-            self.reading.take().map(|reading| self.next_segment(reading)).transpose()?.flatten()
+            self.current.take().map(|partition| self.next_segment(partition)).transpose()?.flatten()
         {
             return Ok(Some(segment));
         }
-        if let Some(partition) = self.left.pop_front() {
-            let path = PathBuf::from(folder(self.pass)).join(&partition);
-            self.reading = Some(partition);
+        if let Some(partition) = self.pending.pop_front() {
+            let path = PathBuf::from(pass_folder(self.pass)).join(&partition);
+            self.current = Some(partition);
             return Ok(Some((path, SourceEntryKind::Dir)));
         }
         if self.stage == Stage::Partitions {
             self.end_pass()?;
-            let begun = self.begin_pass();
-            return if self.left.is_empty() { self.entry() } else { Ok(Some(begun)) };
+            let folder_entry = self.begin_pass();
+            return if self.pending.is_empty() {
+                self.next_entry()
+            } else {
+                Ok(Some(folder_entry))
+            };
         }
-        if std::mem::replace(&mut self.stage, Stage::Listed) == Stage::Listed {
+        if std::mem::replace(&mut self.stage, Stage::Finished) == Stage::Finished {
             return Ok(None);
         }
         for (name, reader) in &self.readers {
             self.manifest.partitions.insert(name.clone(), reader.lock().log.clone());
         }
-        let list = serde_json::to_vec_pretty(&self.manifest).map_err(Error::internal)?;
+        let manifest = serde_json::to_vec_pretty(&self.manifest).map_err(Error::internal)?;
         Ok(Some((
             MANIFEST.into(),
-            file(Some(list.len() as u64), Box::new(|| Ok(Box::new(Cursor::new(list))))),
+            file_entry(
+                Some(manifest.len() as u64),
+                Box::new(|| Ok(Box::new(Cursor::new(manifest)))),
+            ),
         )))
     }
 }
 
-impl SnapshotSource for Segments {
+impl SnapshotSource for SegmentSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = |(path, kind)| {
             let mode = if matches!(kind, SourceEntryKind::Dir) { 0o700 } else { 0o600 };
             SourceEntry { path, mode, mtime: jiff::Timestamp::now().into(), kind }
         };
-        self.entry().map(|next| next.map(entry)).transpose()
+        self.next_entry().map(|next| next.map(entry)).transpose()
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let unread = || {
+        let incomplete = || {
             Error::failed(
                 ErrorCode::NotRead,
                 format!(
@@ -350,7 +367,7 @@ impl SnapshotSource for Segments {
                 ),
             )
         };
-        (self.stage == Stage::Listed).then(|| self.facts.clone()).ok_or_else(unread)
+        (self.stage == Stage::Finished).then(|| self.facts.clone()).ok_or_else(incomplete)
     }
 
     fn expected_bytes(&self) -> Option<u64> {

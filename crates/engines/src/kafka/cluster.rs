@@ -1,12 +1,12 @@
 //! Reads cluster metadata from a broker: brokers, partitions, offsets and the controller quorum.
 //! Also reassigns partitions.
 
-use super::wire::{Link, TIMEOUT_MS, check_error_code, explained, text};
+use super::wire::{Connection, TIMEOUT_MS, check_error, check_error_code, str_bytes};
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, DescribeQuorumRequest, ListOffsetsRequest,
     MetadataRequest, TopicName,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
-    describe_quorum_request as quorum,
+    describe_quorum_request,
     describe_quorum_response::PartitionData as Quorum,
     fetch_request::FetchTopic,
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
@@ -19,53 +19,54 @@ use std::{collections::BTreeMap, net::IpAddr, ops::Range};
 pub(super) struct Partition {
     pub topic: String,
     pub index: i32,
-    /// Its topic by id, which a later topic of the same name does not have.
-    pub to_fetch: FetchTopic,
+    /// Names the topic by its ID, which a recreated topic of the same name does not share.
+    pub fetch_topic: FetchTopic,
     pub is_internal: bool,
-    /// Negative without one.
+    /// The leader's broker ID, which is negative if there is no leader.
     pub leader: i32,
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
 }
 
 impl Partition {
-    /// As Kafka names its directory.
+    /// Returns `TOPIC-INDEX`, as Kafka names the partition's directory.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.index)
     }
 
-    /// Whether the broker should have a copy, and that copy is not in sync.
+    /// Whether the broker has a replica of the partition that is not in sync.
     pub fn is_behind_on(&self, broker: i32) -> bool {
         self.replicas.contains(&broker) && !self.in_sync.contains(&broker)
     }
 }
 
+/// The cluster's metadata, as one broker reports it.
 pub(super) struct Cluster {
     pub id: String,
-    /// Those that run.
+    /// The addresses of the running brokers, by their IDs.
     pub brokers: BTreeMap<i32, IpAddr>,
     pub partitions: Vec<Partition>,
 }
 
 impl Cluster {
     pub async fn read(node: &Node) -> Result<Cluster> {
-        Cluster::over(&mut Link::own(node).await?).await
+        Cluster::read_from(&mut Connection::open_local(node).await?).await
     }
 
-    pub async fn over(link: &mut Link) -> Result<Cluster> {
-        let all = link
-            .ask(
+    pub async fn read_from(connection: &mut Connection) -> Result<Cluster> {
+        let metadata = connection
+            .send(
                 &MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false),
             )
             .await?;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect();
         let mut partitions = vec![];
-        for topic in &all.topics {
+        for topic in &metadata.topics {
             check_error_code("listing the topics", topic.error_code)?;
             partitions.extend(topic.partitions.iter().map(|partition| Partition {
                 topic: topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default(),
                 index: partition.partition_index,
-                to_fetch: FetchTopic::default().with_topic_id(topic.topic_id),
+                fetch_topic: FetchTopic::default().with_topic_id(topic.topic_id),
                 is_internal: topic.is_internal,
                 leader: partition.leader_id.0,
                 replicas: ids(&partition.replica_nodes),
@@ -73,19 +74,20 @@ impl Cluster {
             }));
         }
         partitions.sort_by_key(Partition::name);
-        let brokers = all
+        let brokers = metadata
             .brokers
             .iter()
             .filter_map(|broker| Some((broker.node_id.0, broker.host.parse().ok()?)))
             .collect();
         Ok(Cluster {
-            id: all.cluster_id.map(|id| id.to_string()).unwrap_or_default(),
+            id: metadata.cluster_id.map(|id| id.to_string()).unwrap_or_default(),
             brokers,
             partitions,
         })
     }
 
-    pub fn of_customers(&self) -> impl Iterator<Item = &Partition> {
+    /// Iterates over the partitions of all topics except Kafka's internal ones.
+    pub fn user_partitions(&self) -> impl Iterator<Item = &Partition> {
         self.partitions.iter().filter(|partition| !partition.is_internal)
     }
 
@@ -102,100 +104,111 @@ impl Cluster {
         self.brokers.get(&partition.leader).copied().ok_or_else(missing)
     }
 
-    /// The offsets that consumers can read, by the name of the partition.
-    pub async fn spans(
+    /// Returns the range of offsets that consumers can read, by the name of the partition.
+    pub async fn offset_ranges(
         &self,
         node: &Node,
         partitions: Vec<&Partition>,
     ) -> Result<BTreeMap<String, Range<i64>>> {
-        const FIRST: i64 = -2;
-        const NEXT: i64 = -1;
+        const EARLIEST: i64 = -2;
+        const LATEST: i64 = -1;
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-        let mut spans = BTreeMap::<_, Range<i64>>::new();
+        let mut ranges = BTreeMap::<_, Range<i64>>::new();
         for partition in partitions {
             by_leader.entry(self.leader_of(partition)?).or_default().push(partition);
         }
-        // All ends as close together as can be.
-        for which in [FIRST, NEXT] {
-            for (leader, led) in &by_leader {
-                let one = |partition: &&Partition| {
-                    let asked = ListOffsetsPartition::default()
+        // All starts are read first, so that the ends are read as close together as possible.
+        for timestamp in [EARLIEST, LATEST] {
+            for (leader, led_partitions) in &by_leader {
+                let topic_request = |partition: &&Partition| {
+                    let partition_request = ListOffsetsPartition::default()
                         .with_partition_index(partition.index)
-                        .with_timestamp(which);
+                        .with_timestamp(timestamp);
                     ListOffsetsTopic::default()
-                        .with_name(TopicName(text(&partition.topic)))
-                        .with_partitions(vec![asked])
+                        .with_name(TopicName(str_bytes(&partition.topic)))
+                        .with_partitions(vec![partition_request])
                 };
                 let request = ListOffsetsRequest::default()
                     .with_replica_id(BrokerId(-1))
-                    .with_topics(led.iter().map(one).collect());
-                for topic in Link::to(node, *leader).await?.ask(&request).await?.topics {
-                    for found in topic.partitions {
-                        check_error_code("reading offsets", found.error_code)?;
-                        let span = spans
-                            .entry(format!("{}-{}", *topic.name, found.partition_index))
-                            .or_insert(found.offset..found.offset);
-                        span.end = found.offset;
+                    .with_topics(led_partitions.iter().map(topic_request).collect());
+                for topic in Connection::open(node, *leader).await?.send(&request).await?.topics {
+                    for listed in topic.partitions {
+                        check_error_code("reading offsets", listed.error_code)?;
+                        let range = ranges
+                            .entry(format!("{}-{}", *topic.name, listed.partition_index))
+                            .or_insert(listed.offset..listed.offset);
+                        range.end = listed.offset;
                     }
                 }
             }
         }
-        Ok(spans)
+        Ok(ranges)
     }
 }
 
-/// The broker asks the leading controller, so there is no answer without a majority.
-pub(super) async fn quorum(link: &mut Link) -> Result<Quorum> {
+/// Describes the controller quorum. The broker forwards this to the active controller, so there is
+/// no response without a majority.
+pub(super) async fn describe_quorum(connection: &mut Connection) -> Result<Quorum> {
     const ACTION: &str = "asking who votes";
-    let topic = quorum::TopicData::default()
-        .with_topic_name(TopicName(text("__cluster_metadata")))
+    let topic = describe_quorum_request::TopicData::default()
+        .with_topic_name(TopicName(str_bytes("__cluster_metadata")))
         .with_partitions(vec![Default::default()]);
-    let answer = link.ask(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
-    explained(ACTION, answer.error_code, answer.error_message.as_deref())?;
-    let found = answer
+    let response =
+        connection.send(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
+    check_error(ACTION, response.error_code, response.error_message.as_deref())?;
+    let quorum = response
         .topics
         .into_iter()
         .flat_map(|topic| topic.partitions)
         .next()
         .ok_or_else(|| Error::internal("no quorum was described"))?;
-    explained(ACTION, found.error_code, found.error_message.as_deref()).map(|()| found)
+    check_error(ACTION, quorum.error_code, quorum.error_message.as_deref()).map(|()| quorum)
 }
 
-pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]) -> Result<()> {
+pub(super) async fn reassign(
+    connection: &mut Connection,
+    changes: &[(&Partition, Vec<i32>)],
+) -> Result<()> {
     for (partition, replicas) in changes {
         let replicas = replicas.iter().copied().map(BrokerId).collect();
-        set_replicas(link, partition, Some(replicas)).await?;
+        set_replicas(connection, partition, Some(replicas)).await?;
     }
     Ok(())
 }
 
-/// Returns the partition to the replicas that it had before. It does nothing if the partition is
-/// not being reassigned.
-pub(super) async fn cancel_reassignment(link: &mut Link, partition: &Partition) -> Result<()> {
-    set_replicas(link, partition, None).await
+/// Gives the partition back its previous replicas. It does nothing if the partition is not being
+/// reassigned.
+pub(super) async fn cancel_reassignment(
+    connection: &mut Connection,
+    partition: &Partition,
+) -> Result<()> {
+    set_replicas(connection, partition, None).await
 }
 
 async fn set_replicas(
-    link: &mut Link,
+    connection: &mut Connection,
     partition: &Partition,
     replicas: Option<Vec<BrokerId>>,
 ) -> Result<()> {
     const ACTION: &str = "copying partitions to other nodes";
-    const NOTHING_TO_CANCEL: i16 = 85;
-    let to = ReassignablePartition::default()
+    const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
+    let assignment = ReassignablePartition::default()
         .with_partition_index(partition.index)
         .with_replicas(replicas);
     let topic = ReassignableTopic::default()
-        .with_name(TopicName(text(&partition.topic)))
-        .with_partitions(vec![to]);
+        .with_name(TopicName(str_bytes(&partition.topic)))
+        .with_partitions(vec![assignment]);
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topics(vec![topic]);
-    let done = link.ask(&request).await?;
-    explained(ACTION, done.error_code, done.error_message.as_deref())?;
-    done.responses
+    let response = connection.send(&request).await?;
+    check_error(ACTION, response.error_code, response.error_message.as_deref())?;
+    response
+        .responses
         .iter()
         .flat_map(|topic| &topic.partitions)
-        .filter(|one| one.error_code != NOTHING_TO_CANCEL)
-        .try_for_each(|one| explained(ACTION, one.error_code, one.error_message.as_deref()))
+        .filter(|result| result.error_code != NO_REASSIGNMENT_IN_PROGRESS)
+        .try_for_each(|result| {
+            check_error(ACTION, result.error_code, result.error_message.as_deref())
+        })
 }

@@ -1,4 +1,5 @@
-//! The process of a node, its parameters, and its first files.
+//! The parameters of a Kafka node, the command line and configuration of its process, and the
+//! formatting of its storage.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_drivers::{
@@ -25,21 +26,24 @@ use std::{
 pub(super) const HOME: &str = "KAFKA_HOME";
 pub(super) const HEAP: &str = "heap_size";
 pub(super) const ADMIN: &str = "mainstay";
-/// In the directory of the logs. The server does not start without it.
-pub(super) const IDENTITY: &str = "meta.properties";
-/// At each node's own address: for the other brokers and Mainstay, and for the other controllers.
+/// A file in the log directory, without which the server does not start.
+pub(super) const META_PROPERTIES: &str = "meta.properties";
+/// The port for other brokers and Mainstay, at each node's own address.
 pub(super) const INTERNAL_PORT: u16 = 29092;
+/// The port for the other controllers, at each node's own address.
 pub(super) const CONTROLLER_PORT: u16 = 29093;
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
-    addresses: |_, at| PeerPorts::on_ip_of(at, [INTERNAL_PORT, CONTROLLER_PORT]),
+    addresses: |_, address| PeerPorts::on_ip_of(address, [INTERNAL_PORT, CONTROLLER_PORT]),
     require_auth: true,
 };
-pub(super) const COPIES: usize = 3;
-/// Follows the number of nodes at a start.
-pub(super) const FACTOR: &str = "default.replication.factor";
-const HOST: &str = "advertised.host";
+/// The number of replicas of each partition, unless the cluster has fewer nodes.
+pub(super) const MAX_REPLICAS: usize = 3;
+/// This setting is derived from the number of nodes when a node starts.
+pub(super) const REPLICATION_FACTOR: &str = "default.replication.factor";
+const ADVERTISED_HOST: &str = "advertised.host";
 
-/// Others that do not answer are reported many times a second.
+/// The network client logs only errors, because it would warn many times a second about a node that
+/// is down.
 const LOGGING: &str = "\
 appender.console.type = Console
 appender.console.name = console
@@ -58,7 +62,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
     let count = |max| Integer { min: 1, max, unit: None };
     vec![
         parameter(
-            HOST,
+            ADVERTISED_HOST,
             Text { form: Some(TextForm::Host) },
             "",
             "Host name by which clients reach the endpoints. Default: the address of the cluster's endpoint.",
@@ -102,16 +106,17 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
-pub(super) fn logs(node: &Node) -> PathBuf {
+pub(super) fn log_dir(node: &Node) -> PathBuf {
     node.paths.data.join("logs")
 }
 
-/// The number in a node's name, which is never used again. The temporary node of a restore test has
-/// none.
+/// Returns the number in a node's name, which is never reused. The temporary node of a restore test
+/// has no number, and gets 1.
 pub(super) fn broker_id(name: &str) -> i32 {
     name.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(1)
 }
 
+/// Returns the password with which the brokers and Mainstay log in.
 pub(super) fn password(node: &Node) -> String {
     hex::encode(derived(node, "brokers"))
 }
@@ -120,22 +125,22 @@ fn peers(node: &Node) -> impl Iterator<Item = &mainstay_drivers::engine::Cluster
     node.plan.peers.iter().flatten().filter(|_| node.exposure == Exposure::Served)
 }
 
-pub(super) fn factor(node: &Node) -> usize {
-    COPIES.min(1 + peers(node).count())
+pub(super) fn replication_factor(node: &Node) -> usize {
+    MAX_REPLICAS.min(1 + peers(node).count())
 }
 
 pub(super) fn settings_file(node: &Node) -> PathBuf {
     node.paths.run.join("server.properties")
 }
 
-/// Where clients are told to connect to this broker.
-fn advertised(node: &Node) -> String {
+/// Returns the address at which clients are told to connect to this broker.
+fn advertised_address(node: &Node) -> String {
     let plan = &node.plan;
     let (host, port) = plan
         .endpoint
         .clone()
-        .map_or((plan.address.to_string(), plan.port), |at| (at.host, at.port));
-    let host = match plan.settings.get(HOST).filter(|host| !host.is_empty()) {
+        .map_or((plan.address.to_string(), plan.port), |endpoint| (endpoint.host, endpoint.port));
+    let host = match plan.settings.get(ADVERTISED_HOST).filter(|host| !host.is_empty()) {
         Some(chosen) => chosen.clone(),
         None if ["0.0.0.0", "::"].contains(&&*host) => {
             rustix::system::uname().nodename().to_string_lossy().into()
@@ -145,34 +150,39 @@ fn advertised(node: &Node) -> String {
     mainstay_model::cluster::SocketAddress { host, port }.to_string()
 }
 
-fn network(node: &Node) -> Vec<(&'static str, String)> {
-    let at = |port| SocketAddr::new(netns::address(node), port);
+fn listener_settings(node: &Node) -> Vec<(&'static str, String)> {
+    let address_at = |port| SocketAddr::new(netns::address(node), port);
     let secret = password(node);
-    let served = node.exposure == Exposure::Served;
-    let own = format!("INTERNAL://{},CONTROLLER://{}", at(INTERNAL_PORT), at(CONTROLLER_PORT));
-    let with_clients =
-        |address: String| if served { format!("CLIENT://{address},{own}") } else { own.clone() };
+    let is_served = node.exposure == Exposure::Served;
+    let internal = format!(
+        "INTERNAL://{},CONTROLLER://{}",
+        address_at(INTERNAL_PORT),
+        address_at(CONTROLLER_PORT)
+    );
+    let with_clients = |address: String| {
+        if is_served { format!("CLIENT://{address},{internal}") } else { internal.clone() }
+    };
     let controllers = peers(node)
         .map(|peer| SocketAddr::new(peer.address, CONTROLLER_PORT))
-        .chain([at(CONTROLLER_PORT)]);
-    let plain = format!(
+        .chain([address_at(CONTROLLER_PORT)]);
+    let jaas_config = format!(
         "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"{ADMIN}\" password=\"{secret}\" user_{ADMIN}=\"{secret}\";"
     );
     vec![
-        ("listeners", with_clients(at(node.plan.port).to_string())),
-        ("advertised.listeners", with_clients(advertised(node))),
+        ("listeners", with_clients(address_at(node.plan.port).to_string())),
+        ("advertised.listeners", with_clients(advertised_address(node))),
         (
             "controller.quorum.bootstrap.servers",
             controllers.map(|address| address.to_string()).collect::<Vec<_>>().join(","),
         ),
-        ("listener.name.internal.plain.sasl.jaas.config", plain.clone()),
-        ("listener.name.controller.plain.sasl.jaas.config", plain),
+        ("listener.name.internal.plain.sasl.jaas.config", jaas_config.clone()),
+        ("listener.name.controller.plain.sasl.jaas.config", jaas_config),
     ]
 }
 
-fn settings(node: &Node, logs: &Path) -> FileSpec {
-    // A node waits for a majority as long as it takes.
-    const FIXED: &str = "process.roles=broker,controller
+fn server_properties(node: &Node, log_dir: &Path) -> FileSpec {
+    // With this registration timeout, a node waits for a majority as long as it takes.
+    const FIXED_PROPERTIES: &str = "process.roles=broker,controller
 controller.listener.names=CONTROLLER
 inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT
@@ -188,46 +198,49 @@ offsets.topic.num.partitions=12
 transaction.state.log.num.partitions=12
 share.coordinator.state.topic.num.partitions=12
 ";
-    let all = parameters();
-    let factor = factor(node);
+    let parameters = parameters();
+    let factor = replication_factor(node);
     let mut lines = vec![
         ("node.id", broker_id(&node.plan.name).to_string()),
-        ("log.dirs", arg(logs).replace('\\', "\\\\")),
+        ("log.dirs", arg(log_dir).replace('\\', "\\\\")),
     ];
-    let factors =
-        [FACTOR, "offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
+    let factors = [
+        REPLICATION_FACTOR,
+        "offsets.topic.replication.factor",
+        "transaction.state.log.replication.factor",
+    ];
     lines.extend(
         factors
             .into_iter()
             .chain(["share.coordinator.state.topic.replication.factor"])
             .map(|name| (name, factor.to_string())),
     );
-    // These stay with their topics, also when nodes are removed.
+    // The internal topics keep these values even after nodes are removed, so they must be 1.
     lines.extend(
         ["transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"]
             .map(|name| (name, "1".into())),
     );
-    lines.extend(network(node));
-    for (parameter, value) in start_parameters::wanted(&all, node)
-        .filter(|(parameter, _)| ![HEAP, HOST].contains(&&*parameter.name))
+    lines.extend(listener_settings(node));
+    for (parameter, value) in start_parameters::wanted(&parameters, node)
+        .filter(|(parameter, _)| ![HEAP, ADVERTISED_HOST].contains(&&*parameter.name))
     {
-        let switch =
+        let boolean =
             (parameter.kind == ParameterKind::Boolean).then(|| (value == "on").to_string());
         lines.push((
             &parameter.name,
-            switch.unwrap_or_else(|| start_parameters::plain(parameter, value)),
+            boolean.unwrap_or_else(|| start_parameters::plain(parameter, value)),
         ));
     }
     if node.exposure == Exposure::Isolated {
-        // Nothing that was restored is deleted or compacted before it is counted. No default of a
-        // topic's setting can do that: a topic may override it, and Kafka refuses a topic whose own
+        // Restored messages must not be deleted or compacted before they are counted. A default for
+        // topics cannot ensure that: a topic may override it, and Kafka refuses a topic whose own
         // settings contradict it.
         lines.extend([
             ("log.initial.task.delay.ms", "86400000".into()),
             ("log.cleaner.enable", "false".into()),
         ]);
     }
-    // The file is read as Latin-1.
+    // Java reads the file as Latin-1.
     let escaped = |c: u16| {
         char::from_u32(c.into())
             .filter(char::is_ascii)
@@ -236,18 +249,19 @@ share.coordinator.state.topic.num.partitions=12
     let text: String = lines.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     private_file(
         settings_file(node),
-        FIXED.to_string() + &text.encode_utf16().map(escaped).collect::<String>(),
+        FIXED_PROPERTIES.to_string() + &text.encode_utf16().map(escaped).collect::<String>(),
     )
 }
 
-fn logging(node: &Node) -> FileSpec {
+fn logging_file(node: &Node) -> FileSpec {
     private_file(node.paths.run.join("log4j2.properties"), LOGGING)
 }
 
-fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
-    let all = parameters();
+fn java_arguments(node: &Node, is_short_lived: bool, class: &str) -> Vec<String> {
+    let parameters = parameters();
     let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
-    let heap = start_parameters::wanted(&all, node).filter(|(parameter, _)| parameter.name == HEAP);
+    let heap =
+        start_parameters::wanted(&parameters, node).filter(|(parameter, _)| parameter.name == HEAP);
     let mut args: Vec<String> = heap
         .map(|(parameter, value)| format!("-Xmx{}", start_parameters::plain(parameter, value)))
         .collect();
@@ -260,11 +274,11 @@ fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
         ]
         .map(String::from),
     );
-    // It ends before better machine code would pay.
-    args.extend(is_brief.then(|| "-XX:TieredStopAtLevel=1".into()));
+    // A short-lived process does not gain from the optimizing JIT compiler.
+    args.extend(is_short_lived.then(|| "-XX:TieredStopAtLevel=1".into()));
     args.extend([
         format!("-Djava.io.tmpdir={}", arg(&node.paths.run)),
-        format!("-Dlog4j2.configurationFile={}", arg(&logging(node).path)),
+        format!("-Dlog4j2.configurationFile={}", arg(&logging_file(node).path)),
     ]);
     args.extend(["-cp".into(), format!("{home}/libs/*"), class.into()]);
     args
@@ -277,14 +291,15 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
         grace: Duration::from_secs(30),
         ..node.instance_spec(
             "java",
-            [java(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]].concat(),
+            [java_arguments(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]]
+                .concat(),
             "kafka.log",
         )
     };
     ServiceSpec {
         files: vec![
-            settings(node, &logs(node)),
-            logging(node),
+            server_properties(node, &log_dir(node)),
+            logging_file(node),
             start_parameters::file(&parameters(), node),
         ],
         spec,
@@ -292,36 +307,44 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     }
 }
 
-/// Makes the logs of a node that joins the cluster with this id, or that begins a new one.
-pub(super) async fn format(node: &Node, joins: Option<&str>) -> Result<()> {
-    let fresh = sibling(&logs(node), ".new");
-    remove_dir(&fresh).await?;
-    remove_dir(&logs(node)).await?;
+/// Formats the log directory of a node that joins the cluster with the ID `cluster_to_join`, or
+/// that starts a new cluster.
+pub(super) async fn format_storage(node: &Node, cluster_to_join: Option<&str>) -> Result<()> {
+    let staging_dir = sibling(&log_dir(node), ".new");
+    remove_dir(&staging_dir).await?;
+    remove_dir(&log_dir(node)).await?;
     node.put_dir(&node.paths.data).await?;
-    node.put_files(vec![settings(node, &fresh), logging(node)]).await?;
-    let id = joins.map_or_else(|| URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()), Into::into);
-    let quorum = if joins.is_some() { "--no-initial-controllers" } else { "--standalone" };
-    let mut args = java(node, true, "kafka.tools.StorageTool");
+    node.put_files(vec![server_properties(node, &staging_dir), logging_file(node)]).await?;
+    let id = cluster_to_join
+        .map_or_else(|| URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()), Into::into);
+    let quorum =
+        if cluster_to_join.is_some() { "--no-initial-controllers" } else { "--standalone" };
+    let mut args = java_arguments(node, true, "kafka.tools.StorageTool");
     args.extend([
         "format".into(),
         format!("--cluster-id={id}"),
         format!("--config={}", arg(&settings_file(node))),
         quorum.into(),
     ]);
-    // Without it, new logs get the highest `metadata.version`, which would finalize an upgrade.
+    // Without this flag, a new log directory gets the highest `metadata.version`, which would
+    // finalize an upgrade.
     if let Some((major, minor)) = node.plan.upgraded_from.as_deref().map(minor_series) {
         args.push(format!("--release-version={major}.{minor}"));
     }
-    let exec = ToolCommand { env: Default::default(), ..node.tool_command("java", &args) };
-    let out = node
+    let command = ToolCommand { env: Default::default(), ..node.tool_command("java", &args) };
+    let output = node
         .runtime
-        .exec(mainstay_drivers::runtime::ToolCommand { env: service(node).spec.env, ..exec })
+        .exec(mainstay_drivers::runtime::ToolCommand { env: service(node).spec.env, ..command })
         .await?;
-    if out.status != 0 {
+    if output.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("Kafka could not create the files of {}: {}", node.plan.name, last_words(&out)),
+            format!(
+                "Kafka could not create the files of {}: {}",
+                node.plan.name,
+                last_words(&output)
+            ),
         ));
     }
-    publish(&fresh, &logs(node)).await
+    publish(&staging_dir, &log_dir(node)).await
 }

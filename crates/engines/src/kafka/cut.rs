@@ -1,15 +1,16 @@
-//! Finds where a backup can end without dividing a transaction.
+//! Finds a consistent cut: offsets at which a backup can end without dividing a transaction.
 //!
-//! Kafka writes the markers of a commit to its partitions one after the other, so ends that are
-//! read at any moment may have only some of them. The partitions do not say which markers belong
-//! together: before transaction version 2, which librdkafka does not use, all transactions of a
-//! producer have the same epoch. But a producer's coordinator writes markers only in the states
-//! `PrepareCommit` and `PrepareAbort`, and begins no transaction before the last has all of them.
-//! Ends that are read while it stays in one other state thus have all markers of that producer's
-//! earlier transactions, and none of a later one.
+//! Kafka writes the markers of a commit to its partitions one after the other, so end offsets that
+//! are read at an arbitrary moment may include only some of them. The partitions do not show which
+//! markers belong together: before transaction version 2, which librdkafka does not use, all
+//! transactions of a producer have the same epoch. But a producer's coordinator writes markers only
+//! in the states `PrepareCommit` and `PrepareAbort`, and starts no transaction before the previous
+//! one has all its markers. End offsets that are read while the producer stays in one other state
+//! therefore include all markers of its earlier transactions, and none of a later one.
 //!
-//! Busy producers are never in such a state together, so each gets ends of its own. The backup
-//! goes to the latest of them, and aborts what a producer has committed after its own.
+//! Busy producers are never in such a state at the same time, so each gets its own end offsets. The
+//! backup extends to the latest of them, and aborts any transaction that a producer has committed
+//! after its own end offsets.
 
 use async_trait::async_trait;
 use mainstay_drivers::Result;
@@ -20,38 +21,39 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What is written during the search has to fit into memory, so a long one is retried.
-const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// Messages that are written during the search have to fit into memory, so a long search is
+/// abandoned and retried.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the coordinator says about a transactional id.
+/// The coordinator's description of a transactional ID.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Status {
+pub(super) struct TransactionStatus {
     pub producer: i64,
     pub epoch: i16,
-    /// When the last transaction began, in milliseconds. It tells transactions of one epoch apart,
-    /// as each takes at least five requests in a row that write to a log.
-    pub began: i64,
+    /// When the last transaction began. This tells the transactions of one epoch apart, because
+    /// each takes at least five consecutive requests that write to a log.
+    pub start_time_ms: i64,
     pub state: String,
 }
 
-impl Status {
+impl TransactionStatus {
     fn writes_no_markers(&self) -> bool {
         ["Empty", "Ongoing", "CompleteCommit", "CompleteAbort"].contains(&self.state.as_str())
     }
 }
 
-/// The questions to a running cluster. Partitions are numbered from 0.
+/// The requests to a running cluster that the search needs. Partitions are numbered from 0.
 #[async_trait]
 pub(super) trait Observer: Send {
-    /// Every transactional id with its producer.
+    /// Lists every transactional ID with its producer ID.
     async fn list(&mut self) -> Result<Vec<(String, i64)>>;
-    /// The status of these transactional ids, without those that have expired.
-    async fn describe(&mut self, ids: &[String]) -> Result<BTreeMap<String, Status>>;
-    /// The high watermarks of these partitions, in the same order.
+    /// Returns the status of these transactional IDs, except for expired ones.
+    async fn describe(&mut self, ids: &[String]) -> Result<BTreeMap<String, TransactionStatus>>;
+    /// Returns the high watermarks of these partitions, in the same order.
     async fn ends(&mut self, partitions: &[usize]) -> Result<Vec<i64>>;
 }
 
-/// Offsets by the number of the partition.
+/// A consistent cut. Each list has one offset for each partition, in the order of their numbers.
 pub(super) struct Cut {
     /// Every marker before these offsets is kept.
     pub floor: Vec<i64>,
@@ -66,21 +68,23 @@ impl Cut {
         !self.by_producer.is_empty()
     }
 
-    /// Whether the marker at this offset stays as it is. Otherwise it has to abort.
+    /// Whether the marker at this offset stays as it is. Otherwise it has to become an abort
+    /// marker.
     pub fn keeps(&self, producer: i64, partition: usize, offset: i64) -> bool {
-        // A producer that was not listed has begun after the floor was read.
-        let own = self.by_producer.get(&producer);
-        offset < own.map_or(self.floor[partition], |ends| ends[partition])
+        // A producer that was not listed has started after the floor was read.
+        let producer_ends = self.by_producer.get(&producer);
+        offset < producer_ends.map_or(self.floor[partition], |ends| ends[partition])
     }
 }
 
-/// The cut has every transaction that was committed before this call.
+/// Finds a cut that includes every transaction that was committed before this call.
 pub(super) async fn find(observer: &mut impl Observer, partitions: usize) -> Result<Cut> {
-    let begun = Instant::now();
-    let all: Vec<usize> = (0..partitions).collect();
-    // An id gets another producer when its epochs are used up, so the one before the floor counts.
+    let started = Instant::now();
+    let all_partitions: Vec<usize> = (0..partitions).collect();
+    // A transactional ID gets a new producer ID when its epochs are used up, so the IDs are listed
+    // both before and after the floor is read.
     let mut listed = observer.list().await?;
-    let floor = observer.ends(&all).await?;
+    let floor = observer.ends(&all_partitions).await?;
     listed.extend(observer.list().await?);
     let mut pending = BTreeMap::<String, BTreeSet<i64>>::new();
     for (id, producer) in listed {
@@ -89,31 +93,32 @@ pub(super) async fn find(observer: &mut impl Observer, partitions: usize) -> Res
     let mut cut = Cut { ends: floor.clone(), floor, by_producer: BTreeMap::new() };
     let mut watches_all = true;
     while let Some(id) = pending.keys().next() {
-        if begun.elapsed() > SEARCH_TIME {
-            return Err(never_steady(id));
+        if started.elapsed() > SEARCH_TIMEOUT {
+            return Err(always_committing_error(id));
         }
-        // Reading thousands of idle partitions can take longer than a transaction.
+        // Reading thousands of idle partitions can take longer than a transaction, so every second
+        // round skips them.
         let (watched, idle): (Vec<usize>, Vec<usize>) =
-            (0..partitions).partition(|at| watches_all || cut.ends[*at] != cut.floor[*at]);
+            (0..partitions).partition(|index| watches_all || cut.ends[*index] != cut.floor[*index]);
         watches_all = !watches_all;
         let ids: Vec<String> = pending.keys().cloned().collect();
         let before = observer.describe(&ids).await?;
-        let seen = observer.ends(&watched).await?;
+        let watched_ends = observer.ends(&watched).await?;
         let after = observer.describe(&ids).await?;
-        cut.ends = observer.ends(&all).await?;
-        if idle.iter().any(|at| cut.ends[*at] != cut.floor[*at]) {
+        cut.ends = observer.ends(&all_partitions).await?;
+        if idle.iter().any(|index| cut.ends[*index] != cut.floor[*index]) {
             continue;
         }
         let mut ends = cut.floor.clone();
-        for (at, end) in watched.into_iter().zip(seen) {
-            ends[at] = end;
+        for (index, end) in watched.into_iter().zip(watched_ends) {
+            ends[index] = end;
         }
         let ends = Arc::new(ends);
         for id in &ids {
             let status = after.get(id);
-            if status == before.get(id) && status.is_none_or(Status::writes_no_markers) {
-                let earlier = pending.remove(id).unwrap_or_default();
-                for producer in earlier.into_iter().chain(status.map(|status| status.producer)) {
+            if status == before.get(id) && status.is_none_or(TransactionStatus::writes_no_markers) {
+                let producers = pending.remove(id).unwrap_or_default();
+                for producer in producers.into_iter().chain(status.map(|status| status.producer)) {
                     cut.by_producer.insert(producer, ends.clone());
                 }
             }
@@ -122,14 +127,14 @@ pub(super) async fn find(observer: &mut impl Observer, partitions: usize) -> Res
     Ok(cut)
 }
 
-fn never_steady(id: &str) -> Error {
-    let sentence = format!(
+fn always_committing_error(id: &str) -> Error {
+    let message = format!(
         "the producer with the transactional id {} was committing whenever the backup looked, so \
          a transaction could be incomplete in it; check that all nodes run, or let that producer \
          commit less often",
         sanitize(id)
     );
-    Error::unavailable(ErrorCode::EngineBusy, sentence)
+    Error::unavailable(ErrorCode::EngineBusy, message)
 }
 
 #[cfg(test)]
@@ -144,7 +149,7 @@ mod tests {
     }
 
     struct Producer {
-        status: Status,
+        status: TransactionStatus,
         bumps_epoch: bool,
         is_known: bool,
         was_listed: bool,
@@ -152,7 +157,7 @@ mod tests {
         unmarked: BTreeSet<usize>,
     }
 
-    /// A cluster whose producers go on between any two things that a request reads.
+    /// A cluster whose producers continue between any two values that a request reads.
     struct Simulation {
         random: StdRng,
         logs: Vec<Vec<Entry>>,
@@ -168,10 +173,10 @@ mod tests {
             let logs = (0..random.random_range(1..7)).map(|_| vec![]).collect();
             let producers = (0..random.random_range(1..5_i64))
                 .map(|number| Producer {
-                    status: Status {
+                    status: TransactionStatus {
                         producer: number * 1_000_000,
                         epoch: 0,
-                        began: -1,
+                        start_time_ms: -1,
                         state: "Empty".into(),
                     },
                     bumps_epoch: random.random(),
@@ -184,47 +189,52 @@ mod tests {
         }
 
         fn step(&mut self) {
-            let which = self.random.random_range(0..self.producers.len());
+            let index = self.random.random_range(0..self.producers.len());
             let mut partition = self.random.random_range(0..self.logs.len());
-            let one = &mut self.producers[which];
-            let is_marker = one.status.state == "PrepareCommit";
-            one.is_known = true;
-            if is_marker && one.unmarked.is_empty() {
-                one.status.state = "CompleteCommit".into();
+            let actor = &mut self.producers[index];
+            let is_marker = actor.status.state == "PrepareCommit";
+            actor.is_known = true;
+            if is_marker && actor.unmarked.is_empty() {
+                actor.status.state = "CompleteCommit".into();
                 // A real producer has 32,767 epochs, which last longer than a search.
-                if one.was_listed && one.status.epoch == 3 && one.status.producer % 2 == 0 {
-                    one.status.producer += 1;
-                    one.status.epoch = 0;
+                if actor.was_listed && actor.status.epoch == 3 && actor.status.producer % 2 == 0 {
+                    actor.status.producer += 1;
+                    actor.status.epoch = 0;
                 }
                 return;
             } else if is_marker {
-                partition = *one.unmarked.range(partition..).chain(&one.unmarked).next().unwrap();
-                one.unmarked.remove(&partition);
-            } else if one.status.state != "Ongoing" {
+                partition =
+                    *actor.unmarked.range(partition..).chain(&actor.unmarked).next().unwrap();
+                actor.unmarked.remove(&partition);
+            } else if actor.status.state != "Ongoing" {
                 self.clock += 1;
-                one.status.began = self.clock;
-                one.status.state = "Ongoing".into();
+                actor.status.start_time_ms = self.clock;
+                actor.status.state = "Ongoing".into();
                 return;
             } else if self.random.random_bool(0.3) {
-                one.status.state = "PrepareCommit".into();
-                one.status.epoch += i16::from(one.bumps_epoch);
-                self.decided.insert(one.status.began);
+                actor.status.state = "PrepareCommit".into();
+                actor.status.epoch += i16::from(actor.bumps_epoch);
+                self.decided.insert(actor.status.start_time_ms);
                 return;
             } else {
-                one.unmarked.insert(partition);
+                actor.unmarked.insert(partition);
             }
-            let producer = one.status.producer;
-            self.logs[partition].push(Entry { producer, transaction: one.status.began, is_marker });
+            let producer = actor.status.producer;
+            self.logs[partition].push(Entry {
+                producer,
+                transaction: actor.status.start_time_ms,
+                is_marker,
+            });
         }
 
-        fn run(&mut self, most: u32) {
-            for _ in 0..self.random.random_range(0..=most) {
+        fn run(&mut self, max_steps: u32) {
+            for _ in 0..self.random.random_range(0..=max_steps) {
                 self.step();
             }
         }
 
-        /// The transactions of which a `read_committed` consumer gets a message, and those of which
-        /// it misses one.
+        /// Returns the transactions of which a `read_committed` consumer gets a message, and those
+        /// of which it misses one.
         fn read(&self, cut: &Cut) -> (BTreeSet<i64>, BTreeSet<i64>) {
             let mut got = BTreeSet::new();
             let mut missed = BTreeSet::new();
@@ -252,21 +262,24 @@ mod tests {
     impl Observer for Simulation {
         async fn list(&mut self) -> Result<Vec<(String, i64)>> {
             self.run(8);
-            for one in &mut self.producers {
-                one.was_listed = one.is_known;
+            for producer in &mut self.producers {
+                producer.was_listed = producer.is_known;
             }
-            let known = self.producers.iter().enumerate().filter(|(_, one)| one.is_known);
-            Ok(known.map(|(id, one)| (id.to_string(), one.status.producer)).collect())
+            let known = self.producers.iter().enumerate().filter(|(_, producer)| producer.is_known);
+            Ok(known.map(|(id, producer)| (id.to_string(), producer.status.producer)).collect())
         }
 
-        async fn describe(&mut self, ids: &[String]) -> Result<BTreeMap<String, Status>> {
-            let mut found = BTreeMap::new();
+        async fn describe(
+            &mut self,
+            ids: &[String],
+        ) -> Result<BTreeMap<String, TransactionStatus>> {
+            let mut statuses = BTreeMap::new();
             for id in ids {
                 self.run(4);
                 let number: usize = id.parse().unwrap();
-                found.insert(id.clone(), self.producers[number].status.clone());
+                statuses.insert(id.clone(), self.producers[number].status.clone());
             }
-            Ok(found)
+            Ok(statuses)
         }
 
         async fn ends(&mut self, partitions: &[usize]) -> Result<Vec<i64>> {

@@ -3,9 +3,9 @@
 //! never ends; if it returns empty, the others delete their replicas.
 
 use super::{
-    cluster::{Cluster, Partition, quorum, reassign},
+    cluster::{Cluster, Partition, describe_quorum, reassign},
     config::{self, broker_id},
-    wire::{Link, TIMEOUT_MS, check_error_code, explained, is_listening, text},
+    wire::{Connection, TIMEOUT_MS, check_error, check_error_code, is_listening, str_bytes},
 };
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, ElectLeadersRequest, ListOffsetsRequest, TopicName,
@@ -25,21 +25,25 @@ use std::{
     path::Path,
 };
 
-/// The last epoch of a copy, and the offset at which it ends. Kafka cuts every other copy to the
+/// A replica's last leader epoch and its log end offset. Kafka truncates all other replicas to the
 /// greatest.
-type End = (i32, i64);
+type LogEnd = (i32, i64);
 
-/// Elects where a copy that runs has every message that was acknowledged with `acks=all`, and no
-/// other copy is starting. The copies of `emptied` and of removed brokers never return, so
-/// there it elects if all others run.
-pub(super) async fn leaders(node: &Node, link: &mut Link, emptied: Option<i32>) -> Result<()> {
-    let cluster = Cluster::over(link).await?;
+/// Elects a leader for each partition in which a running replica has every message that was
+/// acknowledged with `acks=all`, unless another replica is starting. The replicas on the broker
+/// `emptied` and on removed brokers never return, so it is enough if all other replicas run.
+pub(super) async fn elect_missing_leaders(
+    node: &Node,
+    connection: &mut Connection,
+    emptied: Option<i32>,
+) -> Result<()> {
+    let cluster = Cluster::read_from(connection).await?;
     if cluster.partitions.iter().all(|partition| partition.leader >= 0) {
         return Ok(());
     }
-    let own = broker_id(&node.plan.name);
-    let mut gone = removed(node, link, &cluster).await?;
-    gone.extend(emptied);
+    let own_id = broker_id(&node.plan.name);
+    let mut lost = removed_brokers(node, connection, &cluster).await?;
+    lost.extend(emptied);
     let mut starting = vec![];
     for peer in node
         .plan
@@ -61,34 +65,40 @@ pub(super) async fn leaders(node: &Node, link: &mut Link, emptied: Option<i32>) 
             .iter()
             .filter(|(id, _)| partition.replicas.contains(id) && Some(**id) != emptied)
         {
-            let offset = end_offset(&mut Link::to(node, *address).await?, partition).await?;
-            ends.insert(
-                *id,
-                (if offset > 0 { last_epoch(node, *id, partition).await? } else { -1 }, offset),
-            );
+            let offset =
+                end_offset(&mut Connection::open(node, *address).await?, partition).await?;
+            let epoch = if offset > 0 { last_epoch(node, *id, partition).await? } else { -1 };
+            ends.insert(*id, (epoch, offset));
         }
-        if let Some(mut best_first) =
-            order(&partition.replicas, &ends, acknowledging(link, partition).await?, &gone)
-        {
+        if let Some(mut best_first) = rank_replicas(
+            &partition.replicas,
+            &ends,
+            min_insync_replicas(connection, partition).await?,
+            &lost,
+        ) {
             // Kafka refuses a list with a broker that is no longer registered.
-            best_first.retain(|id| *id == own || !gone.contains(id));
+            best_first.retain(|id| *id == own_id || !lost.contains(id));
             tracing::warn!(
                 "the Kafka partition {} has no leader; broker {} has most of it and is elected",
                 partition.name(),
                 best_first[0]
             );
-            reassign(link, &[(partition, best_first)]).await?;
-            elect_first(link, partition).await?;
+            reassign(connection, &[(partition, best_first)]).await?;
+            elect_first_replica(connection, partition).await?;
         }
     }
     Ok(())
 }
 
-/// The brokers that are listed for a partition, although they have left the cluster. The plan alone
-/// cannot tell, because it may be older than a node. The voters alone cannot, because a node that
-/// joins has no vote.
-async fn removed(node: &Node, link: &mut Link, cluster: &Cluster) -> Result<BTreeSet<i32>> {
-    let voters = quorum(link).await?.current_voters;
+/// Returns the brokers that are still listed as replicas, although they have left the cluster. The
+/// plan alone cannot tell, because it may be older than a node. The voters alone cannot tell
+/// either, because a joining node has no vote.
+async fn removed_brokers(
+    node: &Node,
+    connection: &mut Connection,
+    cluster: &Cluster,
+) -> Result<BTreeSet<i32>> {
+    let voters = describe_quorum(connection).await?.current_voters;
     let mut known: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
     known.insert(broker_id(&node.plan.name));
     known.extend(node.plan.peers.iter().flatten().map(|peer| broker_id(&peer.name)));
@@ -97,90 +107,97 @@ async fn removed(node: &Node, link: &mut Link, cluster: &Cluster) -> Result<BTre
     Ok(listed.copied().filter(|id| !known.contains(id)).collect())
 }
 
-/// `None` if the copies that do not answer may be the only ones with an acknowledged message.
-fn order(
+/// Sorts the replicas, the most complete one first. Returns `None` if the replicas that do not
+/// answer may be the only ones with an acknowledged message.
+fn rank_replicas(
     replicas: &[i32],
-    ends: &BTreeMap<i32, End>,
-    acknowledging: usize,
-    gone: &BTreeSet<i32>,
+    ends: &BTreeMap<i32, LogEnd>,
+    min_insync: usize,
+    lost: &BTreeSet<i32>,
 ) -> Option<Vec<i32>> {
     let absent: Vec<_> = replicas.iter().filter(|id| !ends.contains_key(id)).collect();
-    let is_safe = absent.len() < acknowledging || absent.iter().all(|id| gone.contains(*id));
+    let is_safe = absent.len() < min_insync || absent.iter().all(|id| lost.contains(*id));
     let mut sorted = replicas.to_vec();
     sorted.sort_by_key(|id| Reverse(ends.get(id)));
     (is_safe && !ends.is_empty()).then_some(sorted)
 }
 
-async fn end_offset(link: &mut Link, partition: &Partition) -> Result<i64> {
-    const NEXT: i64 = -1;
-    // To this id a follower answers too.
-    const DEBUGGER: i32 = -2;
-    let asked =
-        ListOffsetsPartition::default().with_partition_index(partition.index).with_timestamp(NEXT);
+async fn end_offset(connection: &mut Connection, partition: &Partition) -> Result<i64> {
+    const LATEST: i64 = -1;
+    // A follower also answers a request with this replica ID.
+    const DEBUGGING_REPLICA_ID: i32 = -2;
+    let partition_request = ListOffsetsPartition::default()
+        .with_partition_index(partition.index)
+        .with_timestamp(LATEST);
     let topic = ListOffsetsTopic::default()
-        .with_name(TopicName(text(&partition.topic)))
-        .with_partitions(vec![asked]);
-    let answer = link
-        .ask(
+        .with_name(TopicName(str_bytes(&partition.topic)))
+        .with_partitions(vec![partition_request]);
+    let response = connection
+        .send(
             &ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(DEBUGGER))
+                .with_replica_id(BrokerId(DEBUGGING_REPLICA_ID))
                 .with_topics(vec![topic]),
         )
         .await?;
-    let found = answer
+    let listed = response
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions)
         .next()
         .ok_or_else(|| Error::internal("no offset was listed"))?;
-    check_error_code("comparing the copies of a partition", found.error_code).map(|()| found.offset)
+    check_error_code("comparing the copies of a partition", listed.error_code)
+        .map(|()| listed.offset)
 }
 
-/// In the directory of a partition. It lists a version, a count, and each epoch with its first
-/// offset.
-const EPOCHS: &str = "leader-epoch-checkpoint";
+/// A file in a partition's directory. It lists a version, a count, and each leader epoch with its
+/// first offset.
+const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 
-/// Only leaders tell it, so it is read from the files of the broker.
+/// Returns a replica's last leader epoch. Only a leader reports it, so it is read from the broker's
+/// files.
 async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i32> {
-    let own = config::logs(node).join(partition.name());
+    let own_dir = config::log_dir(node).join(partition.name());
     let root = &node.paths.root;
     let peer = node.plan.peers.iter().flatten().find(|peer| broker_id(&peer.name) == broker);
     let epochs = match (peer, &node.remote_files) {
-        (Some(peer), Some(far_files)) if node.plan.remote_nodes.contains_key(&peer.node) => {
-            let staged = StagingDirectory::new(node).await?;
-            far_files.fetch(&peer.node, &partition.name(), &staged.0).await?;
-            files::read_to_string(staged.0.join(EPOCHS))?
+        (Some(peer), Some(remote_files)) if node.plan.remote_nodes.contains_key(&peer.node) => {
+            let staging = StagingDirectory::new(node).await?;
+            remote_files.fetch(&peer.node, &partition.name(), &staging.0).await?;
+            files::read_to_string(staging.0.join(EPOCHS_FILE))?
         }
         (Some(peer), _) => files::read_to_string(
             root.with_file_name(peer.node.as_str())
-                .join(own.strip_prefix(root).map_err(Error::internal)?)
-                .join(EPOCHS),
+                .join(own_dir.strip_prefix(root).map_err(Error::internal)?)
+                .join(EPOCHS_FILE),
         )?,
-        (None, _) => files::read_to_string(own.join(EPOCHS))?,
+        (None, _) => files::read_to_string(own_dir.join(EPOCHS_FILE))?,
     };
     Ok(epochs.lines().last().and_then(|line| line.split_once(' ')?.0.parse().ok()).unwrap_or(-1))
 }
 
-pub(super) fn lend_epochs(node: &Node, partition: &str) -> Result<Box<dyn SnapshotSource>> {
+/// Serves a partition's leader epochs to a node on another host.
+pub(super) fn serve_epochs(node: &Node, partition: &str) -> Result<Box<dyn SnapshotSource>> {
     if Path::new(partition).file_name() != Some(partition.as_ref()) {
         return Err(Error::forbidden("only the epochs of a partition are lent"));
     }
-    let epochs = files::read(config::logs(node).join(partition).join(EPOCHS))?;
+    let epochs = files::read(config::log_dir(node).join(partition).join(EPOCHS_FILE))?;
     Ok(Box::new(ChecksummedSource::new(
-        [(EPOCHS.into(), ChecksummedItem::Bytes(epochs))].into(),
+        [(EPOCHS_FILE.into(), ChecksummedItem::Bytes(epochs))].into(),
         || Ok(BackupMetadata::default()),
     )))
 }
 
-/// The fewest copies that have an acknowledged message.
-async fn acknowledging(link: &mut Link, partition: &Partition) -> Result<usize> {
+/// Returns the topic's `min.insync.replicas`: the fewest replicas that have an acknowledged
+/// message.
+async fn min_insync_replicas(connection: &mut Connection, partition: &Partition) -> Result<usize> {
     const TOPIC: i8 = 2;
     let topic = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
-        .with_resource_name(text(&partition.topic));
-    let topic = topic.with_configuration_keys(Some(vec![text("min.insync.replicas")]));
-    let answer = link.ask(&DescribeConfigsRequest::default().with_resources(vec![topic])).await?;
-    let mut values = answer
+        .with_resource_name(str_bytes(&partition.topic));
+    let topic = topic.with_configuration_keys(Some(vec![str_bytes("min.insync.replicas")]));
+    let response =
+        connection.send(&DescribeConfigsRequest::default().with_resources(vec![topic])).await?;
+    let mut values = response
         .results
         .iter()
         .flat_map(|result| &result.configs)
@@ -188,23 +205,31 @@ async fn acknowledging(link: &mut Link, partition: &Partition) -> Result<usize> 
     Ok(values.next().unwrap_or(1))
 }
 
-async fn elect_first(link: &mut Link, partition: &Partition) -> Result<()> {
+async fn elect_first_replica(connection: &mut Connection, partition: &Partition) -> Result<()> {
     const ACTION: &str = "electing the leader of a partition";
-    const ANY_COPY: i8 = 1;
-    const NOT_NEEDED: i16 = 84;
-    let one = TopicPartitions::default()
-        .with_topic(TopicName(text(&partition.topic)))
+    const UNCLEAN_ELECTION: i8 = 1;
+    const ELECTION_NOT_NEEDED: i16 = 84;
+    let topic_partitions = TopicPartitions::default()
+        .with_topic(TopicName(str_bytes(&partition.topic)))
         .with_partitions(vec![partition.index]);
-    let request =
-        ElectLeadersRequest::default().with_election_type(ANY_COPY).with_timeout_ms(TIMEOUT_MS);
-    let done = link.ask(&request.with_topic_partitions(Some(vec![one]))).await?;
-    let mut results = done
+    let request = ElectLeadersRequest::default()
+        .with_election_type(UNCLEAN_ELECTION)
+        .with_timeout_ms(TIMEOUT_MS);
+    let response =
+        connection.send(&request.with_topic_partitions(Some(vec![topic_partitions]))).await?;
+    let mut results = response
         .replica_election_results
         .iter()
         .flat_map(|topic| &topic.partition_result)
-        .filter(|one| one.error_code != NOT_NEEDED);
-    results.try_for_each(|one| explained(ACTION, one.error_code, one.error_message.as_deref()))?;
-    if done.error_code == NOT_NEEDED { Ok(()) } else { check_error_code(ACTION, done.error_code) }
+        .filter(|result| result.error_code != ELECTION_NOT_NEEDED);
+    results.try_for_each(|result| {
+        check_error(ACTION, result.error_code, result.error_message.as_deref())
+    })?;
+    if response.error_code == ELECTION_NOT_NEEDED {
+        Ok(())
+    } else {
+        check_error_code(ACTION, response.error_code)
+    }
 }
 
 #[cfg(test)]
@@ -213,30 +238,30 @@ mod tests {
 
     #[test]
     fn the_copy_with_most_is_elected_and_only_if_it_has_all_that_was_acknowledged() {
-        let of = |ends: &[(i32, End)], acknowledging, gone: &[i32]| {
-            let gone = gone.iter().copied().collect();
-            order(&[1, 2, 3], &ends.iter().copied().collect(), acknowledging, &gone)
+        let rank = |ends: &[(i32, LogEnd)], min_insync, lost: &[i32]| {
+            let lost = lost.iter().copied().collect();
+            rank_replicas(&[1, 2, 3], &ends.iter().copied().collect(), min_insync, &lost)
         };
-        assert_eq!(of(&[(2, (4, 10)), (3, (4, 11))], 2, &[]), Some(vec![3, 2, 1]));
+        assert_eq!(rank(&[(2, (4, 10)), (3, (4, 11))], 2, &[]), Some(vec![3, 2, 1]));
         assert_eq!(
-            of(&[(2, (5, 10)), (3, (4, 12))], 2, &[]),
+            rank(&[(2, (5, 10)), (3, (4, 12))], 2, &[]),
             Some(vec![2, 3, 1]),
             "a later leader had all that counts"
         );
         assert_eq!(
-            of(&[(2, (-1, 0)), (3, (-1, 0))], 2, &[]),
+            rank(&[(2, (-1, 0)), (3, (-1, 0))], 2, &[]),
             Some(vec![2, 3, 1]),
             "an empty partition"
         );
-        assert_eq!(of(&[(3, (4, 10))], 2, &[]), None);
+        assert_eq!(rank(&[(3, (4, 10))], 2, &[]), None);
         assert_eq!(
-            of(&[(2, (4, 10)), (3, (4, 10))], 1, &[]),
+            rank(&[(2, (4, 10)), (3, (4, 10))], 1, &[]),
             None,
             "the first alone may have a message"
         );
-        assert_eq!(of(&[(2, (4, 10)), (3, (4, 10))], 1, &[1]), Some(vec![2, 3, 1]));
-        assert_eq!(of(&[(3, (4, 10))], 2, &[1]), None);
-        assert_eq!(of(&[(3, (4, 10))], 2, &[1, 2]), Some(vec![3, 1, 2]));
-        assert_eq!(order(&[1], &BTreeMap::new(), 2, &[1].into()), None, "there is no copy");
+        assert_eq!(rank(&[(2, (4, 10)), (3, (4, 10))], 1, &[1]), Some(vec![2, 3, 1]));
+        assert_eq!(rank(&[(3, (4, 10))], 2, &[1]), None);
+        assert_eq!(rank(&[(3, (4, 10))], 2, &[1, 2]), Some(vec![3, 1, 2]));
+        assert_eq!(rank_replicas(&[1], &BTreeMap::new(), 2, &[1].into()), None, "there is no copy");
     }
 }

@@ -49,7 +49,7 @@ impl Engine for Kafka {
                 missing_builds: java::missing_builds,
                 ..VendorArchive::DEFAULT
             }),
-            // Old messages go at the beginning of a partition.
+            // Retention deletes from the start of a partition, which shifts all later bytes.
             chunking: Chunking::ContentDefined,
             url_scheme: "kafka",
             tls_url: "kafka+ssl://{}",
@@ -70,7 +70,7 @@ impl Engine for Kafka {
         let homes = roots(extra).flat_map(|root| {
             host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
         });
-        let mut found = vec![];
+        let mut installed = vec![];
         for home in homes
             .filter(|home| home.file_name().to_string_lossy().starts_with(NAME))
             .map(|home| home.path())
@@ -82,15 +82,15 @@ impl Engine for Kafka {
             };
             let user = os_user(NAME).or_else(|| os_user("nobody"));
             let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
-            let with = |bin_dir| InstalledEngine {
+            let with_java = |bin_dir| InstalledEngine {
                 version: version.clone(),
                 bin_dir,
                 user: user.clone(),
                 env: env.clone(),
             };
-            found.extend(java::bin_dirs(extra).into_iter().map(with));
+            installed.extend(java::bin_dirs(extra).into_iter().map(with_java));
         }
-        newest_first(found)
+        newest_first(installed)
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
@@ -98,8 +98,8 @@ impl Engine for Kafka {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        accounts::let_clients_in(node).await?;
-        members::spread(node).await?;
+        accounts::admit_clients(node).await?;
+        members::ensure_replicas(node).await?;
         balance::take_share(node).await
     }
 
@@ -155,7 +155,7 @@ impl ManagedServer for Kafka {
     }
 
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
-        let identity = config::logs(node).join(config::IDENTITY);
+        let identity = config::log_dir(node).join(config::META_PROPERTIES);
         if files::is_file(&identity) { Ok(node.clone()) } else { Err(data_lost(node, &identity)) }
     }
 
@@ -164,7 +164,11 @@ impl ManagedServer for Kafka {
     }
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        if files::is_dir(config::logs(node)) { Ok(()) } else { config::format(node, None).await }
+        if files::is_dir(config::log_dir(node)) {
+            Ok(())
+        } else {
+            config::format_storage(node, None).await
+        }
     }
 
     async fn before_stop(&self, node: &Node) -> Result<()> {
@@ -178,30 +182,30 @@ impl AssertionQueries for Kafka {
         "topics, or offsets TOPIC (how many offsets its partitions span; without transactions and compaction, its messages)"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, _within: Duration) -> Result<String> {
-        let (verb, topic) = verb_and_name(question);
+    async fn run_query(&self, node: &Node, query: &str, _timeout: Duration) -> Result<String> {
+        let (verb, topic) = verb_and_name(query);
         let cluster = cluster::Cluster::read(node).await?;
         match &*verb {
             "topics" if topic.is_empty() => Ok(cluster
-                .of_customers()
+                .user_partitions()
                 .filter(|partition| partition.index == 0)
                 .count()
                 .to_string()),
             "offsets" if !topic.is_empty() => {
-                let spans = cluster
-                    .spans(
+                let ranges = cluster
+                    .offset_ranges(
                         node,
                         cluster
-                            .of_customers()
+                            .user_partitions()
                             .filter(|partition| partition.topic == topic)
                             .collect(),
                     )
                     .await?;
                 let missing =
                     || Error::failed(NOT_THERE, format!("there is no topic {}", sanitize(topic)));
-                Ok(spans
+                Ok(ranges
                     .values()
-                    .map(|span| span.end - span.start)
+                    .map(|range| range.end - range.start)
                     .reduce(|a, b| a + b)
                     .ok_or_else(missing)?
                     .to_string())

@@ -1,10 +1,11 @@
-//! Reports partitions that lack a leader or copies, and a printed login that the broker refuses.
+//! Reports partitions that lack a leader or in-sync replicas, and whether the broker refuses the
+//! login that Mainstay shows.
 
 use super::{
     Kafka, client_login,
-    cluster::{Cluster, Partition, quorum},
-    config::COPIES,
-    wire::Link,
+    cluster::{Cluster, Partition, describe_quorum},
+    config::MAX_REPLICAS,
+    wire::Connection,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
@@ -16,16 +17,17 @@ use mainstay_model::{
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
-/// How many partitions a sentence names.
-const NAMED: usize = 3;
+/// The most partitions that a message names.
+const MAX_NAMED: usize = 3;
 
 #[async_trait]
 impl HealthChecks for Kafka {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
-        let mut link = Link::own(node).await?;
-        let nodes = quorum(&mut link).await?.current_voters.len();
-        let partitions = Cluster::over(&mut link).await?.partitions;
-        let warnings = [too_few_copies(&partitions, COPIES.min(nodes)), refused_login(node).await?];
+        let mut connection = Connection::open_local(node).await?;
+        let nodes = describe_quorum(&mut connection).await?.current_voters.len();
+        let partitions = Cluster::read_from(&mut connection).await?.partitions;
+        let warnings =
+            [too_few_copies(&partitions, MAX_REPLICAS.min(nodes)), refused_login(node).await?];
         Ok(HealthReport {
             warnings: warnings.into_iter().flatten().collect(),
             ..HealthReport::default()
@@ -33,12 +35,14 @@ impl HealthChecks for Kafka {
     }
 }
 
-fn too_few_copies(partitions: &[Partition], promised: usize) -> Option<EngineWarning> {
-    let unled = named(partitions.iter().filter(|p| p.leader < 0))
+fn too_few_copies(partitions: &[Partition], expected: usize) -> Option<EngineWarning> {
+    let leaderless = format_partitions(partitions.iter().filter(|p| p.leader < 0))
         .map(|names| format!("there is no leader for {names}"));
-    let short = named(partitions.iter().filter(|p| p.leader >= 0 && p.in_sync.len() < promised))
-        .map(|names| format!("fewer than {promised} copies are in sync for {names}"));
-    let faults: Vec<_> = unled.into_iter().chain(short).collect();
+    let under_replicated = format_partitions(
+        partitions.iter().filter(|p| p.leader >= 0 && p.in_sync.len() < expected),
+    )
+    .map(|names| format!("fewer than {expected} copies are in sync for {names}"));
+    let faults: Vec<_> = leaderless.into_iter().chain(under_replicated).collect();
     (!faults.is_empty()).then(|| EngineWarning {
         kind: EngineWarningKind::TooFewCopies,
         sentence: format!(
@@ -48,27 +52,28 @@ fn too_few_copies(partitions: &[Partition], promised: usize) -> Option<EngineWar
     })
 }
 
-/// Such as `5 partitions (a-0, a-1, a-2 and 2 more)`, or `None` if there are none.
-fn named<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Option<String> {
+/// Returns a text such as `5 partitions (a-0, a-1, a-2 and 2 more)`, or `None` if there are none.
+fn format_partitions<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Option<String> {
     let mut names: Vec<_> = partitions.map(Partition::name).collect();
     let count = names.len();
-    names.truncate(NAMED);
-    let more = if count > NAMED { format!(" and {} more", count - NAMED) } else { String::new() };
+    names.truncate(MAX_NAMED);
+    let more =
+        if count > MAX_NAMED { format!(" and {} more", count - MAX_NAMED) } else { String::new() };
     (count > 0).then(|| format!("{} ({}{more})", pluralize(count, "partition"), names.join(", ")))
 }
 
-/// A first refusal counts as unknown: a broker is ready a moment before a new cluster, a restore or
-/// a rotation sets the password.
+/// Warns if the broker refuses the cluster's login. The first refusal counts as unknown, because a
+/// broker is ready a moment before a new cluster, a restore or a rotation sets the password.
 async fn refused_login(node: &Node) -> Result<Option<EngineWarning>> {
-    static REFUSING: Mutex<BTreeSet<NodeId>> = Mutex::new(BTreeSet::new());
+    static REFUSING_NODES: Mutex<BTreeSet<NodeId>> = Mutex::new(BTreeSet::new());
     let plan = &node.plan;
     if client_login::is_accepted(node).await? {
-        REFUSING.lock().remove(&plan.id);
+        REFUSING_NODES.lock().remove(&plan.id);
         return Ok(None);
     }
-    if REFUSING.lock().insert(plan.id.clone()) {
-        let sentence = format!("{} may not have the cluster's password yet", plan.name);
-        return Err(Error::unavailable(ErrorCode::EngineBusy, sentence));
+    if REFUSING_NODES.lock().insert(plan.id.clone()) {
+        let message = format!("{} may not have the cluster's password yet", plan.name);
+        return Err(Error::unavailable(ErrorCode::EngineBusy, message));
     }
     Ok(Some(EngineWarning {
         kind: EngineWarningKind::LoginRefused,

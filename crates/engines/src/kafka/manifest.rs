@@ -7,14 +7,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(super) const PARTITIONS: &str = "partitions";
-pub(super) const RECENT: &str = "recent";
+pub(super) const PARTITIONS_DIR: &str = "partitions";
+pub(super) const RECENT_DIR_PREFIX: &str = "recent";
 /// The most passes over the partitions that follow the first one.
 pub(super) const LAST_PASS: u8 = 9;
 
-/// The folder that has the segments of a pass. These sort by their pass, and before the manifest.
-pub(super) fn folder(pass: u8) -> String {
-    if pass == 0 { PARTITIONS.into() } else { format!("{RECENT}-{pass}") }
+/// Returns the folder with the segments of a pass. The names sort by pass, and before the manifest.
+pub(super) fn pass_folder(pass: u8) -> String {
+    if pass == 0 { PARTITIONS_DIR.into() } else { format!("{RECENT_DIR_PREFIX}-{pass}") }
 }
 
 pub(super) const MANIFEST: &str = "topics.json";
@@ -22,8 +22,8 @@ pub(super) const MANIFEST: &str = "topics.json";
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub topics: BTreeMap<String, Topic>,
-    /// By their names.
-    pub partitions: BTreeMap<String, Log>,
+    /// The partitions by their names.
+    pub partitions: BTreeMap<String, PartitionLog>,
     pub groups: BTreeMap<String, Vec<CommittedOffset>>,
     #[serde(default)]
     pub share_groups: BTreeMap<String, Vec<CommittedOffset>>,
@@ -34,23 +34,25 @@ pub(super) struct Manifest {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Topic {
     pub partitions: i32,
-    /// Those that were set for it.
+    /// The settings that the topic overrides.
     pub settings: BTreeMap<String, String>,
-    /// In force, wherever it was set. `None` where messages are not deleted by their age.
+    /// The effective retention, wherever it was set. It is `None` if messages are not deleted by
+    /// their age.
     pub retention_ms: Option<i64>,
     #[serde(skip)]
-    pub index: Index,
+    pub index: IndexLimits,
 }
 
-/// Kafka does not start if the index that it builds for a segment is larger than the topic allows.
+/// The limits of a segment's indexes. Kafka does not start if an index that it rebuilds is larger
+/// than the topic allows.
 #[derive(Default, Clone, Copy)]
-pub(super) struct Index {
+pub(super) struct IndexLimits {
     pub entries: u64,
-    /// The bytes of a segment after which it gets an entry.
+    /// The number of bytes in a segment after which the index gets another entry.
     pub interval: u64,
 }
 
-impl Index {
+impl IndexLimits {
     pub(crate) fn has_room(self, batches: u64, bytes: u64) -> bool {
         // Kafka keeps the last entry for the end of the segment.
         batches.min(bytes / (self.interval + 1)) + 1 < self.entries
@@ -58,23 +60,23 @@ impl Index {
 }
 
 #[derive(Default, Clone, Serialize, Deserialize)]
-pub(super) struct Log {
+pub(super) struct PartitionLog {
     pub offsets: Range<i64>,
-    /// Their sizes by their names.
+    /// The sizes of the segments, by their file names.
     pub segments: BTreeMap<String, u64>,
-    /// The pass of each segment that is not of the first one.
+    /// The pass of each segment that is not from the first pass.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub passes: BTreeMap<String, u8>,
 }
 
-impl Log {
+impl PartitionLog {
     pub fn pass_of(&self, segment: &str) -> u8 {
         self.passes.get(segment).copied().unwrap_or(0)
     }
 
-    /// Where a segment of this partition is in the backup.
+    /// Returns the path of one of this partition's segments in the backup.
     pub fn path(&self, partition: &str, segment: &str) -> PathBuf {
-        Path::new(&folder(self.pass_of(segment))).join(partition).join(segment)
+        Path::new(&pass_folder(self.pass_of(segment))).join(partition).join(segment)
     }
 }
 
@@ -82,8 +84,7 @@ impl Log {
 pub(super) struct CommittedOffset {
     pub topic: String,
     pub partition: i32,
-    /// Of a share group: the first message that it has not finished, or -1 where Kafka has stored
-    /// none.
+    /// For a share group, this is the first unfinished message, or -1 if Kafka has stored none.
     pub offset: i64,
     pub metadata: Option<String>,
 }
@@ -93,8 +94,9 @@ impl CommittedOffset {
         format!("{}-{}", self.topic, self.partition)
     }
 
-    /// A consumer that is out of range, or that has no offset, skips to the end.
-    pub(crate) fn in_range(&self, manifest: &Manifest) -> CommittedOffset {
+    /// Raises the offset to the partition's start. A consumer whose offset is out of range, or that
+    /// has none, would skip to the end.
+    pub(crate) fn clamped(&self, manifest: &Manifest) -> CommittedOffset {
         let start =
             manifest.partitions.get(&self.partition_name()).map_or(0, |log| log.offsets.start);
         CommittedOffset {

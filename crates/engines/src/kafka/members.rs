@@ -3,10 +3,10 @@
 
 use super::{
     Kafka,
-    cluster::{Cluster, Partition, cancel_reassignment, quorum, reassign},
-    config::{self, CONTROLLER_PORT, COPIES, FACTOR, broker_id},
+    cluster::{Cluster, Partition, cancel_reassignment, describe_quorum, reassign},
+    config::{self, CONTROLLER_PORT, MAX_REPLICAS, REPLICATION_FACTOR, broker_id},
     elect,
-    wire::{Link, TIMEOUT_MS, explained, is_listening, retry, text},
+    wire::{Connection, TIMEOUT_MS, check_error, is_listening, retry, str_bytes},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{
@@ -43,9 +43,13 @@ pub(super) fn has_peers(node: &Node) -> bool {
         && node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty())
 }
 
-/// The brokers that run and vote. One that is leaving has lost its vote.
-pub(super) async fn members(link: &mut Link, cluster: &Cluster) -> Result<Vec<i32>> {
-    Ok(quorum(link)
+/// Returns the IDs of the brokers that run and vote. A broker that is leaving has already lost its
+/// vote.
+pub(super) async fn running_voters(
+    connection: &mut Connection,
+    cluster: &Cluster,
+) -> Result<Vec<i32>> {
+    Ok(describe_quorum(connection)
         .await?
         .current_voters
         .iter()
@@ -56,30 +60,30 @@ pub(super) async fn members(link: &mut Link, cluster: &Cluster) -> Result<Vec<i3
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let deadline = Instant::now() + Duration::from_millis(2400);
-    let alone = NodeObservation {
+    let without_quorum = NodeObservation {
         state: EngineState::Starting,
         link_up: Some(false),
         ..NodeObservation::unknown(now, NO_MAJORITY)
     };
     let read = async {
-        let mut link = Link::own(node).await?;
-        Ok::<_, Error>((Cluster::over(&mut link).await?, link))
+        let mut connection = Connection::open_local(node).await?;
+        Ok::<_, Error>((Cluster::read_from(&mut connection).await?, connection))
     };
-    let (cluster, mut link) = match timeout_at(deadline, read).await {
-        Ok(Ok(found)) => found,
+    let (cluster, mut connection) = match timeout_at(deadline, read).await {
+        Ok(Ok(cluster_and_connection)) => cluster_and_connection,
         Ok(Err(e)) if e.code == ErrorCode::NoServer => {
-            let seen = without_server(node, now).await;
-            return if seen.state == EngineState::Starting && has_peers(node) {
-                alone
+            let observation = without_server(node, now).await;
+            return if observation.state == EngineState::Starting && has_peers(node) {
+                without_quorum
             } else {
-                seen
+                observation
             };
         }
         Ok(Err(e)) => return NodeObservation::unknown(now, e.message),
         Err(_) => return NodeObservation::unknown(now, "the server does not answer"),
     };
     let members = match has_peers(node) {
-        true => timeout_at(deadline, members(&mut link, &cluster))
+        true => timeout_at(deadline, running_voters(&mut connection, &cluster))
             .await
             .ok()
             .and_then(Result::ok)
@@ -87,27 +91,34 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
         false => cluster.brokers.keys().copied().collect(),
     };
     if members.contains(&broker_id(&node.plan.name)) {
-        serving(node, now, &cluster, &members).await
+        observe_serving(node, now, &cluster, &members).await
     } else {
-        alone
+        without_quorum
     }
 }
 
-async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> NodeObservation {
-    let short = more_copies(&cluster.partitions, members, None).len();
-    let unled = cluster.partitions.iter().filter(|p| p.leader < 0).count();
-    let way_out = "start the nodes that do not run, or resync one that has lost its data";
-    let unled = (unled > 0)
-        .then(|| format!("there is no leader for {}; {way_out}", pluralize(unled, "partition")));
+async fn observe_serving(
+    node: &Node,
+    now: Time,
+    cluster: &Cluster,
+    members: &[i32],
+) -> NodeObservation {
+    let under_replicated = plan_replicas(&cluster.partitions, members, None).len();
+    let leaderless = cluster.partitions.iter().filter(|p| p.leader < 0).count();
+    let advice = "start the nodes that do not run, or resync one that has lost its data";
+    let leaderless = (leaderless > 0).then(|| {
+        format!("there is no leader for {}; {advice}", pluralize(leaderless, "partition"))
+    });
     let mut pending_settings =
         start_parameters::waiting(&config::parameters(), node).await.unwrap_or_default();
     let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
-    let value = config::factor(node).to_string();
-    let in_force =
-        started_with.lines().find_map(|line| line.strip_prefix(FACTOR)?.strip_prefix('='));
+    let value = config::replication_factor(node).to_string();
+    let in_force = started_with
+        .lines()
+        .find_map(|line| line.strip_prefix(REPLICATION_FACTOR)?.strip_prefix('='));
     let in_force = in_force.filter(|in_force| *in_force != value).map(String::from);
     pending_settings.extend(in_force.map(|in_force| PendingSetting {
-        name: FACTOR.into(),
+        name: REPLICATION_FACTOR.into(),
         value,
         in_force,
         primary_first: false,
@@ -117,39 +128,39 @@ async fn serving(node: &Node, now: Time, cluster: &Cluster, members: &[i32]) -> 
         state: EngineState::Ready,
         role: Some(NodeRole::Primary),
         detail: None,
-        blocked: unled.clone(),
-        post_start_problem: (short > 0)
+        blocked: leaderless.clone(),
+        post_start_problem: (under_replicated > 0)
             .then(|| {
                 format!(
                     "too few nodes have {}; Mainstay is adding copies",
-                    pluralize(short, "partition")
+                    pluralize(under_replicated, "partition")
                 )
             })
-            .or(unled),
+            .or(leaderless),
         pending_settings,
         ..NodeObservation::unknown(now, "")
     }
 }
 
-/// New lists of replicas for the partitions that lack a copy or have one on `leaving`. New copies
-/// go to the members with the fewest. The first of a list is the one that Kafka makes the leader
-/// within minutes, so these are spread too.
-fn more_copies<'a>(
+/// Returns new replica lists for the partitions that lack a replica or have one on `leaving`. New
+/// replicas go to the members with the fewest. The first replica of a list is the preferred leader,
+/// which Kafka elects within minutes, so those are balanced too.
+fn plan_replicas<'a>(
     partitions: &'a [Partition],
     members: &[i32],
     leaving: Option<i32>,
 ) -> Vec<(&'a Partition, Vec<i32>)> {
-    let has = |member: &i32| {
+    let replicas_on = |member: &i32| {
         partitions.iter().filter(|partition| partition.replicas.contains(member)).count()
     };
     let mut load: BTreeMap<i32, usize> =
-        members.iter().map(|member| (*member, has(member))).collect();
+        members.iter().map(|member| (*member, replicas_on(member))).collect();
     let mut changes = vec![];
-    let mut firsts = BTreeMap::<i32, usize>::new();
+    let mut leader_counts = BTreeMap::<i32, usize>::new();
     partitions
         .iter()
         .filter_map(|partition| partition.replicas.first())
-        .for_each(|first| *firsts.entry(*first).or_default() += 1);
+        .for_each(|first| *leader_counts.entry(*first).or_default() += 1);
     for partition in partitions {
         let mut replicas: Vec<i32> = partition
             .replicas
@@ -157,15 +168,15 @@ fn more_copies<'a>(
             .copied()
             .filter(|replica| Some(*replica) != leaving)
             .collect();
-        while replicas.len() < COPIES {
-            let Some((member, has)) = load
+        while replicas.len() < MAX_REPLICAS {
+            let Some((member, count)) = load
                 .iter_mut()
                 .filter(|(member, _)| !replicas.contains(member))
-                .min_by_key(|(_, has)| **has)
+                .min_by_key(|(_, count)| **count)
             else {
                 break;
             };
-            *has += 1;
+            *count += 1;
             replicas.push(*member);
         }
         if replicas != partition.replicas {
@@ -173,68 +184,80 @@ fn more_copies<'a>(
                 .replicas
                 .iter()
                 .take(1)
-                .for_each(|first| *firsts.entry(*first).or_default() -= 1);
+                .for_each(|first| *leader_counts.entry(*first).or_default() -= 1);
             replicas.sort_by_key(|replica| {
-                (!members.contains(replica), firsts.get(replica).copied().unwrap_or(0))
+                (!members.contains(replica), leader_counts.get(replica).copied().unwrap_or(0))
             });
-            replicas.iter().take(1).for_each(|first| *firsts.entry(*first).or_default() += 1);
+            replicas
+                .iter()
+                .take(1)
+                .for_each(|first| *leader_counts.entry(*first).or_default() += 1);
             changes.push((partition, replicas));
         }
     }
     changes
 }
 
-/// How many copies must have a message before it is acknowledged.
-async fn require_copies(node: &Node, copies: usize) -> Result<()> {
-    const BROKERS: i8 = 4;
+/// Sets how many replicas must have a message before it is acknowledged.
+async fn set_min_insync_replicas(node: &Node, replicas: usize) -> Result<()> {
+    const BROKER_RESOURCE: i8 = 4;
     let setting = AlterableConfig::default()
-        .with_name(text("min.insync.replicas"))
-        .with_value(Some(text(&copies.to_string())));
+        .with_name(str_bytes("min.insync.replicas"))
+        .with_value(Some(str_bytes(&replicas.to_string())));
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![
-        AlterConfigsResource::default().with_resource_type(BROKERS).with_configs(vec![setting]),
+        AlterConfigsResource::default()
+            .with_resource_type(BROKER_RESOURCE)
+            .with_configs(vec![setting]),
     ]);
     retry(|| async {
-        let done = Link::own(node).await?.ask(&request).await?;
-        done.responses.iter().try_for_each(|one| {
-            explained("changing a setting", one.error_code, one.error_message.as_deref())
+        let response = Connection::open_local(node).await?.send(&request).await?;
+        response.responses.iter().try_for_each(|result| {
+            check_error("changing a setting", result.error_code, result.error_message.as_deref())
         })
     })
     .await
 }
 
-/// Until no partition is as `waits` says, as long as the nodes of this host write anything.
-pub(super) async fn until_none(
+/// Waits until `is_pending` is false for all partitions. It gives up when the nodes on this host
+/// stop writing.
+pub(super) async fn wait_until_none(
     node: &Node,
-    waits: impl Fn(&Partition) -> bool + Sync,
+    is_pending: impl Fn(&Partition) -> bool + Sync,
 ) -> Result<()> {
-    let none = async {
-        while retry(|| Cluster::read(node)).await?.partitions.iter().any(&waits) {
+    let polling = async {
+        while retry(|| Cluster::read(node)).await?.partitions.iter().any(&is_pending) {
             sleep(Duration::from_millis(250)).await;
         }
         Ok(())
     };
-    let all_nodes = host_files::canonicalize(node.paths.root.parent().unwrap_or(&node.paths.root))?;
-    while_it_grows(none, &all_nodes, &Progress::default())
+    let nodes_dir = host_files::canonicalize(node.paths.root.parent().unwrap_or(&node.paths.root))?;
+    while_it_grows(polling, &nodes_dir, &Progress::default())
         .await
         .map_err(|e| e.context("waiting for copies of partitions"))
 }
 
-/// Gives every partition a leader and its copies, and returns when this node has all of its own.
-pub(super) async fn spread(node: &Node) -> Result<()> {
+/// Gives every partition a leader and enough replicas, and waits until this node's replicas are in
+/// sync.
+pub(super) async fn ensure_replicas(node: &Node) -> Result<()> {
     if !has_peers(node) {
         return Ok(());
     }
-    let own = broker_id(&node.plan.name);
-    // The other partitions are served without it, and the probe goes on reporting these.
-    if let Err(e) = async { elect::leaders(node, &mut Link::own(node).await?, None).await }.await {
+    let own_id = broker_id(&node.plan.name);
+    // A failed election does not affect the other partitions, and the probe keeps reporting those
+    // without a leader.
+    if let Err(e) = async {
+        elect::elect_missing_leaders(node, &mut Connection::open_local(node).await?, None).await
+    }
+    .await
+    {
         tracing::warn!("{} could not check that every partition has a leader: {e}", node.plan.name);
     }
-    let (members, grown) = retry(|| async {
-        let mut link = Link::own(node).await?;
-        let cluster = Cluster::over(&mut link).await?;
-        let members = members(&mut link, &cluster).await?;
-        let changes = more_copies(&cluster.partitions, &members, None);
-        reassign(&mut link, &changes).await?;
+    let (member_count, grown) = retry(|| async {
+        let mut connection = Connection::open_local(node).await?;
+        let cluster = Cluster::read_from(&mut connection).await?;
+        let members = running_voters(&mut connection, &cluster).await?;
+        let changes = plan_replicas(&cluster.partitions, &members, None);
+        reassign(&mut connection, &changes).await?;
         Ok((
             members.len(),
             changes
@@ -244,17 +267,17 @@ pub(super) async fn spread(node: &Node) -> Result<()> {
         ))
     })
     .await?;
-    until_none(node, |p| {
+    wait_until_none(node, |p| {
         p.leader >= 0
-            && (p.is_behind_on(own)
-                || grown.get(&p.name()).is_some_and(|copies| p.replicas.len() < *copies))
+            && (p.is_behind_on(own_id)
+                || grown.get(&p.name()).is_some_and(|replicas| p.replicas.len() < *replicas))
     })
     .await?;
-    if members >= COPIES { require_copies(node, 2).await } else { Ok(()) }
+    if member_count >= MAX_REPLICAS { set_min_insync_replicas(node, 2).await } else { Ok(()) }
 }
 
-/// Before it stops, a broker asks the controllers to take over its partitions, and waits five
-/// minutes for them. The last nodes of a cluster have nobody to ask.
+/// Kills the broker if the controllers have no majority. In a controlled shutdown, a broker asks
+/// them to take over its partitions, and would wait five minutes for their response.
 pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
     let peers = node.plan.peers.as_deref().unwrap_or_default();
     let mut running = 1;
@@ -268,65 +291,71 @@ pub(super) async fn stop_without_majority(node: &Node) -> Result<()> {
     }
 }
 
-/// Asks Kafka, because the plan of a stop lacks the nodes that were added since this one started. A
-/// broker that does not answer at all is still starting, and stops without the controllers.
+/// Asks Kafka whether the controllers lack a majority, because the plan of a stop lacks the nodes
+/// that were added since this one started. A broker that does not answer at all is still starting,
+/// and stops without the controllers.
 async fn lacks_majority(node: &Node) -> bool {
-    const ELECTION: Duration = Duration::from_secs(10);
+    const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
     if Cluster::read(node).await.is_err() {
         return false;
     }
     let has_majority = retry(|| async {
-        let mut link = Link::own(node).await?;
-        let voters = quorum(&mut link).await?.current_voters;
-        let brokers = Cluster::over(&mut link).await?.brokers;
+        let mut connection = Connection::open_local(node).await?;
+        let voters = describe_quorum(&mut connection).await?.current_voters;
+        let brokers = Cluster::read_from(&mut connection).await?.brokers;
         let running = voters.iter().filter(|voter| brokers.contains_key(&voter.replica_id.0));
         Ok(running.count() * 2 > voters.len())
     });
-    !matches!(tokio::time::timeout(ELECTION, has_majority).await, Ok(Ok(true)))
+    !matches!(tokio::time::timeout(ELECTION_TIMEOUT, has_majority).await, Ok(Ok(true)))
 }
 
-async fn take_vote(link: &mut Link, id: i32) -> Result<()> {
-    let cluster = Cluster::over(link).await?;
-    let quorum = quorum(link).await?;
+async fn remove_voter(connection: &mut Connection, id: i32) -> Result<()> {
+    let cluster = Cluster::read_from(connection).await?;
+    let quorum = describe_quorum(connection).await?;
     let Some(voter) = quorum.current_voters.iter().find(|voter| voter.replica_id.0 == id) else {
         return Ok(());
     };
     let request = RemoveRaftVoterRequest::default()
-        .with_cluster_id(Some(text(&cluster.id)))
+        .with_cluster_id(Some(str_bytes(&cluster.id)))
         .with_voter_id(id);
-    let done = link.ask(&request.with_voter_directory_id(voter.replica_directory_id)).await?;
-    explained("taking the vote from a node", done.error_code, done.error_message.as_deref())
+    let response =
+        connection.send(&request.with_voter_directory_id(voter.replica_directory_id)).await?;
+    check_error(
+        "taking the vote from a node",
+        response.error_code,
+        response.error_message.as_deref(),
+    )
 }
 
-async fn give_vote(node: &Node) -> Result<()> {
-    let mut link = Link::own(node).await?;
-    let own = broker_id(&node.plan.name);
-    let cluster = Cluster::over(&mut link).await?;
-    let quorum = quorum(&mut link).await?;
-    // After a resync, the node of before is listed for some minutes too.
+async fn add_voter(node: &Node) -> Result<()> {
+    let mut connection = Connection::open_local(node).await?;
+    let own_id = broker_id(&node.plan.name);
+    let cluster = Cluster::read_from(&mut connection).await?;
+    let quorum = describe_quorum(&mut connection).await?;
+    // After a resync, the node's previous incarnation stays listed for some minutes.
     let newest = quorum
         .observers
         .iter()
-        .filter(|observer| observer.replica_id.0 == own)
+        .filter(|observer| observer.replica_id.0 == own_id)
         .max_by_key(|observer| observer.last_fetch_timestamp);
     let Some(observer) =
-        newest.filter(|_| quorum.current_voters.iter().all(|voter| voter.replica_id.0 != own))
+        newest.filter(|_| quorum.current_voters.iter().all(|voter| voter.replica_id.0 != own_id))
     else {
         return Ok(());
     };
     let listener = Listener::default()
-        .with_name(text("CONTROLLER"))
-        .with_host(text(&node.plan.address.to_string()))
+        .with_name(str_bytes("CONTROLLER"))
+        .with_host(str_bytes(&node.plan.address.to_string()))
         .with_port(CONTROLLER_PORT);
     let request = AddRaftVoterRequest::default()
-        .with_cluster_id(Some(text(&cluster.id)))
+        .with_cluster_id(Some(str_bytes(&cluster.id)))
         .with_timeout_ms(TIMEOUT_MS)
-        .with_voter_id(own);
+        .with_voter_id(own_id);
     let request = request
         .with_voter_directory_id(observer.replica_directory_id)
         .with_listeners(vec![listener]);
-    let done = link.ask(&request).await?;
-    explained("giving a node its vote", done.error_code, done.error_message.as_deref())
+    let response = connection.send(&request).await?;
+    check_error("giving a node its vote", response.error_code, response.error_message.as_deref())
 }
 
 #[async_trait]
@@ -345,61 +374,63 @@ impl MultiPrimary for Kafka {
 
     async fn join(&self, node: &Node, member: &ClusterPeer, progress: &Progress) -> Result<()> {
         progress.start_phase("adding the node to the cluster");
-        let own = broker_id(&node.plan.name);
+        let own_id = broker_id(&node.plan.name);
         let cluster = retry(|| async {
-            let mut link = Link::to(node, member.address).await?;
-            elect::leaders(node, &mut link, Some(own)).await?;
-            let cluster = Cluster::over(&mut link).await?;
-            // Kafka could make the empty node its leader, and the others would then delete their
-            // copies.
-            let is_open = |p: &&Partition| p.replicas.contains(&own) && p.replicas.len() > 1 && (p.leader < 0 || p.leader == own);
-            let Some(open) = cluster.partitions.iter().find(is_open) else { return Ok(cluster) };
-            let sentence = format!(
+            let mut connection = Connection::open(node, member.address).await?;
+            elect::elect_missing_leaders(node, &mut connection, Some(own_id)).await?;
+            let cluster = Cluster::read_from(&mut connection).await?;
+            // Kafka could elect the empty node as a leader, and the others would then truncate
+            // their replicas.
+            let is_at_risk = |p: &&Partition| p.replicas.contains(&own_id) && p.replicas.len() > 1 && (p.leader < 0 || p.leader == own_id);
+            let Some(at_risk) = cluster.partitions.iter().find(is_at_risk) else { return Ok(cluster) };
+            let message = format!(
                 "{} cannot join without data while the partition {} has no other leader; start the other nodes, or restore a backup",
                 node.plan.name,
-                open.name()
+                at_risk.name()
             );
-            Err(Error::unavailable(ErrorCode::NoLeader, sentence))
+            Err(Error::unavailable(ErrorCode::NoLeader, message))
         })
         .await?;
-        retry(|| async { take_vote(&mut Link::to(node, member.address).await?, own).await })
-            .await?;
-        config::format(node, Some(&cluster.id)).await
+        retry(|| async {
+            remove_voter(&mut Connection::open(node, member.address).await?, own_id).await
+        })
+        .await?;
+        config::format_storage(node, Some(&cluster.id)).await
     }
 
     async fn admit_member(&self, node: &Node) -> Result<()> {
-        let given =
-            tokio::time::timeout(Duration::from_secs(10), give_vote(node)).await.unwrap_or(Ok(()));
-        given.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
+        let added =
+            tokio::time::timeout(Duration::from_secs(10), add_voter(node)).await.unwrap_or(Ok(()));
+        added.or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })
     }
 
     async fn check_can_stop(&self, node: &Node, purpose: StopReason) -> Result<()> {
-        let own = broker_id(&node.plan.name);
+        let own_id = broker_id(&node.plan.name);
         let name = &node.plan.name;
         if matches!(purpose, StopReason::Removal | StopReason::Move)
             || node.plan.peers.as_ref().is_none_or(|peers| peers.len() < 2)
         {
             return Ok(());
         }
-        spread(node).await?;
+        ensure_replicas(node).await?;
         let is_needed = |p: &Partition| {
-            p.in_sync.contains(&own) && p.in_sync.len() < COPIES.min(p.replicas.len())
+            p.in_sync.contains(&own_id) && p.in_sync.len() < MAX_REPLICAS.min(p.replicas.len())
         };
         let waited =
-            tokio::time::timeout(Duration::from_secs(90), until_none(node, is_needed)).await;
-        let sentence = format!(
+            tokio::time::timeout(Duration::from_secs(90), wait_until_none(node, is_needed)).await;
+        let message = format!(
             "{name} is not stopped, because other nodes lack messages that it has; start them, or wait until they have caught up"
         );
-        waited.unwrap_or_else(|_| Err(Error::conflict(ErrorCode::OnlyCopy, sentence)))
+        waited.unwrap_or_else(|_| Err(Error::conflict(ErrorCode::OnlyCopy, message)))
     }
 
     async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
         let id = broker_id(&absent.name);
         let cluster = Cluster::read(node).await?;
-        // Kafka lists a dead broker as the leader for some seconds.
+        // Kafka keeps listing a dead broker as the leader for some seconds.
         let is_last = |p: &Partition| p.in_sync == [id];
         let is_dead = cluster.partitions.iter().any(is_last) && !is_listening(node, absent).await;
-        let unled: Vec<_> = cluster
+        let leaderless: Vec<_> = cluster
             .partitions
             .iter()
             .filter(|p| (p.leader < 0 && p.replicas.contains(&id)) || (is_dead && is_last(p)))
@@ -407,53 +438,66 @@ impl MultiPrimary for Kafka {
         let describe = |first: &&Partition| {
             format!(
                 "messages of {} without a leader, such as {}",
-                pluralize(unled.len(), "partition"),
+                pluralize(leaderless.len(), "partition"),
                 first.name()
             )
         };
-        Ok(unled.first().map(describe))
+        Ok(leaderless.first().map(describe))
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
         let id = broker_id(&leaving.name);
-        let runs = retry(|| async {
-            let mut link = Link::own(node).await?;
-            take_vote(&mut link, id).await?;
-            let cluster = Cluster::over(&mut link).await?;
-            let voters = quorum(&mut link).await?.current_voters;
-            if voters.len() < COPIES {
-                require_copies(node, 1).await?;
+        let is_running = retry(|| async {
+            let mut connection = Connection::open_local(node).await?;
+            remove_voter(&mut connection, id).await?;
+            let cluster = Cluster::read_from(&mut connection).await?;
+            let voters = describe_quorum(&mut connection).await?.current_voters;
+            if voters.len() < MAX_REPLICAS {
+                set_min_insync_replicas(node, 1).await?;
             }
-            let mut staying = members(&mut link, &cluster).await?;
+            let mut staying = running_voters(&mut connection, &cluster).await?;
             staying.retain(|member| *member != id);
-            // A copy to the leaving node that is under way could keep the next move from ending.
+            // An unfinished reassignment to the leaving node could keep the next one from
+            // completing.
             for partition in &cluster.partitions {
                 if partition.leader >= 0 && partition.is_behind_on(id) {
-                    cancel_reassignment(&mut link, partition).await?;
+                    cancel_reassignment(&mut connection, partition).await?;
                 }
             }
-            reassign(&mut link, &more_copies(&cluster.partitions, &staying, Some(id))).await?;
+            reassign(&mut connection, &plan_replicas(&cluster.partitions, &staying, Some(id)))
+                .await?;
             Ok(is_listening(node, leaving).await)
         })
         .await?;
         let is_moving = |p: &Partition| p.leader >= 0 && p.replicas.contains(&id);
-        until_none(node, is_moving).await?;
-        // One that still runs would wait in vain for its stop to be confirmed. This is called again
-        // afterwards.
-        if !runs {
-            // Partitions that wait for it would wait for ever. A removal is refused while there are
-            // any, unless the user has accepted the loss.
-            retry(|| async { elect::leaders(node, &mut Link::own(node).await?, Some(id)).await })
-                .await?;
-            until_none(node, is_moving).await?;
+        wait_until_none(node, is_moving).await?;
+        // A running broker is not unregistered, because it would then wait in vain for its shutdown
+        // to be confirmed. This method is called again after it has stopped.
+        if !is_running {
+            // Partitions that wait for this broker would wait forever. A removal is refused while
+            // there are any, unless the user has accepted the loss.
+            retry(|| async {
+                elect::elect_missing_leaders(
+                    node,
+                    &mut Connection::open_local(node).await?,
+                    Some(id),
+                )
+                .await
+            })
+            .await?;
+            wait_until_none(node, is_moving).await?;
             const NOT_REGISTERED: i16 = 102;
             let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
             let forget = || async {
-                let done = Link::own(node).await?.ask(&request).await?;
-                if done.error_code == NOT_REGISTERED {
+                let response = Connection::open_local(node).await?.send(&request).await?;
+                if response.error_code == NOT_REGISTERED {
                     Ok(())
                 } else {
-                    explained("forgetting a node", done.error_code, done.error_message.as_deref())
+                    check_error(
+                        "forgetting a node",
+                        response.error_code,
+                        response.error_message.as_deref(),
+                    )
                 }
             };
             retry(forget).await?;
@@ -463,10 +507,10 @@ impl MultiPrimary for Kafka {
     }
 
     async fn serve_files(&self, node: &Node, partition: &str) -> Result<Box<dyn SnapshotSource>> {
-        elect::lend_epochs(node, partition)
+        elect::serve_epochs(node, partition)
     }
 
-    /// The probe has asked for the majority already.
+    /// Always reports that the node serves, because the probe has already checked the majority.
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         let brokers = Cluster::read(node).await?.brokers;
         let others = node
@@ -491,11 +535,11 @@ mod tests {
     #[test]
     fn every_partition_gets_its_copies_and_every_node_its_share_of_leaders() {
         let plan = |replicas: &[&[i32]], members: &[i32], leaving| {
-            let all: Vec<_> = replicas
+            let partitions: Vec<_> = replicas
                 .iter()
                 .map(|replicas| Partition { replicas: replicas.to_vec(), ..Partition::default() })
                 .collect();
-            more_copies(&all, members, leaving)
+            plan_replicas(&partitions, members, leaving)
                 .into_iter()
                 .map(|(_, replicas)| replicas)
                 .collect::<Vec<_>>()

@@ -1,9 +1,9 @@
-//! Apache Kafka. Every node is a broker and a controller; the controllers vote. Clients connect to
-//! every broker, each through an endpoint of its own.
+//! Apache Kafka. Every node is a broker and a voting controller. Clients connect to every broker,
+//! each through an endpoint of its own.
 //!
-//! **A backup is read as a consumer reads**, from the leaders, so it has all partitions however
-//! many nodes there are. Record batches are the same on the wire and on disk: a restore creates the
-//! topics and puts the batches in as their segments, with their offsets.
+//! **A backup fetches from the leaders, as a consumer does**, so it has all partitions however many
+//! nodes there are. Record batches are the same on the wire and on disk, so a restore creates the
+//! topics and installs the batches as their segments, with their offsets.
 
 mod accounts;
 mod acls;
@@ -18,6 +18,7 @@ mod elect;
 mod engine;
 mod groups;
 mod health;
+mod lag;
 mod manifest;
 mod members;
 mod migration;
@@ -28,7 +29,6 @@ mod resource_settings;
 mod restore;
 mod retention;
 mod transactions;
-mod unread;
 mod upgrade;
 mod users;
 mod wire;

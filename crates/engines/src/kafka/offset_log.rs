@@ -1,5 +1,5 @@
-//! Replays the newest records of `__consumer_offsets`. Kafka tells the offsets of a group only as
-//! they are now, but those that a transaction commits have to match the messages of the backup.
+//! Replays the newest records of `__consumer_offsets`. Kafka reports only a group's current
+//! offsets, but the offsets that a transaction commits have to match the messages in the backup.
 
 use super::manifest::CommittedOffset;
 use bytes::{Buf, Bytes};
@@ -8,26 +8,26 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
 use std::{collections::BTreeMap, ops::Range};
 
-fn unreadable(why: impl std::fmt::Display) -> Error {
-    let sentence = format!(
-        "a record of __consumer_offsets is not readable ({why}); this version of Kafka may need a \
+fn unreadable(reason: impl std::fmt::Display) -> Error {
+    let message = format!(
+        "a record of __consumer_offsets is not readable ({reason}); this version of Kafka may need a \
          newer Mainstay"
     );
-    Error::failed(ErrorCode::EngineRefused, sentence)
+    Error::failed(ErrorCode::EngineRefused, message)
 }
 
 pub(super) fn decode(batches: Vec<(Range<i64>, Vec<u8>)>) -> Result<Vec<Record>> {
-    let mut all = vec![];
+    let mut records = vec![];
     for (_, batch) in batches {
         let decoded = RecordBatchDecoder::decode(&mut Bytes::from(batch)).map_err(unreadable)?;
-        all.extend(decoded.records);
+        records.extend(decoded.records);
     }
-    Ok(all)
+    Ok(records)
 }
 
-/// Applies the records of committed transactions, and others that are before `floor`: a later one
-/// may point behind the end of the backup. As in Kafka, the order of the records decides, and not
-/// that of the markers.
+/// Applies the records of committed transactions, and non-transactional records before `floor`: a
+/// later one may point past the end of the backup. As in Kafka, the order of the records decides,
+/// and not that of the markers.
 pub(super) fn replay(
     records: &[Record],
     floor: i64,
@@ -55,35 +55,36 @@ pub(super) fn replay(
     Ok(())
 }
 
-/// `None` if the record is not readable.
+/// Applies one record to the groups' offsets. Returns `None` if the record is not readable.
 fn apply(record: &Record, groups: &mut BTreeMap<String, Vec<CommittedOffset>>) -> Option<()> {
     let mut key = record.key.as_deref()?;
     // The other types of records are about the members of groups.
     if key.try_get_i16().ok()? > 1 {
         return Some(());
     }
-    let offsets = groups.entry(string(&mut key)?).or_default();
-    let topic = string(&mut key)?;
+    let offsets = groups.entry(read_string(&mut key)?).or_default();
+    let topic = read_string(&mut key)?;
     let partition = key.try_get_i32().ok()?;
-    offsets.retain(|one| one.topic != topic || one.partition != partition);
+    offsets.retain(|committed| committed.topic != topic || committed.partition != partition);
     let Some(mut value) = record.value.as_deref() else { return Some(()) };
     let version = value.try_get_i16().ok().filter(|version| (0..=4).contains(version))?;
     let offset = value.try_get_i64().ok()?;
     if version >= 3 {
         let _leader_epoch = value.try_get_i32().ok()?;
     }
-    let metadata = if version >= 4 { compact_string(&mut value)? } else { string(&mut value)? };
+    let metadata =
+        if version >= 4 { read_compact_string(&mut value)? } else { read_string(&mut value)? };
     offsets.push(CommittedOffset { topic, partition, offset, metadata: Some(metadata) });
     Some(())
 }
 
-fn string(bytes: &mut &[u8]) -> Option<String> {
+fn read_string(bytes: &mut &[u8]) -> Option<String> {
     let length = bytes.try_get_u16().ok()?;
     split_text(bytes, length.into())
 }
 
-/// Its length plus one comes first, in groups of seven bits.
-fn compact_string(bytes: &mut &[u8]) -> Option<String> {
+/// Reads a compact string, which starts with its length plus one as an unsigned varint.
+fn read_compact_string(bytes: &mut &[u8]) -> Option<String> {
     let mut length = 0_usize;
     for shift in [0, 7, 14] {
         let byte = bytes.try_get_u8().ok()?;
@@ -126,7 +127,7 @@ mod tests {
         }
     }
 
-    /// Without a transaction if `producer` is negative.
+    /// Returns an offset commit, which is not transactional if `producer` is negative.
     fn commit(producer: i64, offset: i64) -> Record {
         let value = [&[0_u8, 4][..], &offset.to_be_bytes(), &[0; 4], b"\x03hi", &[0; 9]].concat();
         record(producer, KEY, Some(value))
@@ -136,8 +137,8 @@ mod tests {
         Record { control: true, ..record(producer, &[0, 0, 0, u8::from(commits)], None) }
     }
 
-    /// The offsets of a group that had the offset 1.
-    fn after(floor: i64, mut records: Vec<Record>) -> Result<Vec<i64>> {
+    /// Replays the records on a group that had the offset 1, and returns its offsets.
+    fn offsets_after(floor: i64, mut records: Vec<Record>) -> Result<Vec<i64>> {
         for (offset, record) in (0..).zip(&mut records) {
             record.offset = offset;
         }
@@ -145,34 +146,36 @@ mod tests {
         let known = CommittedOffset { topic: "t".into(), partition: 2, offset: 1, metadata };
         let mut groups = BTreeMap::from([("g".to_string(), vec![known])]);
         replay(&records, floor, &mut groups)?;
-        assert!(groups["g"].iter().all(|one| one.metadata.as_deref() == Some("hi")));
-        Ok(groups["g"].iter().map(|one| one.offset).collect())
+        assert!(groups["g"].iter().all(|committed| committed.metadata.as_deref() == Some("hi")));
+        Ok(groups["g"].iter().map(|committed| committed.offset).collect())
     }
 
     #[test]
     fn a_group_has_the_offset_of_its_last_committed_transaction() {
         let back_to_back =
             vec![commit(7, 2), marker(7, true), commit(7, 3), marker(7, false), commit(7, 4)];
-        assert_eq!(after(0, back_to_back), Ok(vec![2]));
+        assert_eq!(offsets_after(0, back_to_back), Ok(vec![2]));
         let overlapping = vec![commit(7, 2), commit(8, 3), marker(8, true), marker(7, true)];
-        assert_eq!(after(0, overlapping), Ok(vec![3]));
-        assert_eq!(after(9, vec![commit(7, 2), marker(8, true)]), Ok(vec![1]));
+        assert_eq!(offsets_after(0, overlapping), Ok(vec![3]));
+        assert_eq!(offsets_after(9, vec![commit(7, 2), marker(8, true)]), Ok(vec![1]));
     }
 
     #[test]
     fn records_without_a_transaction_count_up_to_the_floor() {
         let records = vec![commit(7, 2), commit(-1, 3), marker(7, true), commit(-1, 4)];
-        assert_eq!(after(3, records), Ok(vec![3]));
-        assert_eq!(after(1, vec![record(-1, KEY, None)]), Ok(vec![]));
-        assert_eq!(after(1, vec![record(-1, b"\0\x02\0\x01g", None)]), Ok(vec![1]));
+        assert_eq!(offsets_after(3, records), Ok(vec![3]));
+        assert_eq!(offsets_after(1, vec![record(-1, KEY, None)]), Ok(vec![]));
+        assert_eq!(offsets_after(1, vec![record(-1, b"\0\x02\0\x01g", None)]), Ok(vec![1]));
     }
 
     #[test]
     fn values_of_version_3_are_read_and_cut_off_ones_are_refused() {
         let value = [&[0_u8, 3][..], &5_i64.to_be_bytes(), &[0; 4], b"\0\x02hi"].concat();
         for length in 0..value.len() {
-            assert!(after(1, vec![record(-1, KEY, Some(value[..length].to_vec()))]).is_err());
+            assert!(
+                offsets_after(1, vec![record(-1, KEY, Some(value[..length].to_vec()))]).is_err()
+            );
         }
-        assert_eq!(after(1, vec![record(-1, KEY, Some(value))]), Ok(vec![5]));
+        assert_eq!(offsets_after(1, vec![record(-1, KEY, Some(value))]), Ok(vec![5]));
     }
 }

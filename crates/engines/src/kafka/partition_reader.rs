@@ -7,9 +7,9 @@
 use super::{
     batches::{self, Adapter},
     cluster::{Cluster, Partition},
-    manifest::Log,
+    manifest::PartitionLog,
     transactions::Tail,
-    wire::{Link, check_error_code},
+    wire::{Connection, check_error_code},
 };
 use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, fetch_request::FetchPartition};
@@ -18,59 +18,64 @@ use mainstay_model::{Error, ErrorCode};
 use std::{collections::VecDeque, ops::Range, time::Duration};
 use tokio::runtime::Handle;
 
-const FETCHED_AT_ONCE: i32 = 8 << 20;
-/// How often the end may be reached without the next end being nearer.
-const FUTILE_ROUNDS: u32 = 10;
+const FETCH_BYTES: i32 = 8 << 20;
+/// How many rounds may end without the reader getting closer to the partition's end.
+const MAX_FUTILE_ROUNDS: u32 = 10;
 
-/// Notices that the end of a partition moves away as fast as it is read. A round lasts until the
-/// end that it began with.
+/// Detects that the end of a partition advances as fast as it is read. A round ends when the reader
+/// reaches the offset that was the partition's end at the round's start.
 #[derive(Default)]
 struct CatchUpTracker {
     round_end: i64,
-    nearest: Option<i64>,
-    futile: u32,
+    min_distance: Option<i64>,
+    futile_rounds: u32,
 }
 
 impl CatchUpTracker {
-    fn is_lost(&mut self, next: i64, end: i64) -> bool {
+    fn is_falling_behind(&mut self, next: i64, end: i64) -> bool {
         if next >= self.round_end {
-            let is_nearer = self.nearest.is_none_or(|nearest| end - next < nearest);
-            (self.nearest, self.futile) =
-                if is_nearer { (Some(end - next), 0) } else { (self.nearest, self.futile + 1) };
+            let distance = end - next;
+            if self.min_distance.is_none_or(|min| distance < min) {
+                self.min_distance = Some(distance);
+                self.futile_rounds = 0;
+            } else {
+                self.futile_rounds += 1;
+            }
             self.round_end = end;
         }
-        self.futile >= FUTILE_ROUNDS
+        self.futile_rounds >= MAX_FUTILE_ROUNDS
     }
 }
 
-pub(super) fn overtaken(partition: &str) -> Error {
-    let sentence = format!(
+pub(super) fn overtaken_error(partition: &str) -> Error {
+    let message = format!(
         "Kafka writes and deletes the messages of {partition} faster than the backup reads them, \
          so keys could be missing in it; raise the bandwidth of the storage, or let the topic keep \
          messages longer (min.compaction.lag.ms, retention.ms, retention.bytes)"
     );
-    Error::failed(ErrorCode::Overtaken, sentence)
+    Error::failed(ErrorCode::Overtaken, message)
 }
 
-pub(super) fn deleted(topic: &str) -> Error {
-    let sentence = format!("the topic {topic} was deleted during the backup");
-    Error::unavailable(ErrorCode::TopicDeleted, sentence)
+pub(super) fn topic_deleted_error(topic: &str) -> Error {
+    let message = format!("the topic {topic} was deleted during the backup");
+    Error::unavailable(ErrorCode::TopicDeleted, message)
 }
 
-/// One partition on its way into segments.
+/// Reads the batches of one partition for a backup's segments.
 pub(super) struct PartitionReader {
     handle: Handle,
     node: Node,
     progress: Progress,
     pub partition: Partition,
-    link: Option<Link>,
-    pub log: Log,
-    /// The offset to fetch next, and the one after the last batch that was handed on.
+    connection: Option<Connection>,
+    pub log: PartitionLog,
+    /// The offset to fetch next.
     next: i64,
+    /// The offset after the last batch that was put into a segment.
     pub written: Option<i64>,
     adapter: Adapter,
-    chase: CatchUpTracker,
-    /// How the partition ends at the newest cut.
+    catch_up: CatchUpTracker,
+    /// The end of the partition at the newest cut.
     tail: Tail,
     pub ready: VecDeque<(Range<i64>, Vec<u8>)>,
 }
@@ -81,7 +86,7 @@ impl PartitionReader {
         node: Node,
         progress: Progress,
         partition: Partition,
-        log: Log,
+        log: PartitionLog,
     ) -> PartitionReader {
         let next = log.offsets.start;
         let adapter = Adapter::default();
@@ -91,38 +96,39 @@ impl PartitionReader {
             node,
             progress,
             partition,
-            link: None,
+            connection: None,
             log,
             next,
             written: None,
             adapter,
-            chase: CatchUpTracker::default(),
+            catch_up: CatchUpTracker::default(),
             tail: Tail::default(),
             ready,
         }
     }
 
-    /// Goes on up to the floor of a cut.
-    pub fn aim_at(&mut self, tail: Tail) {
+    /// Extends the range to read up to the floor of a cut.
+    pub fn extend_to(&mut self, tail: Tail) {
         self.log.offsets.end = self.log.offsets.end.max(tail.floor);
         self.tail = tail;
     }
 
-    /// Whether the end has moved behind the cut, so that the partition may have a part of a
+    /// Whether the end has moved past the cut, so that the partition may have a part of a
     /// transaction that the others lack.
     pub fn has_passed_cut(&self) -> bool {
         self.log.offsets.end > self.tail.floor
             && (self.tail.has_producers || self.adapter.has_transactions)
     }
 
-    /// Adds the tail to a partition that was read to its end, and aborts what is open then.
+    /// Adds the tail to a partition that was read to its end, and aborts the transactions that are
+    /// then still open.
     pub fn finish(&mut self) {
         for (offsets, mut batch) in std::mem::take(&mut self.tail.batches) {
             self.adapter.adapt(&mut batch);
             self.log.offsets.end = offsets.end;
             self.ready.push_back((offsets, batch));
         }
-        while let Some(abort) = self.adapter.abort_one(self.log.offsets.end) {
+        while let Some(abort) = self.adapter.abort_next(self.log.offsets.end) {
             let offset = self.log.offsets.end;
             self.log.offsets.end += 1;
             self.ready.push_back((offset..offset + 1, abort));
@@ -135,25 +141,25 @@ impl PartitionReader {
         self.written == Some(self.log.offsets.end)
     }
 
-    /// The offsets of the next batch; `None` at the end.
+    /// Returns the offsets of the next batch, or `None` at the end.
     pub fn peek(&mut self) -> Result<Option<Range<i64>>> {
         while self.ready.is_empty() && self.next < self.log.offsets.end {
-            let (mut bytes, end_now) = self.handle.clone().block_on(self.fetch())?;
-            // The last batch of an answer may be cut off.
+            let (mut bytes, current_end) = self.handle.clone().block_on(self.fetch())?;
+            // The last batch of a response may be truncated.
             while let Some(size) = batches::size(&bytes)
                 .filter(|size| *size <= bytes.len() && self.next < self.log.offsets.end)
             {
                 let mut batch = bytes.split_to(size).to_vec();
-                let damaged = |why| {
+                let damaged = |reason| {
                     Error::integrity(format!(
-                        "the batch at offset {} of {} {why}",
+                        "the batch at offset {} of {} {reason}",
                         self.next,
                         self.partition.name()
                     ))
                 };
                 let offsets = batches::offsets(&batch).map_err(damaged)?;
                 if offsets.start > self.next || !batches::is_complete(&batch, &offsets) {
-                    self.move_end(end_now)?;
+                    self.move_end(current_end)?;
                 }
                 self.next = offsets.end;
                 if offsets.start < self.log.offsets.end {
@@ -164,21 +170,22 @@ impl PartitionReader {
             }
         }
         if self.next >= self.log.offsets.end {
-            // The readers of all partitions stay until the backup ends.
-            self.link = None;
+            // The connection is closed here, because the readers of all partitions live until the
+            // backup ends.
+            self.connection = None;
         }
         Ok(self.ready.front().map(|(offsets, _)| offsets.clone()))
     }
 
     fn move_end(&mut self, end: i64) -> Result<()> {
-        if end > self.log.offsets.end && self.chase.is_lost(self.next, end) {
-            return Err(overtaken(&self.partition.name()));
+        if end > self.log.offsets.end && self.catch_up.is_falling_behind(self.next, end) {
+            return Err(overtaken_error(&self.partition.name()));
         }
         self.log.offsets.end = self.log.offsets.end.max(end);
         Ok(())
     }
 
-    /// Reads all batches, each with its checksum.
+    /// Reads all batches, verifies their checksums, and returns their number.
     pub fn count(mut self) -> Result<u64> {
         let mut batches = 0;
         while self.peek()?.is_some() {
@@ -187,15 +194,18 @@ impl PartitionReader {
         Ok(batches)
     }
 
-    /// Batches, and where the partition ends now. It may get another leader meanwhile.
+    /// Fetches batches, and returns them with the partition's current end. Transient errors are
+    /// retried, because the partition may get another leader.
     async fn fetch(&mut self) -> Result<(Bytes, i64)> {
-        for tries in (0..300).rev() {
+        for tries_left in (0..300).rev() {
             match self.fetch_once().await {
                 _ if self.progress.is_cancelled() => break,
-                Err(e) if e.is_transient() && e.code != ErrorCode::TopicDeleted && tries > 0 => {
+                Err(e)
+                    if e.is_transient() && e.code != ErrorCode::TopicDeleted && tries_left > 0 =>
+                {
                     tokio::time::sleep(Duration::from_millis(200)).await
                 }
-                done => return done,
+                result => return result,
             }
         }
         Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"))
@@ -203,79 +213,82 @@ impl PartitionReader {
 
     async fn fetch_once(&mut self) -> Result<(Bytes, i64)> {
         const OUT_OF_RANGE: i16 = 1;
-        let doing = format!("reading {}", self.partition.name());
-        let mut link = match self.link.take() {
-            Some(link) => link,
+        let action = format!("reading {}", self.partition.name());
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
             None => self.connect().await?,
         };
-        let from = FetchPartition::default()
+        let partition_request = FetchPartition::default()
             .with_partition(self.partition.index)
             .with_fetch_offset(self.next)
-            .with_partition_max_bytes(FETCHED_AT_ONCE);
-        let answer = link
-            .ask(
-                &FetchRequest::default()
-                    .with_topics(vec![self.partition.to_fetch.clone().with_partitions(vec![from])]),
-            )
+            .with_partition_max_bytes(FETCH_BYTES);
+        let response = connection
+            .send(&FetchRequest::default().with_topics(vec![
+                self.partition.fetch_topic.clone().with_partitions(vec![partition_request]),
+            ]))
             .await?;
-        check_error_code(&doing, answer.error_code)?;
-        let found = answer
+        check_error_code(&action, response.error_code)?;
+        let fetched = response
             .responses
             .into_iter()
             .flat_map(|topic| topic.partitions)
             .next()
             .unwrap_or_default();
-        let nothing = || {
+        let no_messages = || {
             Error::unavailable(
                 ErrorCode::EngineBusy,
-                format!("Kafka sent no messages while Mainstay was {doing}"),
+                format!("Kafka sent no messages while Mainstay was {action}"),
             )
         };
-        if found.error_code == OUT_OF_RANGE {
+        if fetched.error_code == OUT_OF_RANGE {
             return self
                 .skip_deleted()
                 .await?
                 .then(|| (Bytes::new(), self.log.offsets.end))
-                .ok_or_else(nothing);
+                .ok_or_else(no_messages);
         }
-        check_error_code(&doing, found.error_code)?;
-        let records = found
+        check_error_code(&action, fetched.error_code)?;
+        let records = fetched
             .records
             .filter(|bytes| batches::size(bytes).is_some_and(|size| size <= bytes.len()))
-            .ok_or_else(nothing)?;
-        self.link = Some(link);
-        Ok((records, found.high_watermark))
+            .ok_or_else(no_messages)?;
+        self.connection = Some(connection);
+        Ok((records, fetched.high_watermark))
     }
 
-    async fn now(&self) -> Result<(Cluster, Partition)> {
+    async fn refresh_metadata(&self) -> Result<(Cluster, Partition)> {
         let cluster = Cluster::read(&self.node).await?;
-        let own = &self.partition;
-        let found = cluster
+        let partition = &self.partition;
+        let current = cluster
             .partitions
             .iter()
-            .find(|other| other.to_fetch == own.to_fetch && other.index == own.index)
+            .find(|other| {
+                other.fetch_topic == partition.fetch_topic && other.index == partition.index
+            })
             .cloned();
-        Ok((cluster, found.ok_or_else(|| deleted(&own.topic))?))
+        Ok((cluster, current.ok_or_else(|| topic_deleted_error(&partition.topic))?))
     }
 
-    async fn connect(&self) -> Result<Link> {
-        let (cluster, partition) = self.now().await?;
-        Link::to(&self.node, cluster.leader_of(&partition)?).await
+    async fn connect(&self) -> Result<Connection> {
+        let (cluster, partition) = self.refresh_metadata().await?;
+        Connection::open(&self.node, cluster.leader_of(&partition)?).await
     }
 
-    /// Whether Kafka has deleted old messages since the backup began.
+    /// Skips messages that Kafka has deleted since the backup began, and returns whether there were
+    /// any.
     async fn skip_deleted(&mut self) -> Result<bool> {
-        let (cluster, partition) = self.now().await?;
-        let span = cluster
-            .spans(&self.node, vec![&partition])
+        let (cluster, partition) = self.refresh_metadata().await?;
+        let range = cluster
+            .offset_ranges(&self.node, vec![&partition])
             .await?
             .into_values()
             .next()
             .unwrap_or_default();
-        let is_past = span.start > self.next;
+        let is_past = range.start > self.next;
         if is_past {
-            (self.next, self.log.offsets.start) = (span.start, span.start);
-            self.move_end(span.end)?;
+            self.next = range.start;
+            self.log.offsets.start = range.start;
+            self.move_end(range.end)?;
         }
         Ok(is_past)
     }
@@ -288,11 +301,13 @@ mod tests {
     #[test]
     fn only_an_end_that_comes_no_nearer_is_given_up() {
         // The end moves by `written` for every 100 offsets that are read.
-        let is_lost = |written: i64| {
-            let mut chase = CatchUpTracker::default();
-            let all = (0..20_000).map(|step| (step * 100, 10_000 + step * written));
-            all.take_while(|(next, end)| next < end).any(|(next, end)| chase.is_lost(next, end))
+        let falls_behind = |written: i64| {
+            let mut tracker = CatchUpTracker::default();
+            let steps = (0..20_000).map(|step| (step * 100, 10_000 + step * written));
+            steps
+                .take_while(|(next, end)| next < end)
+                .any(|(next, end)| tracker.is_falling_behind(next, end))
         };
-        assert_eq!([0, 50, 95, 100, 120].map(is_lost), [false, false, false, true, true]);
+        assert_eq!([0, 50, 95, 100, 120].map(falls_behind), [false, false, false, true, true]);
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the settings of topics and groups.
 
-use super::wire::{Link, explained, text};
+use super::wire::{Connection, check_error, str_bytes};
 use kafka_protocol::messages::{
     DescribeConfigsRequest, describe_configs_request::DescribeConfigsResource,
     describe_configs_response::DescribeConfigsResourceResult as Setting,
@@ -9,27 +9,34 @@ use mainstay_drivers::Result;
 use mainstay_model::{Error, error::sanitize};
 use std::collections::BTreeMap;
 
-/// All that are in force for a topic or a group.
-pub(super) async fn settings(link: &mut Link, kind: i8, name: &str) -> Result<Vec<Setting>> {
-    let asked = DescribeConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(text(name))
+/// Returns all effective settings of a topic, group or broker.
+pub(super) async fn describe_settings(
+    connection: &mut Connection,
+    resource_type: i8,
+    name: &str,
+) -> Result<Vec<Setting>> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(resource_type)
+        .with_resource_name(str_bytes(name))
         .with_configuration_keys(None);
-    let found = link
-        .ask(&DescribeConfigsRequest::default().with_resources(vec![asked]))
+    let result = connection
+        .send(&DescribeConfigsRequest::default().with_resources(vec![resource]))
         .await?
         .results
         .pop();
-    let found = found.ok_or_else(|| Error::internal("no settings were described"))?;
-    explained(
+    let result = result.ok_or_else(|| Error::internal("no settings were described"))?;
+    check_error(
         &format!("reading the settings of {}", sanitize(name)),
-        found.error_code,
-        found.error_message.as_deref(),
+        result.error_code,
+        result.error_message.as_deref(),
     )?;
-    Ok(found.configs)
+    Ok(result.configs)
 }
 
-pub(super) fn own_settings(all: &[Setting], source: i8) -> BTreeMap<String, String> {
-    let own = all.iter().filter(|one| one.config_source == source);
-    own.filter_map(|one| Some((one.name.to_string(), one.value.as_ref()?.to_string()))).collect()
+/// Returns the settings that come from the config source `source`, such as a topic's overrides.
+pub(super) fn overridden_settings(configs: &[Setting], source: i8) -> BTreeMap<String, String> {
+    let overridden = configs.iter().filter(|config| config.config_source == source);
+    overridden
+        .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())))
+        .collect()
 }

@@ -4,13 +4,16 @@
 
 use super::{
     Kafka, batches,
-    capture::{self, FORMAT},
+    capture::{self, FORMAT_KEY},
     cluster::Cluster,
     config, groups,
-    manifest::{LAST_PASS, Log, MANIFEST, Manifest, PARTITIONS, RECENT, Topic, folder},
+    manifest::{
+        LAST_PASS, MANIFEST, Manifest, PARTITIONS_DIR, PartitionLog, RECENT_DIR_PREFIX, Topic,
+        pass_folder,
+    },
     partition_reader::PartitionReader,
-    retention::{self, RETENTION, SETTING},
-    wire::{Link, TIMEOUT_MS, explained, retry, text},
+    retention::{self, CLUSTER_RETENTION, RETENTION},
+    wire::{Connection, TIMEOUT_MS, check_error, retry, str_bytes},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{
@@ -24,6 +27,7 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::{InstanceId, InstanceState, StopMode},
     storage::SnapshotSource,
+    wait::Wait,
 };
 use mainstay_engine_support::{give_to, not_newer, private_file, remove_dir, remove_file};
 use mainstay_model::{
@@ -41,49 +45,46 @@ use tokio::runtime::Handle;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Rounded up to whole hours, as milliseconds.
-fn age(facts: &BackupMetadata) -> i64 {
-    facts
-        .as_of
-        .map_or(0, |at| (jiff::Timestamp::now().as_millisecond() - at.micros() / 1000).max(0))
-        / HOUR_MS
-        * HOUR_MS
-        + HOUR_MS
+/// Returns the backup's age in milliseconds, rounded up to whole hours.
+fn backup_age_ms(facts: &BackupMetadata) -> i64 {
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let age_ms = facts.as_of.map_or(0, |time| (now_ms - time.micros() / 1000).max(0));
+    age_ms / HOUR_MS * HOUR_MS + HOUR_MS
 }
 
 pub(super) fn warnings(facts: &BackupMetadata) -> Vec<String> {
-    let hours = pluralize(age(facts) / HOUR_MS, "hour");
-    let longer = format!(
+    let hours = pluralize(backup_age_ms(facts) / HOUR_MS, "hour");
+    let retention_warning = format!(
         "{RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once; \
-         topics without a retention of their own follow {SETTING} again when you lower it, or raise it by at least as much"
+         topics without a retention of their own follow {CLUSTER_RETENTION} again when you lower it, or raise it by at least as much"
     );
-    let mut all = vec![
+    let mut warnings = vec![
         "restart all producers and consumers afterwards: the restored cluster has a new id".into(),
-        longer,
+        retention_warning,
     ];
-    if !facts.tools.contains_key(FORMAT) {
-        all.push(
+    if !facts.tools.contains_key(FORMAT_KEY) {
+        warnings.push(
             "this backup is of an earlier Mainstay, and has no settings of groups and no offsets of share groups; set them before consumers \
              start, or share groups skip the messages that wait"
                 .into(),
         );
     }
-    all
+    warnings
 }
 
-fn manifest(node: &Node) -> Result<Manifest> {
+fn read_manifest(node: &Node) -> Result<Manifest> {
     let bytes = files::read(node.paths.data.join(MANIFEST))
         .map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
     let manifest: Manifest = serde_json::from_slice(&bytes)
         .map_err(|_| Error::integrity(format!("{MANIFEST} of the backup is not readable")))?;
-    let is_name = |name: &String| {
+    let is_valid_name = |name: &String| {
         name.contains(|c| c != '.')
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
     };
     match manifest
         .partitions
         .iter()
-        .all(|(name, log)| is_name(name) && log.segments.keys().all(is_name))
+        .all(|(name, log)| is_valid_name(name) && log.segments.keys().all(is_valid_name))
     {
         true => Ok(manifest),
         false => Err(Error::integrity(format!(
@@ -92,8 +93,8 @@ fn manifest(node: &Node) -> Result<Manifest> {
     }
 }
 
-/// Why the file is not `size` bytes of intact batches.
-fn damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
+/// Returns the reason why the file is not `size` bytes of intact batches, if there is one.
+fn find_damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
     if files::metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size)
     {
         return Ok(Some("is missing or has another size"));
@@ -113,45 +114,54 @@ fn damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
 }
 
 fn verify(node: &Node) -> Result<Check> {
-    let all = manifest(node)?.partitions;
-    for (partition, log) in &all {
+    let partitions = read_manifest(node)?.partitions;
+    for (partition, log) in &partitions {
         for (segment, size) in &log.segments {
-            if let Some(why) = damage(&node.paths.data.join(log.path(partition, segment)), *size)? {
-                return Ok(Check::new("checksums", false, format!("{partition}/{segment} {why}")));
+            if let Some(reason) =
+                find_damage(&node.paths.data.join(log.path(partition, segment)), *size)?
+            {
+                return Ok(Check::new(
+                    "checksums",
+                    false,
+                    format!("{partition}/{segment} {reason}"),
+                ));
             }
         }
     }
     Ok(Check::new(
         "checksums",
         true,
-        format!("every batch of {} matches its checksum", pluralize(all.len(), "partition")),
+        format!("every batch of {} matches its checksum", pluralize(partitions.len(), "partition")),
     ))
 }
 
-fn creatable(name: &str, topic: &Topic, age: i64) -> CreatableTopic {
-    let settings = retention::raise(topic, age);
+fn creatable_topic(name: &str, topic: &Topic, age_ms: i64) -> CreatableTopic {
+    let settings = retention::raise(topic, age_ms);
     let settings = settings.iter().map(|(name, value)| {
-        CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
+        CreatableTopicConfig::default()
+            .with_name(str_bytes(name))
+            .with_value(Some(str_bytes(value)))
     });
-    let named =
-        CreatableTopic::default().with_name(TopicName(text(name))).with_configs(settings.collect());
-    named.with_num_partitions(topic.partitions).with_replication_factor(1)
+    let creatable = CreatableTopic::default()
+        .with_name(TopicName(str_bytes(name)))
+        .with_configs(settings.collect());
+    creatable.with_num_partitions(topic.partitions).with_replication_factor(1)
 }
 
 async fn create_topics(
     node: &Node,
     instance: &InstanceId,
     manifest: &Manifest,
-    age: i64,
+    age_ms: i64,
 ) -> Result<()> {
     let mut service = config::service(node);
     service.spec.restarts = 0;
     node.put_files(service.files).await?;
     node.runtime.ensure_running(instance, &service.spec).await?;
-    let begun = tokio::time::Instant::now();
+    let mut wait = Wait::new(service.ready_within, Duration::from_millis(200));
     while !Cluster::read(node).await.is_ok_and(|cluster| !cluster.brokers.is_empty()) {
         if node.runtime.inspect(instance).await?.state != InstanceState::Running
-            || begun.elapsed() > service.ready_within
+            || !wait.tick().await
         {
             let log = node.runtime.logs(instance, 5).await.unwrap_or_default().join(" | ");
             return Err(Error::failed(
@@ -159,59 +169,58 @@ async fn create_topics(
                 format!("Kafka did not start to create the topics: {log}"),
             ));
         }
-        tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    let mut link = Link::own(node).await?;
+    let mut connection = Connection::open_local(node).await?;
     for (name, topic) in &manifest.topics {
-        let done = link
-            .ask(
+        let response = connection
+            .send(
                 &CreateTopicsRequest::default()
                     .with_timeout_ms(TIMEOUT_MS)
-                    .with_topics(vec![creatable(name, topic, age)]),
+                    .with_topics(vec![creatable_topic(name, topic, age_ms)]),
             )
             .await?;
-        let doing = format!("creating the topic {}", sanitize(name));
-        done.topics
-            .iter()
-            .try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))?;
+        let action = format!("creating the topic {}", sanitize(name));
+        response.topics.iter().try_for_each(|result| {
+            check_error(&action, result.error_code, result.error_message.as_deref())
+        })?;
     }
-    // Until the broker has made the directory of every partition.
-    offsets_differ(node, manifest).await?;
+    // This call waits until the broker has created the directory of every partition.
+    describe_offset_mismatches(node, manifest).await?;
     node.runtime.stop(instance, StopMode::Graceful).await
 }
 
-/// The partitions that have other offsets than in the backup.
-async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<String>> {
-    let spans = retry(|| async {
+/// Describes the partitions that have other offsets than in the backup.
+async fn describe_offset_mismatches(node: &Node, manifest: &Manifest) -> Result<Option<String>> {
+    let ranges = retry(|| async {
         let cluster = Cluster::read(node).await?;
-        let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
-        let early = || {
+        let ranges = cluster.offset_ranges(node, cluster.user_partitions().collect()).await?;
+        let not_ready = || {
             Error::unavailable(
                 ErrorCode::EngineBusy,
                 "Kafka does not list all partitions of the backup",
             )
         };
-        (spans.len() >= manifest.partitions.len()).then_some(spans).ok_or_else(early)
+        (ranges.len() >= manifest.partitions.len()).then_some(ranges).ok_or_else(not_ready)
     });
-    let spans = spans.await?;
-    let differs =
-        manifest.partitions.iter().filter(|(name, log)| spans.get(*name) != Some(&log.offsets));
-    let all = differs.map(|(name, log)| {
+    let ranges = ranges.await?;
+    let mismatched =
+        manifest.partitions.iter().filter(|(name, log)| ranges.get(*name) != Some(&log.offsets));
+    let descriptions = mismatched.map(|(name, log)| {
         format!(
             "{name} has the offsets {:?}, but had {:?}",
-            spans.get(name).cloned().unwrap_or_default(),
+            ranges.get(name).cloned().unwrap_or_default(),
             log.offsets
         )
     });
-    Ok(all.reduce(|all, one| all + "; " + &one))
+    Ok(descriptions.reduce(|joined, description| joined + "; " + &description))
 }
 
-async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
-    let logs = config::logs(node);
-    let mut starts = format!("0\n{}\n", manifest.partitions.len());
+async fn install_segments(node: &Node, manifest: &Manifest) -> Result<()> {
+    let log_dir = config::log_dir(node);
+    let mut checkpoint = format!("0\n{}\n", manifest.partitions.len());
     for (name, log) in &manifest.partitions {
-        // What is left says which topic it belongs to.
-        for file in files::read_dir(logs.join(name))?
+        // `partition.metadata` stays, because it has the ID of the partition's topic.
+        for file in files::read_dir(log_dir.join(name))?
             .flatten()
             .filter(|file| file.file_name() != "partition.metadata")
         {
@@ -220,12 +229,13 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
         for segment in log.segments.keys() {
             unblocked::rename(
                 node.paths.data.join(log.path(name, segment)),
-                logs.join(name).join(segment),
+                log_dir.join(name).join(segment),
             )
             .await?;
         }
-        // A batch may begin before the first message that was not deleted.
-        starts += &format!(
+        // The log start offset is recorded, because a batch may begin before the first message that
+        // was not deleted.
+        checkpoint += &format!(
             "{} {}\n",
             name.rsplit_once('-')
                 .map(|(topic, index)| format!("{topic} {index}"))
@@ -233,9 +243,10 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
             log.offsets.start
         );
     }
-    node.put_files(vec![private_file(logs.join("log-start-offset-checkpoint"), starts)]).await?;
+    node.put_files(vec![private_file(log_dir.join("log-start-offset-checkpoint"), checkpoint)])
+        .await?;
     for pass in 0..=LAST_PASS {
-        remove_dir(&node.paths.data.join(folder(pass))).await?;
+        remove_dir(&node.paths.data.join(pass_folder(pass))).await?;
     }
     Ok(())
 }
@@ -256,61 +267,62 @@ impl Backups for Kafka {
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
-        let own = node.clone();
-        let checked =
-            tokio::task::spawn_blocking(move || verify(&own)).await.map_err(Error::internal)??;
-        if checked.ok {
+        let node_copy = node.clone();
+        let checksum_check = tokio::task::spawn_blocking(move || verify(&node_copy))
+            .await
+            .map_err(Error::internal)??;
+        if checksum_check.ok {
             give_to(node, &node.paths.data).await?;
-            config::format(node, None).await?;
+            config::format_storage(node, None).await?;
             let instance = InstanceId(format!("{}.first-start", node.plan.id));
-            let manifest = manifest(node)?;
+            let manifest = read_manifest(node)?;
             node.runtime.remove(&instance).await?;
-            let created = create_topics(node, &instance, &manifest, age(facts)).await;
+            let created = create_topics(node, &instance, &manifest, backup_age_ms(facts)).await;
             node.runtime.stop(&instance, StopMode::Kill).await?;
             node.runtime.remove(&instance).await?;
             created?;
-            put_segments(node, &manifest).await?;
+            install_segments(node, &manifest).await?;
         }
-        Ok(vec![checked])
+        Ok(vec![checksum_check])
     }
 
     async fn check_restore(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let manifest = manifest(node)?;
+        let manifest = read_manifest(node)?;
         self.ensure(node).await?;
-        let differs = offsets_differ(node, &manifest).await?;
+        let mismatches = describe_offset_mismatches(node, &manifest).await?;
         groups::restore(node, &manifest).await?;
         let partitions = pluralize(manifest.partitions.len(), "partition");
         let groups = pluralize(manifest.groups.len(), "consumer group");
-        let shared = pluralize(manifest.share_groups.len(), "share group");
-        let tuned = pluralize(manifest.group_settings.len(), "group");
+        let share_groups = pluralize(manifest.share_groups.len(), "share group");
+        let with_settings = pluralize(manifest.group_settings.len(), "group");
         Ok(vec![Check::new(
             "offset_counts",
-            differs.is_none(),
-            differs.unwrap_or(format!("{partitions} with the offsets of the source; {groups}; {shared}; the settings of {tuned}")),
+            mismatches.is_none(),
+            mismatches.unwrap_or(format!("{partitions} with the offsets of the source; {groups}; {share_groups}; the settings of {with_settings}")),
         )])
     }
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let cluster = Cluster::read(node).await?;
-        let mut spans = cluster.spans(node, cluster.of_customers().collect()).await?;
+        let mut ranges = cluster.offset_ranges(node, cluster.user_partitions().collect()).await?;
         let mut batches = 0;
-        for partition in cluster.of_customers() {
-            let log = Log {
-                offsets: spans.remove(&partition.name()).unwrap_or_default(),
-                ..Log::default()
+        for partition in cluster.user_partitions() {
+            let log = PartitionLog {
+                offsets: ranges.remove(&partition.name()).unwrap_or_default(),
+                ..PartitionLog::default()
             };
-            let reading = PartitionReader::new(
+            let reader = PartitionReader::new(
                 Handle::current(),
                 node.clone(),
                 Progress::default(),
                 partition.clone(),
                 log,
             );
-            batches += tokio::task::spawn_blocking(move || reading.count())
+            batches += tokio::task::spawn_blocking(move || reader.count())
                 .await
                 .map_err(Error::internal)??;
         }
-        let partitions = pluralize(cluster.of_customers().count(), "partition");
+        let partitions = pluralize(cluster.user_partitions().count(), "partition");
         Ok(vec![Check::new(
             "read_all",
             true,
@@ -321,7 +333,7 @@ impl Backups for Kafka {
     fn is_damage_report(&self, line: &str) -> bool {
         ["CorruptRecordException", "Found invalid messages", "Corruption found"]
             .iter()
-            .any(|words| line.contains(words))
+            .any(|phrase| line.contains(phrase))
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
@@ -337,9 +349,9 @@ impl Backups for Kafka {
             format!("# Kafka {version} or later, one new broker; DIR is the folder to which the backup was restored"),
             format!("# Create each topic of DIR/{MANIFEST} with its partitions and settings, and with {RETENTION}=-1. Stop the broker."),
             format!(
-                "# In each of its directories TOPIC-N, delete all files except partition.metadata, and copy DIR/{PARTITIONS}/TOPIC-N/* there."
+                "# In each of its directories TOPIC-N, delete all files except partition.metadata, and copy DIR/{PARTITIONS_DIR}/TOPIC-N/* there."
             ),
-            format!("# If there are folders DIR/{RECENT}-1, DIR/{RECENT}-2 and so on, copy their TOPIC-N/* there too, in that order."),
+            format!("# If there are folders DIR/{RECENT_DIR_PREFIX}-1, DIR/{RECENT_DIR_PREFIX}-2 and so on, copy their TOPIC-N/* there too, in that order."),
             "# Give the copies to the broker's user (chown), and start it. It reports missing index files, and rebuilds them.".into(),
             format!("# Deleted messages may be back: run kafka-delete-records.sh up to each partition's offsets.start in {MANIFEST}."),
             format!("# Set the offsets of the groups in {MANIFEST} with kafka-consumer-groups.sh --reset-offsets."),

@@ -1,11 +1,11 @@
-//! Upgrades to a later minor version. Any of them runs on the old `metadata.version`, and the old
-//! version runs again until that is raised.
+//! Upgrades to a later minor version. The new version runs with the old `metadata.version`, and the
+//! old version can run again until that is raised.
 
 use super::{
     Kafka,
-    cluster::quorum,
+    cluster::describe_quorum,
     config::{ADMIN, CONTROLLER_PORT},
-    wire::{Link, TIMEOUT_MS, check_error_code, explained, retry, text},
+    wire::{Connection, TIMEOUT_MS, check_error, check_error_code, retry, str_bytes},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{
@@ -35,11 +35,11 @@ impl MinorUpgrades for Kafka {
     }
 
     async fn check_level(&self, node: &Node) -> Result<Option<String>> {
-        let Levels { current, highest } = retry(|| levels(node)).await?;
+        let Levels { current, highest } = retry(|| read_levels(node)).await?;
         if current >= highest {
             return Ok(None);
         }
-        if let Err(refusal) = retry(|| update(node, highest, true)).await {
+        if let Err(refusal) = retry(|| update_level(node, highest, true)).await {
             let Ok(Some(cause)) = describe_removed(node).await else { return Err(refusal) };
             return Err(refusal.with_hint(cause));
         }
@@ -49,13 +49,13 @@ impl MinorUpgrades for Kafka {
     async fn raise_level(&self, node: &Node) -> Result<()> {
         // The broker learns of the new level a moment after the controller has accepted it.
         retry(|| async {
-            let Levels { current, highest } = levels(node).await?;
+            let Levels { current, highest } = read_levels(node).await?;
             if current >= highest {
                 return Ok(());
             }
-            update(node, highest, false).await?;
-            let sentence = format!("{} still has level {current} of {FEATURE}", node.plan.name);
-            Err(Error::unavailable(ErrorCode::EngineBusy, sentence))
+            update_level(node, highest, false).await?;
+            let message = format!("{} still has level {current} of {FEATURE}", node.plan.name);
+            Err(Error::unavailable(ErrorCode::EngineBusy, message))
         })
         .await?;
         unregister_removed(node).await;
@@ -66,48 +66,51 @@ impl MinorUpgrades for Kafka {
 /// Levels of `metadata.version`.
 struct Levels {
     current: i16,
-    /// The highest that the running broker supports.
+    /// The highest level that the running broker supports.
     highest: i16,
 }
 
-async fn levels(node: &Node) -> Result<Levels> {
-    const WITH_FEATURES: i16 = 3;
+async fn read_levels(node: &Node) -> Result<Levels> {
+    const VERSION_WITH_FEATURES: i16 = 3;
     let request = ApiVersionsRequest::default()
-        .with_client_software_name(text(ADMIN))
-        .with_client_software_version(text("1"));
-    let mut link = Link::own(node).await?;
-    let answer = link.ask_as(ApiKey::ApiVersions as i16, WITH_FEATURES, &request).await?;
-    check_error_code("reading the feature levels", answer.error_code)?;
-    let finalized = answer.finalized_features.iter().find(|one| one.name.as_str() == FEATURE);
-    let supported = answer.supported_features.iter().find(|one| one.name.as_str() == FEATURE);
+        .with_client_software_name(str_bytes(ADMIN))
+        .with_client_software_version(str_bytes("1"));
+    let mut connection = Connection::open_local(node).await?;
+    let response =
+        connection.send_as(ApiKey::ApiVersions as i16, VERSION_WITH_FEATURES, &request).await?;
+    check_error_code("reading the feature levels", response.error_code)?;
+    let finalized =
+        response.finalized_features.iter().find(|feature| feature.name.as_str() == FEATURE);
+    let supported =
+        response.supported_features.iter().find(|feature| feature.name.as_str() == FEATURE);
     let Some((finalized, supported)) = finalized.zip(supported) else {
-        let sentence = format!("{} does not report its {FEATURE} yet", node.plan.name);
-        return Err(Error::unavailable(ErrorCode::EngineBusy, sentence));
+        let message = format!("{} does not report its {FEATURE} yet", node.plan.name);
+        return Err(Error::unavailable(ErrorCode::EngineBusy, message));
     };
     Ok(Levels { current: finalized.max_version_level, highest: supported.max_version })
 }
 
-async fn update(node: &Node, level: i16, validate_only: bool) -> Result<()> {
+async fn update_level(node: &Node, level: i16, validate_only: bool) -> Result<()> {
     let feature =
-        FeatureUpdateKey::default().with_feature(text(FEATURE)).with_max_version_level(level);
+        FeatureUpdateKey::default().with_feature(str_bytes(FEATURE)).with_max_version_level(level);
     let request = UpdateFeaturesRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_feature_updates(vec![feature])
         .with_validate_only(validate_only);
-    let done = Link::own(node).await?.ask(&request).await?;
-    explained("raising metadata.version", done.error_code, done.error_message.as_deref())
+    let response = Connection::open_local(node).await?.send(&request).await?;
+    check_error("raising metadata.version", response.error_code, response.error_message.as_deref())
 }
 
-/// The controllers that are registered and do not vote. Kafka allows no level that their last
-/// version lacked.
+/// Returns the controllers that are registered but do not vote. Kafka allows no level that their
+/// last version lacked.
 async fn removed_controllers(node: &Node) -> Result<Vec<BrokerId>> {
     const CONTROLLERS: i8 = 2;
-    let voters = quorum(&mut Link::own(node).await?).await?.current_voters;
-    let mut controller = Link::at(node, node.plan.address, CONTROLLER_PORT).await?;
+    let voters = describe_quorum(&mut Connection::open_local(node).await?).await?.current_voters;
+    let mut controller = Connection::open_at(node, node.plan.address, CONTROLLER_PORT).await?;
     let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLERS);
-    let listed = controller.ask(&request).await?;
-    explained("listing the controllers", listed.error_code, listed.error_message.as_deref())?;
-    let registered = listed.brokers.iter().map(|one| one.broker_id);
+    let listed = controller.send(&request).await?;
+    check_error("listing the controllers", listed.error_code, listed.error_message.as_deref())?;
+    let registered = listed.brokers.iter().map(|controller| controller.broker_id);
     Ok(registered.filter(|id| voters.iter().all(|voter| voter.replica_id != *id)).collect())
 }
 
@@ -135,21 +138,23 @@ pub(super) async fn unregister_removed(node: &Node) {
 
 async fn unregister(node: &Node) -> Result<()> {
     /// Kafka refuses the request below this level, which is 4.4-IV2.
-    const FIRST_LEVEL: i16 = 33;
-    /// The library lacks this request. It and its answer have the fields of `UnregisterBroker`.
+    const MIN_LEVEL: i16 = 33;
+    /// The library lacks this request. The request and its response have the same fields as
+    /// `UnregisterBroker`.
     const UNREGISTER_CONTROLLER: i16 = 94;
     const NOT_REGISTERED: i16 = 136;
-    if levels(node).await?.current < FIRST_LEVEL {
+    if read_levels(node).await?.current < MIN_LEVEL {
         return Ok(());
     }
     for id in removed_controllers(node).await? {
         let request = UnregisterBrokerRequest::default().with_broker_id(id);
-        let done = Link::own(node).await?.ask_as(UNREGISTER_CONTROLLER, 0, &request).await?;
-        if done.error_code != NOT_REGISTERED {
-            explained(
+        let response =
+            Connection::open_local(node).await?.send_as(UNREGISTER_CONTROLLER, 0, &request).await?;
+        if response.error_code != NOT_REGISTERED {
+            check_error(
                 "unregistering a controller",
-                done.error_code,
-                done.error_message.as_deref(),
+                response.error_code,
+                response.error_message.as_deref(),
             )?;
         }
     }

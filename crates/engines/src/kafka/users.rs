@@ -1,4 +1,4 @@
-//! Users besides the cluster's own, which are limited to topic prefixes.
+//! Additional users, which can be limited to topic prefixes.
 
 use super::{
     Kafka,
@@ -10,46 +10,50 @@ use mainstay_drivers::{Result, engine::Node, users::UserManager};
 use mainstay_engine_support::users::{is_mainstays, reserved};
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
-const CHARACTERS: &str = "letters from a to z, digits, dots, hyphens and underscores";
-const LONGEST_TOPIC: usize = 249;
+const ALLOWED_CHARACTERS: &str = "letters from a to z, digits, dots, hyphens and underscores";
+const MAX_TOPIC_LENGTH: usize = 249;
 
-/// Kafka allows no other characters in topics, and clients disagree on how to send them in a login.
-fn is_plain(text: &str) -> bool {
+/// Kafka allows no other characters in topic names, and clients disagree on how to send others in a
+/// login.
+fn has_allowed_characters(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
-fn check(user: &DbUser) -> Result<()> {
+fn validate_user(user: &DbUser) -> Result<()> {
     if is_mainstays(&user.name) || [USER, "ANONYMOUS"].contains(&user.name.as_str()) {
         return Err(reserved(&user.name));
     }
-    if !is_plain(&user.name) {
-        let sentence = format!("the name of a Kafka user can have only {CHARACTERS}");
-        return Err(Error::invalid("name", sentence));
+    if !has_allowed_characters(&user.name) {
+        let message = format!("the name of a Kafka user can have only {ALLOWED_CHARACTERS}");
+        return Err(Error::invalid("name", message));
     }
     if user.is_replication_user() {
-        let sentence = "Kafka has no replication users; a read-only user can follow its topics";
-        return Err(Error::invalid("access", sentence));
+        let message = "Kafka has no replication users; a read-only user can follow its topics";
+        return Err(Error::invalid("access", message));
     }
     if !user.databases.is_empty() {
-        let sentence = "Kafka has no databases; limit the user to topic prefixes instead";
-        return Err(Error::invalid("databases", sentence));
+        let message = "Kafka has no databases; limit the user to topic prefixes instead";
+        return Err(Error::invalid("databases", message));
     }
     if user.connection_limit.is_some() {
-        let sentence = "Kafka has no connection limit for one user; leave the limit out";
-        return Err(Error::invalid("connection_limit", sentence));
+        let message = "Kafka has no connection limit for one user; leave the limit out";
+        return Err(Error::invalid("connection_limit", message));
     }
     if user.has_statement_timeout() {
-        let sentence = "Kafka has no statements that could time out; leave the timeout out";
-        return Err(Error::invalid("statement_timeout_ms", sentence));
+        let message = "Kafka has no statements that could time out; leave the timeout out";
+        return Err(Error::invalid("statement_timeout_ms", message));
     }
     for key in &user.keys {
-        if key.is_empty() || prefix(key).len() > LONGEST_TOPIC || !is_plain(prefix(key)) {
-            let sentence = format!(
-                "\"{}\" is not a valid topic prefix: it needs 1 to {LONGEST_TOPIC} {CHARACTERS}, \
+        if key.is_empty()
+            || prefix(key).len() > MAX_TOPIC_LENGTH
+            || !has_allowed_characters(prefix(key))
+        {
+            let message = format!(
+                "\"{}\" is not a valid topic prefix: it needs 1 to {MAX_TOPIC_LENGTH} {ALLOWED_CHARACTERS}, \
                  and can have a * only at its end",
                 sanitize(key)
             );
-            return Err(Error::invalid("keys", sentence));
+            return Err(Error::invalid("keys", message));
         }
     }
     Ok(())
@@ -62,7 +66,7 @@ impl UserManager for Kafka {
     }
 
     async fn check_new(&self, _node: &Node, user: &DbUser) -> Result<()> {
-        check(user)
+        validate_user(user)
     }
 
     async fn check_change(
@@ -71,36 +75,37 @@ impl UserManager for Kafka {
         _before: &DbUser,
         after: &DbUser,
     ) -> Result<Vec<String>> {
-        check(after).map(|()| vec![])
+        validate_user(after).map(|()| vec![])
     }
 
-    /// A login has one password.
+    /// A SCRAM login has only one password, so a rotation with an overlap needs a second login.
     async fn second_login(&self, node: &Node, name: &str) -> Result<Option<String>> {
         let accounts = &node.plan.accounts;
-        if let Some(known) = accounts.find(name).and_then(|account| account.second_login.clone()) {
-            return Ok(Some(known));
+        if let Some(existing) = accounts.find(name).and_then(|account| account.second_login.clone())
+        {
+            return Ok(Some(existing));
         }
-        let second = format!("{name}_alt");
-        if accounts.has_login(&second) {
-            let sentence = format!(
-                "the new password needs the login {second}, which another user has; delete that \
+        let second_login = format!("{name}_alt");
+        if accounts.has_login(&second_login) {
+            let message = format!(
+                "the new password needs the login {second_login}, which another user has; delete that \
                  user, or rotate without an overlap"
             );
-            return Err(Error::conflict(ErrorCode::UserTaken, sentence));
+            return Err(Error::conflict(ErrorCode::UserTaken, message));
         }
-        Ok(Some(second))
+        Ok(Some(second_login))
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
         apply_user(node, name).await
     }
 
-    /// No node has accounts of its own.
+    /// Does nothing, because all accounts are in the cluster's metadata.
     async fn enforce(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
 
-    /// Kafka checks the rights for each request, so open connections have the new ones.
+    /// Does nothing: Kafka checks ACLs for each request, so open connections get the new rights.
     async fn disconnect(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
@@ -113,21 +118,21 @@ mod tests {
 
     #[test]
     fn what_kafka_cannot_enforce_or_would_read_as_more_is_refused() {
-        let named = |name: &str| DbUser::new(name.into(), DbAccess::Owner, Time(0));
-        let limited = |key: &str| DbUser { keys: vec![key.into()], ..named("web") };
+        let user_named = |name: &str| DbUser::new(name.into(), DbAccess::Owner, Time(0));
+        let limited = |key: &str| DbUser { keys: vec![key.into()], ..user_named("web") };
         for key in ["shop.", "shop.*", "*"] {
-            assert_eq!(check(&limited(key)), Ok(()));
+            assert_eq!(validate_user(&limited(key)), Ok(()));
         }
-        let names = ["app", "mainstay", "ANONYMOUS", "*", "a,b"].map(named);
+        let names = ["app", "mainstay", "ANONYMOUS", "*", "a,b"].map(user_named);
         let keys = ["", "**", "*.orders", "a b"].map(limited);
         let others = [
-            DbUser { access: DbAccess::Replication, ..named("web") },
-            DbUser { databases: vec!["shop".into()], ..named("web") },
-            named("web").with_limits(Some(5), None),
-            named("web").with_limits(None, Some(5)),
+            DbUser { access: DbAccess::Replication, ..user_named("web") },
+            DbUser { databases: vec!["shop".into()], ..user_named("web") },
+            user_named("web").with_limits(Some(5), None),
+            user_named("web").with_limits(None, Some(5)),
         ];
         for user in names.iter().chain(&keys).chain(&others) {
-            assert!(check(user).is_err(), "{user:?}");
+            assert!(validate_user(user).is_err(), "{user:?}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A connection to one broker, usually as Mainstay.
+//! A connection to one broker, usually logged in as Mainstay, and the handling of Kafka's error
+//! codes.
 
 use super::config::{ADMIN, CONTROLLER_PORT, INTERNAL_PORT, password};
 use bytes::{Bytes, BytesMut};
@@ -10,6 +11,7 @@ use kafka_protocol::{
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Exposure, Node},
+    wait::Wait,
 };
 use mainstay_engine_support::netns;
 use mainstay_model::{Error, ErrorCode};
@@ -17,25 +19,28 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
-    time::{Instant, sleep, timeout},
+    time::timeout,
 };
 
-/// For one answer, and for a cluster that is busy with an election.
+/// How long to wait for one response, and how long to retry while a cluster is busy with an
+/// election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// What a request tells the broker, so that it answers before we give up.
+/// The timeout that a request gives the broker, so that the broker responds before Mainstay gives
+/// up.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
-const LARGEST: u32 = 1 << 30;
+const MAX_RESPONSE_BYTES: u32 = 1 << 30;
 
+/// A request with its API key, the version that Mainstay sends, and the type of its response.
 pub(super) trait Request: Encodable + HeaderVersion + Sync {
-    type Answer: Decodable + HeaderVersion + Send;
+    type Response: Decodable + HeaderVersion + Send;
     const KEY: ApiKey;
     const VERSION: i16;
 }
 
 macro_rules! requests {
-    ($($key:ident $version:literal: $request:ident -> $answer:ident,)*) => {$(
+    ($($key:ident $version:literal: $request:ident -> $response:ident,)*) => {$(
         impl Request for $request {
-            type Answer = $answer;
+            type Response = $response;
             const KEY: ApiKey = ApiKey::$key;
             const VERSION: i16 = $version;
         }
@@ -85,29 +90,32 @@ pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Transport for T {}
 
-pub(super) struct Link {
+pub(super) struct Connection {
     stream: Box<dyn Transport>,
     name: String,
-    /// The newest version of each request, by its key, for a broker that may be older than ours.
-    pub newest: BTreeMap<i16, i16>,
+    /// The broker's highest version of each request, by API key. It is filled in only for a broker
+    /// that may be older than Mainstay's own.
+    pub max_versions: BTreeMap<i16, i16>,
 }
 
-impl Link {
+impl Connection {
     /// Wraps a connection that has not logged in. Errors call the broker `name`.
-    pub fn new(stream: impl Transport + 'static, name: String) -> Link {
-        Link { stream: Box::new(stream), name, newest: BTreeMap::new() }
+    pub fn new(stream: impl Transport + 'static, name: String) -> Connection {
+        Connection { stream: Box::new(stream), name, max_versions: BTreeMap::new() }
     }
 
-    pub async fn own(node: &Node) -> Result<Link> {
-        Link::to(node, netns::address(node)).await
+    /// Connects to the node's own broker.
+    pub async fn open_local(node: &Node) -> Result<Connection> {
+        Connection::open(node, netns::address(node)).await
     }
 
-    pub async fn to(node: &Node, address: IpAddr) -> Result<Link> {
-        Link::at(node, address, INTERNAL_PORT).await
+    /// Connects to the cluster's broker at this address.
+    pub async fn open(node: &Node, address: IpAddr) -> Result<Connection> {
+        Connection::open_at(node, address, INTERNAL_PORT).await
     }
 
-    /// Logs in at the port of a broker or of a controller.
-    pub async fn at(node: &Node, address: IpAddr, port: u16) -> Result<Link> {
+    /// Connects to the port of a broker or a controller, and logs in as Mainstay.
+    pub async fn open_at(node: &Node, address: IpAddr, port: u16) -> Result<Connection> {
         let name = node
             .plan
             .peers
@@ -129,44 +137,49 @@ impl Link {
         let stream = stream.map_err(|_| {
             Error::unavailable(ErrorCode::NoServer, format!("{name} does not accept connections"))
         })?;
-        let mut link = Link::new(stream, name);
+        let mut connection = Connection::new(stream, name);
         check_error_code(
             "logging in",
-            link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN")))
+            connection
+                .send(&SaslHandshakeRequest::default().with_mechanism(str_bytes("PLAIN")))
                 .await?
                 .error_code,
         )?;
         let login = SaslAuthenticateRequest::default()
             .with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
-        let done = link.ask(&login).await?;
-        explained("logging in", done.error_code, done.error_message.as_deref()).map(|()| link)
+        let response = connection.send(&login).await?;
+        check_error("logging in", response.error_code, response.error_message.as_deref())
+            .map(|()| connection)
     }
 
-    pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Answer> {
+    pub async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         let key = R::KEY as i16;
-        let version = self.newest.get(&key).map_or(R::VERSION, |newest| R::VERSION.min(*newest));
-        self.ask_as(key, version, request).await
+        let version = self
+            .max_versions
+            .get(&key)
+            .map_or(R::VERSION, |max_version| R::VERSION.min(*max_version));
+        self.send_as(key, version, request).await
     }
 
-    /// Sends the request with another key or version of the protocol than its usual one.
-    pub async fn ask_as<R: Request>(
+    /// Sends the request with another API key or version than its usual one.
+    pub async fn send_as<R: Request>(
         &mut self,
         key: i16,
         version: i16,
         request: &R,
-    ) -> Result<R::Answer> {
+    ) -> Result<R::Response> {
         let header =
             RequestHeader::default().with_request_api_key(key).with_request_api_version(version);
         let mut message = BytesMut::zeroed(4);
         header
-            .with_client_id(Some(text(ADMIN)))
+            .with_client_id(Some(str_bytes(ADMIN)))
             .encode(&mut message, R::header_version(version))
             .map_err(Error::internal)?;
         request.encode(&mut message, version).map_err(Error::internal)?;
         let length = (message.len() as u32 - 4).to_be_bytes();
         message[..4].copy_from_slice(&length);
-        let mut answer = match timeout(RETRY_TIMEOUT, self.exchange(&message)).await {
-            Ok(Ok(answer)) => answer,
+        let mut response = match timeout(RETRY_TIMEOUT, self.exchange(&message)).await {
+            Ok(Ok(response)) => response,
             Ok(Err(_)) => {
                 return Err(Error::unavailable(
                     ErrorCode::NoServer,
@@ -180,9 +193,9 @@ impl Link {
                 ));
             }
         };
-        let read = ResponseHeader::decode(&mut answer, R::Answer::header_version(version))
-            .and_then(|_| R::Answer::decode(&mut answer, version));
-        read.map_err(|e| {
+        let decoded = ResponseHeader::decode(&mut response, R::Response::header_version(version))
+            .and_then(|_| R::Response::decode(&mut response, version));
+        decoded.map_err(|e| {
             Error::failed(
                 ErrorCode::EngineRefused,
                 format!("the answer of {} is not readable: {e}", self.name),
@@ -193,59 +206,61 @@ impl Link {
     async fn exchange(&mut self, message: &[u8]) -> std::io::Result<Bytes> {
         self.stream.write_all(message).await?;
         self.stream.flush().await?;
-        let mut answer = vec![0; self.stream.read_u32().await?.min(LARGEST) as usize];
-        self.stream.read_exact(&mut answer).await.map(|_| answer.into())
+        let mut response = vec![0; self.stream.read_u32().await?.min(MAX_RESPONSE_BYTES) as usize];
+        self.stream.read_exact(&mut response).await.map(|_| response.into())
     }
 }
 
 /// Whether the process of `peer` runs, even if it is only starting.
 pub(super) async fn is_listening(node: &Node, peer: &ClusterPeer) -> bool {
-    /// A tunnel accepts every connection, and resets it within this time if the other side does
-    /// not.
+    /// A tunnel accepts every connection, and resets it within this time if the other side refuses
+    /// it.
     const TUNNEL_TIMEOUT: Duration = Duration::from_secs(5);
     let Ok(stream) = TcpStream::connect((peer.address, CONTROLLER_PORT)).await else {
         return false;
     };
-    let mut link = Link::new(stream, peer.name.clone());
+    let mut connection = Connection::new(stream, peer.name.clone());
     !node.plan.remote_nodes.contains_key(&peer.node)
         || !matches!(
-            timeout(TUNNEL_TIMEOUT, link.ask(&ApiVersionsRequest::default())).await,
+            timeout(TUNNEL_TIMEOUT, connection.send(&ApiVersionsRequest::default())).await,
             Ok(Err(_))
         )
 }
 
-pub(super) fn text(text: &str) -> StrBytes {
+pub(super) fn str_bytes(text: &str) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-/// For answers that have a code and no message.
-pub(super) fn check_error_code(doing: &str, code: i16) -> Result<()> {
-    explained(doing, code, None)
+/// Does the same as [`check_error`] for a response that has no error message.
+pub(super) fn check_error_code(action: &str, code: i16) -> Result<()> {
+    check_error(action, code, None)
 }
 
-/// An error of a code that Kafka's clients would try again is one that passes.
-pub(super) fn explained(doing: &str, code: i16, message: Option<&str>) -> Result<()> {
+/// Converts a response's error code to an error. The error is transient if Kafka's clients would
+/// retry.
+pub(super) fn check_error(action: &str, code: i16, message: Option<&str>) -> Result<()> {
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
     let reason = message
         .filter(|message| !message.is_empty())
         .map_or_else(|| error.to_string(), |message| format!("{message} ({error})"));
-    let sentence = format!("Kafka refused while Mainstay was {doing}: {reason}");
+    let message = format!("Kafka refused while Mainstay was {action}: {reason}");
     Err(if error.is_retriable() {
-        Error::unavailable(ErrorCode::EngineBusy, sentence)
+        Error::unavailable(ErrorCode::EngineBusy, message)
     } else {
-        Error::failed(ErrorCode::EngineRefused, sentence)
+        Error::failed(ErrorCode::EngineRefused, message)
     })
 }
 
-/// Tries again for a while, as long as the error is one that passes.
+/// Repeats an attempt for up to a minute while it fails with a transient error.
 pub(super) async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let begun = Instant::now();
+    let mut wait = Wait::new(RETRY_TIMEOUT, Duration::from_millis(200));
     loop {
-        match attempt().await {
-            Err(e) if e.is_transient() && begun.elapsed() < RETRY_TIMEOUT => {
-                sleep(Duration::from_millis(200)).await
-            }
-            done => return done,
+        let error = match attempt().await {
+            Err(e) if e.is_transient() => e,
+            result => return result,
+        };
+        if !wait.tick().await {
+            return Err(error);
         }
     }
 }

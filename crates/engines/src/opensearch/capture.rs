@@ -109,7 +109,7 @@ impl Repository {
 
 impl Drop for Repository {
     fn drop(&mut self) {
-        self.links.iter().for_each(|link| drop(files::remove_file(link)));
+        self.links.iter().for_each(|connection| drop(files::remove_file(connection)));
         let _ = files::remove_dir_all(&self.dir);
         repositories_in_use().remove(&self.name);
     }

@@ -1,7 +1,7 @@
-//! Matches the messages of a partition with their copies, and translates offsets by the matches.
+//! Matches the messages of a partition with their copies, and translates offsets by those matches.
 //!
 //! The source keeps deleting and compacting, so the copy may have messages that the source no
-//! longer has. They are accepted only where the source lacks as many offsets.
+//! longer has. They are accepted only where the source lacks at least as many offsets.
 
 use super::{messages::CommittedMessage, records::LogRecord};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, PartialEq)]
 pub(super) enum Pairing {
     Equal,
-    /// The source may have deleted the original of this copy, so the next copy is to be tried.
+    /// The source may have deleted the original of this copy, so the next copy should be tried.
     Surplus,
     Different,
 }
 
 pub(super) struct Alignment {
-    /// The offsets of the source that no match has reached yet.
+    /// The source's offsets that are not translated yet.
     waiting: BTreeSet<i64>,
     translated: BTreeMap<i64, i64>,
-    /// The offset behind the last copy that has matched.
+    /// The offset after the last copy that has matched.
     next: i64,
 }
 
@@ -35,7 +35,9 @@ impl Alignment {
             let is_in_gap = copy.offset - self.next < original.deleted_before;
             return if is_in_gap { Pairing::Surplus } else { Pairing::Different };
         }
-        while let Some(offset) = self.waiting.first().copied().filter(|at| *at <= record.offset) {
+        while let Some(offset) =
+            self.waiting.first().copied().filter(|waiting| *waiting <= record.offset)
+        {
             self.waiting.remove(&offset);
             self.translated.insert(offset, copy.offset);
         }
@@ -43,7 +45,7 @@ impl Alignment {
         Pairing::Equal
     }
 
-    /// Returns the new offsets by the old ones, or `None` if the copy has too many messages.
+    /// Maps each old offset to its new one. Returns `None` if the copy has too many messages.
     pub fn finish(mut self, deleted_at_end: i64, copy_end: i64) -> Option<BTreeMap<i64, i64>> {
         self.translated.extend(self.waiting.iter().map(|offset| (*offset, copy_end)));
         (copy_end - self.next <= deleted_at_end).then_some(self.translated)

@@ -1,9 +1,9 @@
 //! Checks whether a source can be imported into a cluster.
 
 use super::{
+    inventory::{BrokerSet, TopicInventory, format_names},
     mirror,
     source::{self, SourceBrokers},
-    survey::{BrokerSet, TopicInventory, list},
     target::TargetBrokers,
 };
 use crate::kafka::wire::retry;
@@ -35,12 +35,12 @@ pub(super) async fn check(
         return Ok(only(checks));
     }
     if !login.database.is_empty() {
-        let found = "the source's URL has a path, but Kafka is migrated with all its topics";
-        checks.push(MigrationCheck::stop("options", found, "remove the path from the URL"));
+        let finding = "the source's URL has a path, but Kafka is migrated with all its topics";
+        checks.push(MigrationCheck::stop("options", finding, "remove the path from the URL"));
         return Ok(only(checks));
     }
     let (inventory, size) = match timeout(WITHIN, read_source(node, login)).await {
-        Ok(Ok(found)) => found,
+        Ok(Ok(contents)) => contents,
         Ok(Err(obstacle)) => {
             checks.push(obstacle);
             return Ok(only(checks));
@@ -51,12 +51,12 @@ pub(super) async fn check(
         }
     };
     checks.extend(check_contents(&inventory, &target.cluster_id));
-    let free = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
+    let free_bytes = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
     checks.push(match size {
-        Some(bytes) => room(bytes, free),
+        Some(bytes) => room(bytes, free_bytes),
         None => MigrationCheck::warning(
             "disk",
-            format!("the source does not tell its size; {} MB are free", free >> 20),
+            format!("the source does not tell its size; {} MB are free", free_bytes >> 20),
             "allow its user to describe the cluster, or compare the sizes yourself",
         ),
     });
@@ -69,11 +69,12 @@ async fn check_empty(target: &TargetBrokers) -> Result<MigrationCheck> {
     if topics.is_empty() {
         return Ok(MigrationCheck::ok("target", "the cluster has no topics"));
     }
-    let found = format!("the cluster is not empty: it has the topics {}", list(&topics));
-    Ok(MigrationCheck::stop("target", found, "create a new cluster, or delete these topics"))
+    let finding = format!("the cluster is not empty: it has the topics {}", format_names(&topics));
+    Ok(MigrationCheck::stop("target", finding, "create a new cluster, or delete these topics"))
 }
 
-/// Its name is not `tools`, because trusting the source would then skip it.
+/// Checks that MirrorMaker is installed. The check is not named `tools`, because a user who trusts
+/// the source can skip that one.
 fn check_jars(node: &Node) -> MigrationCheck {
     let missing = mirror::missing_jars(node);
     if missing.is_empty() {
@@ -88,7 +89,7 @@ fn check_jars(node: &Node) -> MigrationCheck {
     )
 }
 
-/// Returns what the source has and its size, or the check that has failed.
+/// Returns the source's inventory and size, or the check that has failed.
 async fn read_source(
     node: &Node,
     login: &SourceDatabase,
@@ -99,25 +100,26 @@ async fn read_source(
                    topics, and Describe on groups";
         MigrationCheck::stop("topics", e.message, fix)
     })?;
-    let size = size(&source, &inventory).await;
+    let size = source_size(&source, &inventory).await;
     Ok((inventory, size))
 }
 
-/// The bytes of one copy of each partition. Only a user with rights on the cluster learns them.
-async fn size(source: &SourceBrokers, inventory: &TopicInventory) -> Option<u64> {
+/// Returns the size of one replica of each partition. Only a user with rights on the cluster can
+/// read it.
+async fn source_size(source: &SourceBrokers, inventory: &TopicInventory) -> Option<u64> {
     let request = DescribeLogDirsRequest::default().with_topics(None);
     let mut sizes = BTreeMap::<String, u64>::new();
     for broker in source.broker_ids() {
-        let answer = source.link(broker).await.ok()?.ask(&request).await.ok()?;
-        for topic in answer.results.iter().flat_map(|directory| &directory.topics) {
-            for one in &topic.partitions {
-                let name = format!("{}-{}", topic.name.as_str(), one.partition_index);
+        let response = source.connection(broker).await.ok()?.send(&request).await.ok()?;
+        for topic in response.results.iter().flat_map(|directory| &directory.topics) {
+            for partition in &topic.partitions {
+                let name = format!("{}-{}", topic.name.as_str(), partition.partition_index);
                 let size = sizes.entry(name).or_default();
-                *size = u64::try_from(one.partition_size).unwrap_or(0).max(*size);
+                *size = u64::try_from(partition.partition_size).unwrap_or(0).max(*size);
             }
         }
     }
-    inventory.spans.keys().map(|name| sizes.get(name).copied()).sum()
+    inventory.offset_ranges.keys().map(|name| sizes.get(name).copied()).sum()
 }
 
 fn check_contents(source: &TopicInventory, target_id: &str) -> Vec<MigrationCheck> {
@@ -125,18 +127,25 @@ fn check_contents(source: &TopicInventory, target_id: &str) -> Vec<MigrationChec
         vec![MigrationCheck::ok("login", "all brokers of the source accept the login")];
     let topics = pluralize(source.topics.len(), "topic");
     let groups = pluralize(source.groups.len(), "consumer group");
-    let found = format!("the user sees {topics} and {groups}");
+    let finding = format!("the user sees {topics} and {groups}");
     checks.push(if source.cluster_id == target_id {
         MigrationCheck::stop("topics", "the source is this cluster", "name another source")
     } else if source.topics.is_empty() {
-        MigrationCheck::stop("topics", found, "check the address, and the user's rights on topics")
+        MigrationCheck::stop(
+            "topics",
+            finding,
+            "check the address, and the user's rights on topics",
+        )
     } else {
-        MigrationCheck::ok("topics", found)
+        MigrationCheck::ok("topics", finding)
     });
-    if !source.undecided.is_empty() {
+    if !source.with_open_transactions.is_empty() {
         checks.push(MigrationCheck::stop(
             "transactions",
-            format!("open transactions hold back the messages of {}", list(&source.undecided)),
+            format!(
+                "open transactions hold back the messages of {}",
+                format_names(&source.with_open_transactions)
+            ),
             "stop the producers, and wait until their transactions have ended or timed out",
         ));
     }

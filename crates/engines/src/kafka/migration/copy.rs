@@ -3,11 +3,11 @@
 
 use super::{
     alignment::{Alignment, Pairing},
+    inventory::{self, TopicInventory, format_names},
     messages::MessageReader,
     mirror,
     settings::DURING_COPY,
     source::SourceBrokers,
-    survey::{self, TopicInventory, list},
     target::TargetBrokers,
 };
 use crate::kafka::{cluster::Partition, groups, manifest::CommittedOffset, wire::retry};
@@ -20,31 +20,31 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A source that is written to would keep MirrorMaker busy for ever.
-const SOURCE_INTERVAL: Duration = Duration::from_secs(15);
+/// How often the source is checked for writes, which would keep MirrorMaker busy forever.
+const SOURCE_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Values by the names of settings. `None` removes a setting from a topic.
+/// The new values of settings, by their names. `None` removes a setting from a topic.
 type SettingChanges = BTreeMap<String, Option<String>>;
 
 /// A partition whose copy was found to be complete.
 struct VerifiedPartition {
-    /// Where the copy ends.
+    /// The end offset of the copy.
     end: i64,
-    /// The offsets in the copy, by the offsets that groups have at the source.
+    /// Maps the offsets that groups have at the source to the offsets in the copy.
     translated: BTreeMap<i64, i64>,
 }
 
-pub(super) fn source_changed(what: &str) -> Error {
-    let sentence = format!(
-        "{what} changed at the source during the migration; stop its producers and consumers, and \
+pub(super) fn source_changed(subject: &str) -> Error {
+    let message = format!(
+        "{subject} changed at the source during the migration; stop its producers and consumers, and \
          start the migration again"
     );
-    Error::conflict(ErrorCode::SourceChanged, sentence)
+    Error::conflict(ErrorCode::SourceChanged, message)
 }
 
-fn differs(partition: &str, how: &str) -> Error {
-    Error::integrity(format!("the copy of {partition} {how}; start the migration again"))
+fn mismatch_error(partition: &str, problem: &str) -> Error {
+    Error::integrity(format!("the copy of {partition} {problem}; start the migration again"))
 }
 
 struct TopicImport<'a> {
@@ -54,7 +54,7 @@ struct TopicImport<'a> {
     progress: &'a Progress,
 }
 
-/// Returns one sentence for each thing that was left out or differs.
+/// Copies the source, and returns one sentence for each thing that was left out or differs.
 pub(super) async fn copy(
     node: &Node,
     login: &SourceDatabase,
@@ -62,13 +62,13 @@ pub(super) async fn copy(
 ) -> Result<Vec<String>> {
     let source = retry(|| SourceBrokers::open(node, login)).await?;
     let inventory = retry(|| TopicInventory::read(&source)).await?;
-    if !inventory.undecided.is_empty() {
-        let sentence = format!(
+    if !inventory.with_open_transactions.is_empty() {
+        let message = format!(
             "the source has open transactions in {}; stop its producers, wait until the \
              transactions have ended, and start the migration again",
-            list(&inventory.undecided)
+            format_names(&inventory.with_open_transactions)
         );
-        return Err(Error::conflict(ErrorCode::SourceLocked, sentence));
+        return Err(Error::conflict(ErrorCode::SourceLocked, message));
     }
     let target = TargetBrokers::open(node).await?;
     target.clear_except(&BTreeMap::new()).await?;
@@ -79,10 +79,10 @@ pub(super) async fn copy(
 
     progress.start_phase("removing MirrorMaker's own topics");
     import.target.clear_except(&import.inventory.topics).await?;
-    let ends = retry(|| survey::ends(&import.target)).await?;
+    let ends = retry(|| inventory::ends(&import.target)).await?;
     for (name, partition) in &verified {
         if ends.get(name).map(|(_, end)| *end) != Some(partition.end) {
-            return Err(differs(name, "has changed after it was compared"));
+            return Err(mismatch_error(name, "has changed after it was compared"));
         }
     }
     import.commit_offsets(&verified).await?;
@@ -98,19 +98,21 @@ fn renumbering_note(
     source: &TopicInventory,
     verified: &BTreeMap<String, VerifiedPartition>,
 ) -> Option<String> {
-    let renumbered = verified.iter().filter(|(name, copy)| source.spans[*name].end != copy.end);
+    let renumbered =
+        verified.iter().filter(|(name, copy)| source.offset_ranges[*name].end != copy.end);
     let names: BTreeSet<String> = renumbered.map(|(name, _)| name.clone()).collect();
     (!names.is_empty()).then(|| {
         format!(
             "messages have other offsets than at the source in {}; those of consumer groups were \
              translated, but offsets that applications keep elsewhere are not valid here",
-            list(&names)
+            format_names(&names)
         )
     })
 }
 
 impl TopicImport<'_> {
-    /// Returns the changes that each topic needs after the copy.
+    /// Creates the topics with the settings for the copy. Returns the changes that each topic needs
+    /// afterwards.
     async fn create_topics(
         &self,
         notes: &mut Vec<String>,
@@ -119,42 +121,46 @@ impl TopicImport<'_> {
             self.progress.start_phase(&format!("creating the topic {topic}"));
             self.target.create(topic, *partitions).await?;
         }
-        let defaults = retry(|| survey::settings(&self.target, &self.inventory.topics)).await?;
+        let defaults = retry(|| inventory::settings(&self.target, &self.inventory.topics)).await?;
         let mut temporary = SettingChanges::new();
         for (name, value) in DURING_COPY {
             temporary.insert(name.into(), Some(value.into()));
         }
-        let mut all = BTreeMap::new();
+        let mut final_settings = BTreeMap::new();
         let mut dropped = BTreeSet::new();
         let mut inherited = BTreeSet::new();
         for (topic, settings) in &self.inventory.settings {
             self.progress.start_phase(&format!("preparing the topic {topic}"));
-            let needed = settings.to_set(&defaults[topic]);
+            let needed = settings.needed_overrides(&defaults[topic]);
             let names: BTreeSet<String> = needed.keys().cloned().collect();
-            dropped.extend(settings.own.difference(&names).cloned());
-            inherited.extend(names.difference(&settings.own).cloned());
+            dropped.extend(settings.overridden.difference(&names).cloned());
+            inherited.extend(names.difference(&settings.overridden).cloned());
             let mut changes: SettingChanges =
                 temporary.keys().map(|name| (name.clone(), None)).collect();
             changes.extend(needed.into_iter().map(|(name, value)| (name, Some(value))));
             // A value that the cluster refuses must fail the migration before the copy, not after.
             retry(|| self.target.configure(topic, &changes)).await?;
             retry(|| self.target.configure(topic, &temporary)).await?;
-            all.insert(topic.clone(), changes);
+            final_settings.insert(topic.clone(), changes);
         }
         if !dropped.is_empty() {
-            notes.push(format!("these settings of topics were not copied: {}", list(&dropped)));
+            notes.push(format!(
+                "these settings of topics were not copied: {}",
+                format_names(&dropped)
+            ));
         }
         if !inherited.is_empty() {
             notes.push(format!(
                 "the source's brokers have other defaults than the cluster for {}, so the imported \
                  topics have those values as settings of their own",
-                list(&inherited)
+                format_names(&inherited)
             ));
         }
-        Ok(all)
+        Ok(final_settings)
     }
 
-    /// MirrorMaker is killed when this returns or is dropped.
+    /// Runs MirrorMaker until all partitions are verified. It is killed when this returns or is
+    /// dropped.
     async fn run_mirror(&self) -> Result<BTreeMap<String, VerifiedPartition>> {
         let node = &self.target.node;
         self.progress.start_phase("starting MirrorMaker");
@@ -173,8 +179,8 @@ impl TopicImport<'_> {
     }
 
     async fn refuse_changed_source(&self) -> Result<()> {
-        let ends = retry(|| survey::ends(&self.source)).await?;
-        for (name, span) in &self.inventory.spans {
+        let ends = retry(|| inventory::ends(&self.source)).await?;
+        for (name, span) in &self.inventory.offset_ranges {
             if ends.get(name).map(|(_, end)| *end) != Some(span.end) {
                 return Err(source_changed(&format!("the partition {name}")));
             }
@@ -182,45 +188,49 @@ impl TopicImport<'_> {
         Ok(())
     }
 
-    /// MirrorMaker does not say when it has finished, and offsets do not tell how many messages
-    /// there are. So the partitions are compared whenever no more messages arrive.
+    /// Waits until every partition has a complete copy. MirrorMaker does not report when it has
+    /// finished, and offsets do not show how many messages there are, so the partitions are
+    /// compared whenever no more messages arrive.
     async fn wait_for_messages(&self) -> Result<BTreeMap<String, VerifiedPartition>> {
         let node = &self.target.node;
-        let most: i64 = self.inventory.spans.values().map(|span| span.end - span.start).sum();
+        let max_messages: i64 =
+            self.inventory.offset_ranges.values().map(|span| span.end - span.start).sum();
         let mut verified = BTreeMap::new();
         let mut arrived = 0;
         let mut compared_at = None;
-        let mut moved = Instant::now();
+        let mut last_progress = Instant::now();
         let mut source_checked = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
             mirror::check_task(node, &self.source).await?;
-            if source_checked.elapsed() > SOURCE_INTERVAL {
+            if source_checked.elapsed() > SOURCE_CHECK_INTERVAL {
                 self.refuse_changed_source().await?;
                 source_checked = Instant::now();
             }
-            let mut ends = retry(|| survey::ends(&self.target)).await?;
-            ends.retain(|name, _| self.inventory.spans.contains_key(name));
-            let now: i64 = ends.values().map(|(_, end)| *end).sum();
-            if now != arrived {
-                arrived = now;
-                moved = Instant::now();
-                self.progress.start_phase(&format!("copied {now} of at most {most} messages"));
-            } else if compared_at != Some(now) {
-                compared_at = Some(now);
+            let mut ends = retry(|| inventory::ends(&self.target)).await?;
+            ends.retain(|name, _| self.inventory.offset_ranges.contains_key(name));
+            let copied: i64 = ends.values().map(|(_, end)| *end).sum();
+            if copied != arrived {
+                arrived = copied;
+                last_progress = Instant::now();
+                self.progress
+                    .start_phase(&format!("copied {copied} of at most {max_messages} messages"));
+            } else if compared_at != Some(copied) {
+                compared_at = Some(copied);
                 if self.verify_remaining(&ends, &mut verified).await? {
                     return Ok(verified);
                 }
-                moved = Instant::now();
-            } else if moved.elapsed() > STALL_TIMEOUT {
-                let mut left: BTreeSet<String> = self.inventory.spans.keys().cloned().collect();
-                left.retain(|name| !verified.contains_key(name));
-                let has = format!(
+                last_progress = Instant::now();
+            } else if last_progress.elapsed() > STALL_TIMEOUT {
+                let mut unverified: BTreeSet<String> =
+                    self.inventory.offset_ranges.keys().cloned().collect();
+                unverified.retain(|name| !verified.contains_key(name));
+                let problem = format!(
                     "copied nothing for {} s, although messages are missing in one of {}",
                     STALL_TIMEOUT.as_secs(),
-                    list(&left)
+                    format_names(&unverified)
                 );
-                return Err(mirror::failure(node, &self.source, &has).await);
+                return Err(mirror::failure(node, &self.source, &problem).await);
             }
         }
     }
@@ -245,7 +255,8 @@ impl TopicImport<'_> {
         Ok(true)
     }
 
-    /// Returns `None` if the copy is right so far, but not complete.
+    /// Compares a partition with its copy. Returns `None` if the copy is correct so far, but not
+    /// complete.
     async fn verify(
         &self,
         original: &Partition,
@@ -253,7 +264,7 @@ impl TopicImport<'_> {
         end: i64,
     ) -> Result<Option<VerifiedPartition>> {
         let name = original.name();
-        let span = self.inventory.spans[&name].clone();
+        let span = self.inventory.offset_ranges[&name].clone();
         if end == 0 && !span.is_empty() {
             self.progress.start_phase("waiting for MirrorMaker");
         } else {
@@ -270,36 +281,43 @@ impl TopicImport<'_> {
                     Pairing::Surplus => {}
                     Pairing::Different => {
                         let offset = message.record.offset;
-                        return Err(differs(&name, &format!("differs at the offset {offset}")));
+                        return Err(mismatch_error(
+                            &name,
+                            &format!("differs at the offset {offset}"),
+                        ));
                     }
                 }
             }
             self.progress.add(message.record.content.len() as u64);
         }
         let translated = alignment.finish(originals.deleted_at_end(), end);
-        let translated = translated.ok_or_else(|| differs(&name, "has too many messages"))?;
+        let translated =
+            translated.ok_or_else(|| mismatch_error(&name, "has too many messages"))?;
         Ok(Some(VerifiedPartition { end, translated }))
     }
 
-    /// The offsets that groups have in a partition of the source.
+    /// Returns the offsets that groups have committed in a partition of the source.
     fn committed_in(&self, partition: &Partition) -> BTreeSet<i64> {
-        let all = self.inventory.groups.values().flatten();
-        all.filter(|one| one.partition == partition.index && one.topic == partition.topic)
-            .map(|one| one.offset)
+        let offsets = self.inventory.groups.values().flatten();
+        offsets
+            .filter(|committed| {
+                committed.partition == partition.index && committed.topic == partition.topic
+            })
+            .map(|committed| committed.offset)
             .collect()
     }
 
     async fn commit_offsets(&self, verified: &BTreeMap<String, VerifiedPartition>) -> Result<()> {
-        for (done, (group, offsets)) in self.inventory.groups.iter().enumerate() {
-            let groups_left = pluralize(self.inventory.groups.len() - done, "group");
+        for (stored, (group, offsets)) in self.inventory.groups.iter().enumerate() {
+            let groups_left = pluralize(self.inventory.groups.len() - stored, "group");
             self.progress.start_phase(&format!("storing the offsets of {groups_left}"));
             let mut translated = vec![];
-            for one in offsets {
+            for committed in offsets {
                 translated.push(CommittedOffset {
-                    topic: one.topic.clone(),
-                    partition: one.partition,
-                    offset: verified[&one.partition_name()].translated[&one.offset],
-                    metadata: one.metadata.clone(),
+                    topic: committed.topic.clone(),
+                    partition: committed.partition,
+                    offset: verified[&committed.partition_name()].translated[&committed.offset],
+                    metadata: committed.metadata.clone(),
                 });
             }
             retry(|| groups::commit(&self.target.node, group, &translated)).await?;

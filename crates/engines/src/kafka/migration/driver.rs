@@ -1,11 +1,11 @@
-//! Implements `Migrator` with the modules beside this one.
+//! Implements `Migrator` for Kafka by delegating to the other migration modules.
 
 use super::{
     check::{self, NO_DUMP},
     copy::{self, source_changed},
+    inventory::TopicInventory,
     mirror,
     source::SourceBrokers,
-    survey::TopicInventory,
     target::TargetBrokers,
 };
 use crate::kafka::{Kafka, manifest::CommittedOffset, wire::retry};
@@ -25,10 +25,10 @@ async fn source_inventory(node: &Node, login: &SourceDatabase) -> Result<TopicIn
     retry(|| TopicInventory::read(&source)).await
 }
 
-/// Imported partitions begin at zero and have no markers of transactions, so their ends count the
-/// messages even after retention has deleted some.
-fn count(target: &TopicInventory) -> MigratedData {
-    let messages = target.spans.values().map(|span| span.end.unsigned_abs()).sum();
+/// Counts the topics and messages. Imported partitions start at offset 0 and have no transaction
+/// markers, so their end offsets count the messages even after retention has deleted some.
+fn count_migrated(target: &TopicInventory) -> MigratedData {
+    let messages = target.offset_ranges.values().map(|span| span.end.unsigned_abs()).sum();
     MigratedData { tables: target.topics.len() as u64, rows: Some(messages), notes: vec![] }
 }
 
@@ -51,12 +51,15 @@ fn first_difference(source: &TopicInventory, target: &TopicInventory) -> Option<
     None
 }
 
-/// A difference may pass, because brokers learn of new settings a moment after the controller.
+/// Compares topics, settings and groups. A difference is a transient error, because brokers learn
+/// of new settings a moment after the controller.
 async fn compare_target(source: &TopicInventory, target: &TargetBrokers) -> Result<MigratedData> {
-    let found = TopicInventory::read(target).await?;
-    let Some(what) = first_difference(source, &found) else { return Ok(count(&found)) };
-    let sentence = format!("the cluster differs from the source in {what}");
-    Err(Error::unavailable(ErrorCode::EngineBusy, sentence))
+    let copied = TopicInventory::read(target).await?;
+    let Some(difference) = first_difference(source, &copied) else {
+        return Ok(count_migrated(&copied));
+    };
+    let message = format!("the cluster differs from the source in {difference}");
+    Err(Error::unavailable(ErrorCode::EngineBusy, message))
 }
 
 impl SourceStaysWritable for Kafka {}
@@ -93,7 +96,7 @@ impl Migrator for Kafka {
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
         let target = TargetBrokers::open(node).await?;
-        Ok(count(&retry(|| TopicInventory::read(&target)).await?))
+        Ok(count_migrated(&retry(|| TopicInventory::read(&target)).await?))
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
@@ -101,8 +104,8 @@ impl Migrator for Kafka {
         mirror::remove_files(node).await
     }
 
-    /// `copy` has compared every message, because the topics may delete and compact afterwards. The
-    /// mark shows that its result still holds.
+    /// Compares everything except the messages. `copy` has compared those, because the topics may
+    /// delete and compact afterwards, and the mark shows that its result still holds.
     async fn compare(
         &self,
         node: &Node,

@@ -1,17 +1,17 @@
 //! Reads the committed messages of one partition, as a consumer with `read_committed` does.
 
 use super::{
+    inventory::{self, BrokerSet, EARLIEST},
     records::{LogRecord, RecordBatch},
-    survey::{self, BrokerSet, FIRST},
 };
 use crate::kafka::{
     batches,
     cluster::Partition,
-    wire::{Link, check_error_code, text},
+    wire::{Connection, check_error_code, str_bytes},
 };
 use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, TopicName, fetch_request::FetchPartition};
-use mainstay_drivers::Result;
+use mainstay_drivers::{Result, wait::Wait};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -19,7 +19,6 @@ use std::{
     ops::Range,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
 
 const FETCH_BYTES: i32 = 2 << 20;
 /// How long a partition may be without a leader, or a quota may hold its messages back.
@@ -36,7 +35,7 @@ pub(super) struct CommittedMessage {
 #[derive(Default)]
 struct CommittedFilter {
     span: Range<i64>,
-    /// The offset behind the last message or batch that was seen.
+    /// The offset after the last message or batch that was seen.
     seen: i64,
     deleted: i64,
     fetched: Bytes,
@@ -52,7 +51,8 @@ impl CommittedFilter {
         self.seen.max(self.span.start)
     }
 
-    /// Returns whether there was a whole batch. The last one of an answer may be cut off.
+    /// Decodes the next batch, and returns whether there was a whole one. The last batch of a
+    /// response may be truncated.
     fn decode_batch(&mut self) -> io::Result<bool> {
         let size = batches::size(&self.fetched).filter(|size| *size <= self.fetched.len());
         let Some(size) = size else { return Ok(false) };
@@ -61,8 +61,8 @@ impl CommittedFilter {
             return Err(io::Error::other("is not the one that was asked for"));
         }
         let later = self.aborted.split_off(&(batch.offsets.end, i64::MIN));
-        let begun = std::mem::replace(&mut self.aborted, later);
-        self.aborting.extend(begun.into_iter().map(|(_, producer)| producer));
+        let started = std::mem::replace(&mut self.aborted, later);
+        self.aborting.extend(started.into_iter().map(|(_, producer)| producer));
         if batch.ends_transaction() {
             self.aborting.remove(&batch.producer);
         }
@@ -87,21 +87,23 @@ impl CommittedFilter {
 pub(super) struct MessageReader<'a, S> {
     side: &'a S,
     partition: Partition,
-    link: Option<Link>,
+    connection: Option<Connection>,
     filter: CommittedFilter,
 }
 
 impl<'a, S: BrokerSet> MessageReader<'a, S> {
     pub fn new(side: &'a S, partition: Partition, span: Range<i64>) -> Self {
-        // What was deleted before the span was read has no copy, and must not excuse a wrong one.
+        // Messages that were deleted before the span was read have no copy, so they must not count
+        // as a gap that excuses a surplus copy.
         let filter = CommittedFilter { seen: span.start, span, ..CommittedFilter::default() };
-        MessageReader { side, partition, link: None, filter }
+        MessageReader { side, partition, connection: None, filter }
     }
 
     /// Returns the next message, or `None` at the end of the span.
     pub async fn read(&mut self) -> Result<Option<CommittedMessage>> {
         while self.filter.ready.is_empty() && self.filter.position() < self.filter.span.end {
-            let has_decoded = self.filter.decode_batch().map_err(|why| self.unreadable(&why))?;
+            let has_decoded =
+                self.filter.decode_batch().map_err(|reason| self.unreadable(&reason))?;
             if !has_decoded {
                 self.fetch().await?;
             }
@@ -109,35 +111,38 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
         Ok(self.filter.ready.pop_front())
     }
 
-    /// How many offsets behind the last message have been deleted. It is known at the end.
+    /// Returns how many offsets after the last message have been deleted. It is known only at the
+    /// end.
     pub fn deleted_at_end(&self) -> i64 {
         self.filter.deleted + (self.filter.span.end - self.filter.seen).max(0)
     }
 
-    fn unreadable(&self, why: &io::Error) -> Error {
-        let sentence = format!(
-            "the batch at offset {} of {} at {} cannot be read: {why}; delete the messages up to \
+    fn unreadable(&self, reason: &io::Error) -> Error {
+        let message = format!(
+            "the batch at offset {} of {} at {} cannot be read: {reason}; delete the messages up to \
              there with kafka-delete-records.sh, or migrate as a user who cannot see the topic",
             self.filter.position(),
             self.partition.name(),
             S::NAME
         );
-        Error::failed(ErrorCode::SourceUnreadable, sentence)
+        Error::failed(ErrorCode::SourceUnreadable, message)
     }
 
     async fn fetch(&mut self) -> Result<()> {
-        let begun = Instant::now();
+        let mut wait = Wait::new(FETCH_TIMEOUT, Duration::from_millis(500));
         loop {
-            match self.fetch_once().await {
-                Err(e) if e.is_transient() && begun.elapsed() < FETCH_TIMEOUT => {}
-                done => return done,
+            let error = match self.fetch_once().await {
+                Err(e) if e.is_transient() => e,
+                result => return result,
+            };
+            if !wait.tick().await {
+                return Err(error);
             }
-            sleep(Duration::from_millis(500)).await;
             // The next attempt reports the failure if the leader is not found.
-            if let Ok(cluster) = survey::cluster(self.side).await {
+            if let Ok(cluster) = inventory::cluster(self.side).await {
                 let name = self.partition.name();
-                let now = cluster.partitions.iter().find(|other| other.name() == name);
-                self.partition.leader = now.map_or(-1, |now| now.leader);
+                let current = cluster.partitions.iter().find(|other| other.name() == name);
+                self.partition.leader = current.map_or(-1, |current| current.leader);
             }
         }
     }
@@ -145,45 +150,53 @@ impl<'a, S: BrokerSet> MessageReader<'a, S> {
     async fn fetch_once(&mut self) -> Result<()> {
         const OUT_OF_RANGE: i16 = 1;
         const READ_COMMITTED: i8 = 1;
-        let doing = format!("reading {} at {}", self.partition.name(), S::NAME);
-        let mut link = match self.link.take() {
-            Some(link) => link,
-            None => self.side.link(survey::leader::<S>(&self.partition)?).await?,
+        let action = format!("reading {} at {}", self.partition.name(), S::NAME);
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.side.connection(inventory::leader::<S>(&self.partition)?).await?,
         };
-        let from = FetchPartition::default()
+        let partition_request = FetchPartition::default()
             .with_partition(self.partition.index)
             .with_fetch_offset(self.filter.position())
             .with_partition_max_bytes(FETCH_BYTES);
-        let name = TopicName(text(&self.partition.topic));
-        let topic = self.partition.to_fetch.clone().with_topic(name).with_partitions(vec![from]);
+        let name = TopicName(str_bytes(&self.partition.topic));
+        let topic = self
+            .partition
+            .fetch_topic
+            .clone()
+            .with_topic(name)
+            .with_partitions(vec![partition_request]);
         let request =
             FetchRequest::default().with_isolation_level(READ_COMMITTED).with_topics(vec![topic]);
-        let answer = link.ask(&request).await?;
-        check_error_code(&doing, answer.error_code)?;
-        let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let found = found.unwrap_or_default();
-        let nothing = || {
-            let sentence = format!("Kafka sent no messages while Mainstay was {doing}");
-            Error::unavailable(ErrorCode::EngineBusy, sentence)
+        let response = connection.send(&request).await?;
+        check_error_code(&action, response.error_code)?;
+        let fetched = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let fetched = fetched.unwrap_or_default();
+        let no_messages = || {
+            let message = format!("Kafka sent no messages while Mainstay was {action}");
+            Error::unavailable(ErrorCode::EngineBusy, message)
         };
-        if found.error_code == OUT_OF_RANGE {
-            let only = std::slice::from_ref(&self.partition);
-            let start = survey::offsets(self.side, only, FIRST).await?.into_values().next();
+        if fetched.error_code == OUT_OF_RANGE {
+            let partitions = std::slice::from_ref(&self.partition);
+            let start =
+                inventory::offsets(self.side, partitions, EARLIEST).await?.into_values().next();
             let start = start.filter(|start| *start > self.filter.position());
-            self.filter.span.start = start.ok_or_else(nothing)?;
+            self.filter.span.start = start.ok_or_else(no_messages)?;
             return Ok(());
         }
-        check_error_code(&doing, found.error_code)?;
-        let records = found.records.unwrap_or_default();
+        check_error_code(&action, fetched.error_code)?;
+        let records = fetched.records.unwrap_or_default();
         if batches::size(&records).is_none_or(|size| size > records.len()) {
-            return Err(nothing());
+            return Err(no_messages());
         }
-        let aborted = found.aborted_transactions.unwrap_or_default();
+        let aborted = fetched.aborted_transactions.unwrap_or_default();
         self.filter.fetched = records;
-        self.filter.aborted =
-            aborted.iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
+        self.filter.aborted = aborted
+            .iter()
+            .map(|transaction| (transaction.first_offset, transaction.producer_id.0))
+            .collect();
         self.filter.aborting.clear();
-        self.link = Some(link);
+        self.connection = Some(connection);
         Ok(())
     }
 }
@@ -216,9 +229,12 @@ mod tests {
             ..CommittedFilter::default()
         };
         while filter.decode_batch().unwrap() {}
-        let found: Vec<(i64, i64)> =
-            filter.ready.iter().map(|one| (one.record.offset, one.deleted_before)).collect();
-        assert_eq!(found, [(123, 113), (143, 9)]);
+        let messages: Vec<(i64, i64)> = filter
+            .ready
+            .iter()
+            .map(|message| (message.record.offset, message.deleted_before))
+            .collect();
+        assert_eq!(messages, [(123, 113), (143, 9)]);
         assert_eq!(filter.position(), 150);
     }
 }

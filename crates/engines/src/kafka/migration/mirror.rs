@@ -24,11 +24,13 @@ use std::{
     path::PathBuf,
 };
 
-/// The connector that copies and its task log here when they fail. MirrorMaker does not end then.
-const FAILURES: &str = "failures.log";
-const ERRORS: &str = "errors.log";
+/// The source connector and its task log here when they fail. MirrorMaker keeps running in that
+/// case.
+const FAILURES_LOG: &str = "failures.log";
+const ERRORS_LOG: &str = "errors.log";
 
-/// Without offset syncs, the connector for checkpoints always fails. Its error would mislead.
+/// The logs leave out the checkpoint connector, which always fails without offset syncs, and whose
+/// error would mislead.
 const LOGGING: &str = "\
 appender.errors.type = File
 appender.errors.name = errors
@@ -52,7 +54,7 @@ rootLogger.level = error
 rootLogger.appenderRef.errors.ref = errors
 ";
 
-/// An error of these classes means that the connector or its task will not go on.
+/// An error from one of these classes means that the connector or its task has stopped.
 const FATAL_LOGGERS: [&str; 5] = [
     "mirror.MirrorHerder",
     "mirror.Scheduler",
@@ -61,9 +63,8 @@ const FATAL_LOGGERS: [&str; 5] = [
     "runtime.WorkerTask",
 ];
 
-/// Without heartbeats and offset syncs, nothing is written at the source. One task keeps
-/// MirrorMaker from moving partitions between tasks, which could repeat messages.
-const FIXED: &str = "\
+/// Without heartbeats and offset syncs, nothing is written at the source.
+const FIXED_PROPERTIES: &str = "\
 clusters=mainstay-source,mainstay-target
 config.providers=env
 config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
@@ -89,9 +90,11 @@ mainstay-target.producer.linger.ms=20
 mainstay-target.producer.buffer.memory=134217728
 ";
 
-/// The settings of the one direction. Even the identity policy puts the source's name before a
-/// topic whose name ends with `heartbeats`, so a transformation removes it.
-const FLOW: &str = "\
+/// The settings of the flow from the source to the target. A single task keeps MirrorMaker from
+/// moving partitions between tasks, which could repeat messages. Even the identity policy prefixes
+/// a topic whose name ends with `heartbeats` with the source's name, so a transformation removes
+/// it.
+const FLOW_PROPERTIES: &str = "\
 enabled=true
 tasks.max=1
 topics=.*
@@ -111,9 +114,9 @@ transforms.name.regex=mainstay-source[.](.*heartbeats)
 transforms.name.replacement=$1
 ";
 
-/// MirrorMaker cannot be told to accept any certificate. In both modes of TLS, it trusts exactly
-/// those that Mainstay has accepted from the brokers.
-const TLS: &str = "\
+/// MirrorMaker cannot be told to accept any certificate. In both TLS modes, it trusts exactly the
+/// certificates that Mainstay has accepted from the brokers.
+const TLS_PROPERTIES: &str = "\
 mainstay-source.ssl.truststore.type=PEM
 mainstay-source.ssl.truststore.location=brokers.pem
 mainstay-source.ssl.endpoint.identification.algorithm=
@@ -123,7 +126,7 @@ fn libs(node: &Node) -> PathBuf {
     PathBuf::from(node.installed.env.get(HOME).cloned().unwrap_or_default()).join("libs")
 }
 
-/// The names of the jars that the installation lacks. Those of another version do not run.
+/// Returns the names of the jars that the installation lacks. Jars of another version do not work.
 pub(super) fn missing_jars(node: &Node) -> Vec<String> {
     let parts = ["mirror", "mirror-client", "runtime", "transforms"];
     let jars = parts.map(|part| format!("connect-{part}-{}.jar", node.installed.version));
@@ -179,14 +182,16 @@ fn properties(node: &Node, source: &SourceBrokers) -> String {
         lines.push(format!("mainstay-source.sasl.mechanism={mechanism}"));
         lines.push("mainstay-source.sasl.jaas.config=${env:SOURCE_LOGIN}".into());
     }
-    lines.extend(FLOW.lines().map(|line| format!("mainstay-source->mainstay-target.{line}")));
-    let tls = if has_tls { TLS } else { "" };
-    format!("{FIXED}{tls}{}\n", lines.join("\n"))
+    lines.extend(
+        FLOW_PROPERTIES.lines().map(|line| format!("mainstay-source->mainstay-target.{line}")),
+    );
+    let tls = if has_tls { TLS_PROPERTIES } else { "" };
+    format!("{FIXED_PROPERTIES}{tls}{}\n", lines.join("\n"))
 }
 
-/// Java resolves no other names than these, so a name cannot lead to an address that was not
-/// judged.
-fn hosts(source: &SourceBrokers) -> String {
+/// Returns the hosts file for Java, which then resolves no other names. So a name cannot lead to an
+/// address that the egress policy has not checked.
+fn hosts_file(source: &SourceBrokers) -> String {
     let mut lines = String::new();
     for broker in source.brokers.values() {
         if broker.host.parse::<IpAddr>().is_err() {
@@ -213,7 +218,7 @@ pub(super) async fn prepare(node: &Node, source: &SourceBrokers) -> Result<ToolC
     let files = vec![
         private_file(folder.join("mirror.properties"), properties(node, source)),
         private_file(folder.join("log4j2.properties"), logging()),
-        private_file(folder.join("hosts"), hosts(source)),
+        private_file(folder.join("hosts"), hosts_file(source)),
         private_file(folder.join("brokers.pem"), certificates(source)),
     ];
     node.put_files(files).await?;
@@ -241,7 +246,8 @@ pub(super) async fn prepare(node: &Node, source: &SourceBrokers) -> Result<ToolC
     Ok(ToolCommand { env, working_dir: folder, background: true, ..command })
 }
 
-/// The last two lines of a log that are not part of a stack trace, without the password.
+/// Returns the last two lines of a log that are not part of a stack trace, with the password
+/// masked.
 fn last_causes(log: &str, password: &str) -> Option<String> {
     let lines: Vec<&str> =
         log.lines().filter(|line| line.starts_with(|c: char| !c.is_whitespace())).collect();
@@ -259,18 +265,19 @@ async fn read_log(node: &Node, source: &SourceBrokers, name: &str) -> Option<Str
 
 /// Fails if MirrorMaker's connector or task has failed.
 pub(super) async fn check_task(node: &Node, source: &SourceBrokers) -> Result<()> {
-    let Some(why) = read_log(node, source, FAILURES).await else { return Ok(()) };
-    Err(Error::failed(ErrorCode::ToolFailed, format!("MirrorMaker failed: {why}")))
+    let Some(reason) = read_log(node, source, FAILURES_LOG).await else { return Ok(()) };
+    Err(Error::failed(ErrorCode::ToolFailed, format!("MirrorMaker failed: {reason}")))
 }
 
-/// The error for a MirrorMaker that `has` done something wrong, with the last error in its log.
-pub(super) async fn failure(node: &Node, source: &SourceBrokers, has: &str) -> Error {
-    let why = read_log(node, source, ERRORS).await.unwrap_or_else(|| "none".into());
-    let sentence = format!("MirrorMaker has {has}; its last error: {why}");
-    Error::failed(ErrorCode::ToolFailed, sentence)
+/// Returns an error with the last error in MirrorMaker's log. `problem` completes the sentence
+/// "MirrorMaker has …".
+pub(super) async fn failure(node: &Node, source: &SourceBrokers, problem: &str) -> Error {
+    let reason = read_log(node, source, ERRORS_LOG).await.unwrap_or_else(|| "none".into());
+    let message = format!("MirrorMaker has {problem}; its last error: {reason}");
+    Error::failed(ErrorCode::ToolFailed, message)
 }
 
-/// Describes an end of MirrorMaker, for [`failure`].
+/// Describes MirrorMaker's exit, for [`failure`].
 pub(super) fn describe_exit(output: &ToolOutput) -> String {
     format!("ended with status {} ({})", output.status, said(&last_words(output)))
 }

@@ -8,7 +8,7 @@ use std::{
     ops::Range,
 };
 
-/// Where the attributes of a batch begin, which are the first field behind its checksum.
+/// The position of a batch's attributes, which are the first field after its checksum.
 const ATTRIBUTES: usize = 21;
 const CODEC: u16 = 0x07;
 const APPEND_TIME: u16 = 0x08;
@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 256 << 20;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct LogRecord {
     pub offset: i64,
-    /// It is negative if the message has none.
+    /// The timestamp, which is negative if the message has none.
     pub timestamp: i64,
     /// The key, the value and the headers, as Kafka encodes them.
     pub content: Bytes,
@@ -50,7 +50,7 @@ impl RecordBatch {
         Ok(RecordBatch { offsets, producer, count, attributes, first_time, last_time, body: bytes })
     }
 
-    /// Whether it commits or aborts a transaction.
+    /// Whether the batch is a marker that commits or aborts a transaction.
     pub fn ends_transaction(&self) -> bool {
         self.attributes & CONTROL != 0
     }
@@ -103,13 +103,13 @@ fn varint(bytes: &mut Bytes) -> io::Result<i64> {
 }
 
 fn decompress(codec: u16, body: &Bytes) -> io::Result<Bytes> {
-    let packed: &[u8] = body;
+    let compressed: &[u8] = body;
     match codec {
         0 => Ok(body.clone()),
-        1 => read_limited(MultiGzDecoder::new(packed)),
-        2 => snappy(packed),
-        3 => read_limited(lz4_flex::frame::FrameDecoder::new(packed)),
-        4 => read_limited(zstd::stream::read::Decoder::new(packed)?),
+        1 => read_limited(MultiGzDecoder::new(compressed)),
+        2 => snappy(compressed),
+        3 => read_limited(lz4_flex::frame::FrameDecoder::new(compressed)),
+        4 => read_limited(zstd::stream::read::Decoder::new(compressed)?),
         _ => Err(io::Error::other("has an unknown compression")),
     }
 }
@@ -120,15 +120,16 @@ fn read_limited(decoder: impl Read) -> io::Result<Bytes> {
     if plain.len() > MAX_BYTES { Err(too_large()) } else { Ok(plain.into()) }
 }
 
-/// Java's clients write a header and blocks with their lengths. Others write one bare block.
-fn snappy(packed: &[u8]) -> io::Result<Bytes> {
+/// Decompresses both Snappy formats: Java's clients write a header and length-prefixed blocks, and
+/// other clients write one bare block.
+fn snappy(compressed: &[u8]) -> io::Result<Bytes> {
     const HEADER: usize = 16;
     let mut plain = vec![];
-    if !packed.starts_with(b"\x82SNAPPY\0") {
-        append_snappy_block(&mut plain, packed)?;
+    if !compressed.starts_with(b"\x82SNAPPY\0") {
+        append_snappy_block(&mut plain, compressed)?;
         return Ok(plain.into());
     }
-    let mut rest = packed.get(HEADER..).ok_or_else(malformed)?;
+    let mut rest = compressed.get(HEADER..).ok_or_else(malformed)?;
     while !rest.is_empty() {
         let length = rest.try_get_u32().map_err(|_| malformed())?;
         let (block, after) = rest.split_at_checked(length as usize).ok_or_else(malformed)?;

@@ -2,23 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The largest request that a broker takes is a little larger.
+/// The message size limit during the copy. It is a little less than the largest request that a
+/// broker accepts.
 pub(super) const MAX_MESSAGE_BYTES: &str = "100000000";
-const ANY_TIME: &str = "9223372036854775807";
+const UNLIMITED_MS: &str = "9223372036854775807";
 
-/// With these, a topic takes every message with its timestamp, and keeps it until it is compared.
+/// With these settings, a topic accepts every message with its timestamp, and keeps it until it is
+/// compared.
 pub(super) const DURING_COPY: [(&str, &str); 7] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
     ("max.message.bytes", MAX_MESSAGE_BYTES),
     ("message.timestamp.type", "CreateTime"),
-    ("message.timestamp.before.max.ms", ANY_TIME),
-    ("message.timestamp.after.max.ms", ANY_TIME),
+    ("message.timestamp.before.max.ms", UNLIMITED_MS),
+    ("message.timestamp.after.max.ms", UNLIMITED_MS),
 ];
 
-/// These decide which messages a topic keeps or takes, so they are copied even if the topic has
-/// them from its brokers.
+/// These settings decide which messages a topic keeps or accepts, so they are copied even if the
+/// topic inherits them from its brokers.
 const INHERITED: [&str; 8] = [
     "cleanup.policy",
     "delete.retention.ms",
@@ -32,10 +34,10 @@ const INHERITED: [&str; 8] = [
 
 #[derive(Default)]
 pub(super) struct TopicSettings {
-    /// All that are in force.
+    /// All effective settings.
     pub values: BTreeMap<String, String>,
-    /// The names of those that were set for the topic.
-    pub own: BTreeSet<String>,
+    /// The names of the settings that the topic overrides.
+    pub overridden: BTreeSet<String>,
 }
 
 /// Tiered storage and throttled replicas belong to the brokers of the source.
@@ -46,22 +48,23 @@ fn is_portable(name: &str) -> bool {
 }
 
 impl TopicSettings {
-    /// The settings that a topic needs to behave like this one, if `target` are in force for it.
-    pub fn to_set(&self, target: &TopicSettings) -> BTreeMap<String, String> {
+    /// Returns the settings that a topic must override to behave like this one, if its effective
+    /// settings are `target`.
+    pub fn needed_overrides(&self, target: &TopicSettings) -> BTreeMap<String, String> {
         let mut needed = self.values.clone();
         needed.retain(|name, value| {
             let Some(current) = target.values.get(name) else { return false };
             // Kafka's default is only 12 bytes above the cluster's.
             let is_near = name == "max.message.bytes" && value == "1048588" && current == "1048576";
             let matters = INHERITED.contains(&name.as_str()) && *current != *value && !is_near;
-            is_portable(name) && (self.own.contains(name) || matters)
+            is_portable(name) && (self.overridden.contains(name) || matters)
         });
         needed
     }
 
-    /// The name of a setting that is not in force in `target` as it should be.
+    /// Returns the name of a setting whose effective value in `target` is not the needed one.
     pub fn first_difference(&self, target: &TopicSettings) -> Option<String> {
-        let mut needed = self.to_set(target).into_iter();
+        let mut needed = self.needed_overrides(target).into_iter();
         needed.find(|(name, value)| target.values.get(name) != Some(value)).map(|(name, _)| name)
     }
 }
@@ -70,13 +73,13 @@ impl TopicSettings {
 mod tests {
     use super::*;
 
-    fn settings(values: &[(&str, &str)], own: &[&str]) -> TopicSettings {
+    fn settings(values: &[(&str, &str)], overridden: &[&str]) -> TopicSettings {
         TopicSettings {
             values: values
                 .iter()
                 .map(|(name, value)| (name.to_string(), value.to_string()))
                 .collect(),
-            own: own.iter().map(|name| name.to_string()).collect(),
+            overridden: overridden.iter().map(|name| name.to_string()).collect(),
         }
     }
 
@@ -101,7 +104,7 @@ mod tests {
             ("segment.ms", "5"),
         ];
         let mut target = settings(&target, &[]);
-        let needed = source.to_set(&target);
+        let needed = source.needed_overrides(&target);
         assert_eq!(needed, settings(&[("retention.ms", "-1"), ("segment.ms", "5")], &[]).values);
         assert_eq!(source.first_difference(&target).as_deref(), Some("retention.ms"));
         target.values.extend(needed);

@@ -1,11 +1,11 @@
-//! Connects to the brokers of a source. The first one names the others, and each of their addresses
-//! is judged before it is used.
+//! Connects to the brokers of a source. The bootstrap broker names the others, and each of their
+//! addresses is checked against the egress policy before it is used.
 
-use super::survey::BrokerSet;
+use super::inventory::BrokerSet;
 use crate::kafka::{
     client_login::{self, Scram},
     config::{CONTROLLER_PORT, INTERNAL_PORT},
-    wire::{Link, check_error_code, text},
+    wire::{Connection, check_error_code, str_bytes},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, MetadataRequest, SaslHandshakeRequest};
@@ -18,34 +18,39 @@ use mainstay_model::{Error, ErrorCode, error::sanitize, migration::SourceTls};
 use std::{collections::BTreeMap, fmt::Display, net::SocketAddr, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
-const OPTION: &str = "sasl_mechanism";
+const MECHANISM_OPTION: &str = "sasl_mechanism";
 pub(super) const PLAIN: &str = "PLAIN";
 const SCRAM_256: &str = "SCRAM-SHA-256";
 const SCRAM_512: &str = "SCRAM-SHA-512";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The version of Fetch that Kafka 2.1 has, which is the oldest that MirrorMaker reads from.
-const OLDEST_FETCH: i16 = 10;
-/// Later versions need the ids of topics, which a source with ZooKeeper may lack.
-const FETCH_BY_NAME: i16 = 12;
+const MIN_FETCH_VERSION: i16 = 10;
+/// Later versions of Fetch need topic IDs, which a source with ZooKeeper may lack.
+const MAX_FETCH_VERSION: i16 = 12;
 
-/// The SASL mechanism that the options choose. It is `None` for a source without a login.
+/// Returns the SASL mechanism that the options choose, or `None` for a source without a login.
 pub(super) fn mechanism(
     user: &str,
     options: &BTreeMap<String, String>,
 ) -> Result<Option<&'static str>> {
-    let invalid = |sentence: String| Error::invalid("options", sentence);
-    if let Some(unknown) = options.keys().find(|key| *key != OPTION) {
+    let invalid = |message: String| Error::invalid("options", message);
+    if let Some(unknown) = options.keys().find(|key| *key != MECHANISM_OPTION) {
         let unknown = sanitize(unknown);
-        return Err(invalid(format!("the option {unknown} is unknown; Kafka has only {OPTION}")));
+        return Err(invalid(format!(
+            "the option {unknown} is unknown; Kafka has only {MECHANISM_OPTION}"
+        )));
     }
-    let Some(chosen) = options.get(OPTION) else {
+    let Some(chosen) = options.get(MECHANISM_OPTION) else {
         return Ok((!user.is_empty()).then_some(SCRAM_512));
     };
     if user.is_empty() {
-        return Err(invalid(format!("{OPTION} needs a user, as in kafka://user@host:9092")));
+        return Err(invalid(format!(
+            "{MECHANISM_OPTION} needs a user, as in kafka://user@host:9092"
+        )));
     }
     let known = [PLAIN, SCRAM_256, SCRAM_512].into_iter().find(|n| n.eq_ignore_ascii_case(chosen));
-    let unknown = || invalid(format!("{OPTION} must be {PLAIN}, {SCRAM_256} or {SCRAM_512}"));
+    let unknown =
+        || invalid(format!("{MECHANISM_OPTION} must be {PLAIN}, {SCRAM_256} or {SCRAM_512}"));
     known.map(Some).ok_or_else(unknown)
 }
 
@@ -53,7 +58,7 @@ pub(super) struct SourceBroker {
     /// The name that the broker advertises.
     pub host: String,
     pub address: SocketAddr,
-    /// The certificate that it has shown and that was accepted, in DER.
+    /// The certificate that the broker presented and Mainstay accepted, in DER.
     pub certificate: Option<Vec<u8>>,
 }
 
@@ -69,17 +74,17 @@ impl SourceBrokers {
         let mechanism = mechanism(&login.user, &login.options)?;
         let mut source =
             SourceBrokers { login: login.clone(), mechanism, brokers: BTreeMap::new() };
-        let first = SocketAddr::new(login.address, login.port);
-        let (mut link, _) = source.connect(&login.host, first).await?;
+        let bootstrap = SocketAddr::new(login.address, login.port);
+        let (mut connection, _) = source.connect(&login.host, bootstrap).await?;
         let request = MetadataRequest::default()
             .with_topics(Some(vec![]))
             .with_allow_auto_topic_creation(false);
-        let policy = policy(node);
-        for listed in link.ask(&request).await?.brokers {
+        let policy = egress_policy(node);
+        for listed in connection.send(&request).await?.brokers {
             let id = listed.node_id.0;
-            let found = source.find_broker(&policy, listed.host.as_str(), listed.port).await;
+            let broker = source.find_broker(&policy, listed.host.as_str(), listed.port).await;
             let context = format!("the source advertises an address for its broker {id}");
-            source.brokers.insert(id, found.map_err(|e| e.context(context))?);
+            source.brokers.insert(id, broker.map_err(|e| e.context(context))?);
         }
         Ok(source)
     }
@@ -93,8 +98,8 @@ impl SourceBrokers {
         // The name goes into MirrorMaker's files.
         let is_plain = host.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c));
         let Some(port) = u16::try_from(port).ok().filter(|_| is_plain) else {
-            let sentence = format!("{}:{port} is not an address", sanitize(host));
-            return Err(Error::failed(ErrorCode::SourceInvalid, sentence));
+            let message = format!("{}:{port} is not an address", sanitize(host));
+            return Err(Error::failed(ErrorCode::SourceInvalid, message));
         };
         let addresses = if host == self.login.host {
             let address = SocketAddr::new(self.login.address, port);
@@ -115,51 +120,55 @@ impl SourceBrokers {
         Err(failure)
     }
 
-    /// Returns a link that has logged in, and the broker's certificate.
-    async fn connect(&self, host: &str, address: SocketAddr) -> Result<(Link, Option<Vec<u8>>)> {
-        let done = timeout(LOGIN_TIMEOUT, self.connect_without_limit(host, address)).await;
-        done.unwrap_or_else(|_| Err(unreachable(host, address.port(), "no answer to the login")))
-    }
-
-    async fn connect_without_limit(
+    /// Returns a connection that has logged in, and the broker's certificate.
+    async fn connect(
         &self,
         host: &str,
         address: SocketAddr,
-    ) -> Result<(Link, Option<Vec<u8>>)> {
+    ) -> Result<(Connection, Option<Vec<u8>>)> {
+        let result = timeout(LOGIN_TIMEOUT, self.connect_without_timeout(host, address)).await;
+        result.unwrap_or_else(|_| Err(unreachable(host, address.port(), "no answer to the login")))
+    }
+
+    async fn connect_without_timeout(
+        &self,
+        host: &str,
+        address: SocketAddr,
+    ) -> Result<(Connection, Option<Vec<u8>>)> {
         let failed = |e: std::io::Error| unreachable(host, address.port(), e);
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true)?;
         let name = format!("{SOURCE} at {host}:{}", address.port());
         let mut certificate = None;
-        let mut link = if self.login.tls == SourceTls::Off {
-            Link::new(stream, name)
+        let mut connection = if self.login.tls == SourceTls::Off {
+            Connection::new(stream, name)
         } else {
             let stream = source_tls::connect(&self.login, host, stream).await.map_err(failed)?;
             let chain = stream.get_ref().1.peer_certificates();
-            certificate = chain.and_then(|chain| chain.first()).map(|own| own.to_vec());
-            Link::new(stream, name)
+            certificate = chain.and_then(|chain| chain.first()).map(|leaf| leaf.to_vec());
+            Connection::new(stream, name)
         };
-        agree_on_versions(&mut link).await?;
+        agree_on_versions(&mut connection).await?;
         if let Some(mechanism) = self.mechanism {
-            self.log_in(&mut link, mechanism).await?;
+            self.log_in(&mut connection, mechanism).await?;
         }
-        Ok((link, certificate))
+        Ok((connection, certificate))
     }
 
-    async fn log_in(&self, link: &mut Link, mechanism: &str) -> Result<()> {
-        const OTHER_MECHANISM: i16 = 33;
-        const NO_SASL: i16 = 34;
-        let handshake = SaslHandshakeRequest::default().with_mechanism(text(mechanism));
-        let answer = link.ask(&handshake).await?;
-        match answer.error_code {
-            OTHER_MECHANISM => {
-                let offered: Vec<&str> = answer.mechanisms.iter().map(|m| m.as_str()).collect();
+    async fn log_in(&self, connection: &mut Connection, mechanism: &str) -> Result<()> {
+        const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
+        const ILLEGAL_SASL_STATE: i16 = 34;
+        let handshake = SaslHandshakeRequest::default().with_mechanism(str_bytes(mechanism));
+        let response = connection.send(&handshake).await?;
+        match response.error_code {
+            UNSUPPORTED_SASL_MECHANISM => {
+                let offered: Vec<&str> = response.mechanisms.iter().map(|m| m.as_str()).collect();
                 let offered = said(&offered.join(", "));
                 return Err(refused(format!(
-                    "the source offers {offered} and not {mechanism}; add ?{OPTION}=NAME to its URL"
+                    "the source offers {offered} and not {mechanism}; add ?{MECHANISM_OPTION}=NAME to its URL"
                 )));
             }
-            NO_SASL => {
+            ILLEGAL_SASL_STATE => {
                 return Err(refused("the source takes no login; leave the user out of its URL"));
             }
             code => check_error_code("logging in at the source", code)?,
@@ -167,11 +176,11 @@ impl SourceBrokers {
         let user = self.login.user.as_str();
         let password = self.login.password.reveal();
         let is_accepted = match mechanism {
-            PLAIN => {
-                client_login::authenticate(link, format!("\0{user}\0{password}")).await?.is_some()
-            }
-            SCRAM_256 => client_login::scram(link, Scram::Sha256, user, password).await?,
-            _ => client_login::scram(link, Scram::Sha512, user, password).await?,
+            PLAIN => client_login::authenticate(connection, format!("\0{user}\0{password}"))
+                .await?
+                .is_some(),
+            SCRAM_256 => client_login::scram(connection, Scram::Sha256, user, password).await?,
+            _ => client_login::scram(connection, Scram::Sha512, user, password).await?,
         };
         if is_accepted {
             return Ok(());
@@ -189,47 +198,48 @@ impl BrokerSet for SourceBrokers {
         self.brokers.keys().copied().collect()
     }
 
-    async fn link(&self, broker: i32) -> Result<Link> {
-        let Some(known) = self.brokers.get(&broker) else {
-            let sentence = "the brokers of the source have changed; start the migration again";
-            return Err(Error::unavailable(ErrorCode::SourceUnreachable, sentence));
+    async fn connection(&self, broker: i32) -> Result<Connection> {
+        let Some(source_broker) = self.brokers.get(&broker) else {
+            let message = "the brokers of the source have changed; start the migration again";
+            return Err(Error::unavailable(ErrorCode::SourceUnreachable, message));
         };
-        Ok(self.connect(&known.host, known.address).await?.0)
+        Ok(self.connect(&source_broker.host, source_broker.address).await?.0)
     }
 }
 
-async fn agree_on_versions(link: &mut Link) -> Result<()> {
+async fn agree_on_versions(connection: &mut Connection) -> Result<()> {
     const FETCH: i16 = ApiKey::Fetch as i16;
-    let answer = link.ask(&ApiVersionsRequest::default()).await?;
-    check_error_code("asking for the version of the source", answer.error_code)?;
-    link.newest = answer.api_keys.iter().map(|api| (api.api_key, api.max_version)).collect();
-    let fetch = link.newest.get(&FETCH).copied().unwrap_or(0);
-    if fetch < OLDEST_FETCH {
+    let response = connection.send(&ApiVersionsRequest::default()).await?;
+    check_error_code("asking for the version of the source", response.error_code)?;
+    connection.max_versions =
+        response.api_keys.iter().map(|api| (api.api_key, api.max_version)).collect();
+    let fetch = connection.max_versions.get(&FETCH).copied().unwrap_or(0);
+    if fetch < MIN_FETCH_VERSION {
         return Err(refused("the source is older than Kafka 2.1; upgrade it first"));
     }
-    link.newest.insert(FETCH, fetch.min(FETCH_BY_NAME));
+    connection.max_versions.insert(FETCH, fetch.min(MAX_FETCH_VERSION));
     Ok(())
 }
 
-/// A source must not lead to the nodes that are to be filled.
-fn policy(node: &Node) -> EgressPolicy {
+/// Returns a policy that keeps a source from pointing at the target's own nodes.
+fn egress_policy(node: &Node) -> EgressPolicy {
     let peers = node.plan.peers.iter().flatten().map(|peer| (peer.address, peer.port));
-    let mut own = vec![];
+    let mut own_addresses = vec![];
     for (address, port) in peers.chain([(node.plan.address, node.plan.port)]) {
         let ports = [port, INTERNAL_PORT, CONTROLLER_PORT];
-        own.extend(ports.map(|port| SocketAddr::new(address, port)));
+        own_addresses.extend(ports.map(|port| SocketAddr::new(address, port)));
     }
-    EgressPolicy::new(own)
+    EgressPolicy::new(own_addresses)
 }
 
-fn refused(sentence: impl Into<String>) -> Error {
-    Error::failed(ErrorCode::SourceRefused, sentence)
+fn refused(message: impl Into<String>) -> Error {
+    Error::failed(ErrorCode::SourceRefused, message)
 }
 
-fn unreachable(host: &str, port: u16, why: impl Display) -> Error {
-    let sentence =
-        format!("{SOURCE} cannot be reached at {host}:{port}: {}", said(&why.to_string()));
-    Error::unavailable(ErrorCode::SourceUnreachable, sentence)
+fn unreachable(host: &str, port: u16, reason: impl Display) -> Error {
+    let message =
+        format!("{SOURCE} cannot be reached at {host}:{port}: {}", said(&reason.to_string()));
+    Error::unavailable(ErrorCode::SourceUnreachable, message)
 }
 
 #[cfg(test)]
@@ -238,14 +248,16 @@ mod tests {
 
     #[test]
     fn the_user_and_the_option_choose_the_mechanism() {
-        let with = |user: &str, key: &str, value: &str| {
+        let mechanism_with = |user: &str, key: &str, value: &str| {
             mechanism(user, &BTreeMap::from([(key.to_string(), value.to_string())]))
         };
         assert_eq!(mechanism("", &BTreeMap::new()).unwrap(), None);
         assert_eq!(mechanism("app", &BTreeMap::new()).unwrap(), Some(SCRAM_512));
-        assert_eq!(with("app", OPTION, "plain").unwrap(), Some(PLAIN));
-        assert!(with("", OPTION, PLAIN).is_err());
-        assert!(with("app", OPTION, "GSSAPI").is_err());
-        assert!(with("app", "acks", "all").unwrap_err().message.contains(OPTION));
+        assert_eq!(mechanism_with("app", MECHANISM_OPTION, "plain").unwrap(), Some(PLAIN));
+        assert!(mechanism_with("", MECHANISM_OPTION, PLAIN).is_err());
+        assert!(mechanism_with("app", MECHANISM_OPTION, "GSSAPI").is_err());
+        assert!(
+            mechanism_with("app", "acks", "all").unwrap_err().message.contains(MECHANISM_OPTION)
+        );
     }
 }

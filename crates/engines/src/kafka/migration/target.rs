@@ -1,10 +1,10 @@
-//! Creates, configures and deletes the topics and groups of the cluster that is filled.
+//! Creates, configures and deletes the topics and groups of the target cluster.
 
-use super::survey::{self, BrokerSet, TOPIC};
+use super::inventory::{self, BrokerSet, TOPIC};
 use crate::kafka::{
     cluster::Cluster,
-    config::COPIES,
-    wire::{Link, TIMEOUT_MS, check_error_code, explained, retry, text},
+    config::MAX_REPLICAS,
+    wire::{Connection, TIMEOUT_MS, check_error, check_error_code, retry, str_bytes},
 };
 use async_trait::async_trait;
 use kafka_protocol::messages::{
@@ -34,17 +34,17 @@ impl BrokerSet for TargetBrokers {
         self.brokers.keys().copied().collect()
     }
 
-    async fn link(&self, broker: i32) -> Result<Link> {
+    async fn connection(&self, broker: i32) -> Result<Connection> {
         let Some(address) = self.brokers.get(&broker) else {
-            let sentence = "the nodes of the cluster have changed; start the migration again";
-            return Err(Error::unavailable(ErrorCode::NoServer, sentence));
+            let message = "the nodes of the cluster have changed; start the migration again";
+            return Err(Error::unavailable(ErrorCode::NoServer, message));
         };
-        Link::to(&self.node, *address).await
+        Connection::open(&self.node, *address).await
     }
 }
 
-fn busy(sentence: String) -> Error {
-    Error::unavailable(ErrorCode::EngineBusy, sentence)
+fn busy_error(message: String) -> Error {
+    Error::unavailable(ErrorCode::EngineBusy, message)
 }
 
 impl TargetBrokers {
@@ -53,27 +53,27 @@ impl TargetBrokers {
         Ok(TargetBrokers { node: node.clone(), cluster_id: cluster.id, brokers: cluster.brokers })
     }
 
-    /// The names of all topics but Kafka's own.
+    /// Returns the names of all topics except Kafka's internal ones.
     pub async fn topics(&self) -> Result<BTreeSet<String>> {
-        let cluster = survey::cluster(self).await?;
-        Ok(cluster.of_customers().map(|partition| partition.topic.clone()).collect())
+        let cluster = inventory::cluster(self).await?;
+        Ok(cluster.user_partitions().map(|partition| partition.topic.clone()).collect())
     }
 
     pub async fn create(&self, topic: &str, partitions: i32) -> Result<()> {
-        let wanted = CreatableTopic::default()
-            .with_name(TopicName(text(topic)))
+        let creatable = CreatableTopic::default()
+            .with_name(TopicName(str_bytes(topic)))
             .with_num_partitions(partitions)
-            .with_replication_factor(COPIES.min(self.brokers.len()) as i16);
+            .with_replication_factor(MAX_REPLICAS.min(self.brokers.len()) as i16);
         let request =
-            CreateTopicsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![wanted]);
-        let doing = format!("creating the topic {}", sanitize(topic));
-        for one in survey::first_link(self).await?.ask(&request).await?.topics {
-            explained(&doing, one.error_code, one.error_message.as_deref())?;
+            CreateTopicsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![creatable]);
+        let action = format!("creating the topic {}", sanitize(topic));
+        for result in inventory::connect_to_first(self).await?.send(&request).await?.topics {
+            check_error(&action, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())
     }
 
-    /// Makes all changes at once. A setting without a value returns to the cluster's.
+    /// Makes all changes at once. A setting without a value returns to the cluster's default.
     pub async fn configure(
         &self,
         topic: &str,
@@ -83,66 +83,74 @@ impl TargetBrokers {
         const DELETE: i8 = 1;
         let mut resource = AlterConfigsResource::default()
             .with_resource_type(TOPIC)
-            .with_resource_name(text(topic));
+            .with_resource_name(str_bytes(topic));
         for (name, value) in changes {
             let change = AlterableConfig::default()
-                .with_name(text(name))
+                .with_name(str_bytes(name))
                 .with_config_operation(if value.is_some() { SET } else { DELETE })
-                .with_value(value.as_deref().map(text));
+                .with_value(value.as_deref().map(str_bytes));
             resource.configs.push(change);
         }
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let doing = format!("giving the topic {} its settings", sanitize(topic));
-        for one in survey::first_link(self).await?.ask(&request).await?.responses {
-            explained(&doing, one.error_code, one.error_message.as_deref())?;
+        let action = format!("giving the topic {} its settings", sanitize(topic));
+        for result in inventory::connect_to_first(self).await?.send(&request).await?.responses {
+            check_error(&action, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())
     }
 
-    /// Deletes all groups, and all topics except those in `kept`. Users and their rights stay.
-    pub async fn clear_except(&self, kept: &BTreeMap<String, i32>) -> Result<()> {
-        // A group is empty only when MirrorMaker has ended, so that it creates no topic again.
+    /// Deletes all groups, and all topics except those in `topics_to_keep`. Users and their rights
+    /// stay.
+    pub async fn clear_except(&self, topics_to_keep: &BTreeMap<String, i32>) -> Result<()> {
+        // The groups come first: MirrorMaker's group is empty only when it has ended, and then it
+        // cannot recreate a topic.
         for broker in self.broker_ids() {
             retry(|| self.delete_groups(broker)).await?;
         }
-        retry(|| self.delete_topics(kept)).await
+        retry(|| self.delete_topics(topics_to_keep)).await
     }
 
     async fn delete_groups(&self, broker: i32) -> Result<()> {
-        const HAS_MEMBERS: i16 = 68;
-        const GONE: i16 = 69;
-        let mut link = self.link(broker).await?;
-        let listed = link.ask(&ListGroupsRequest::default()).await?;
+        const NON_EMPTY_GROUP: i16 = 68;
+        const GROUP_ID_NOT_FOUND: i16 = 69;
+        let mut connection = self.connection(broker).await?;
+        let listed = connection.send(&ListGroupsRequest::default()).await?;
         check_error_code("listing the groups", listed.error_code)?;
         if listed.groups.is_empty() {
             return Ok(());
         }
         let names = listed.groups.into_iter().map(|group| group.group_id).collect();
         let request = DeleteGroupsRequest::default().with_groups_names(names);
-        for one in link.ask(&request).await?.results {
-            let group = sanitize(one.group_id.as_str());
-            match one.error_code {
-                GONE => {}
-                HAS_MEMBERS => return Err(busy(format!("the group {group} still has members"))),
+        for result in connection.send(&request).await?.results {
+            let group = sanitize(result.group_id.as_str());
+            match result.error_code {
+                GROUP_ID_NOT_FOUND => {}
+                NON_EMPTY_GROUP => {
+                    return Err(busy_error(format!("the group {group} still has members")));
+                }
                 code => check_error_code(&format!("deleting the group {group}"), code)?,
             }
         }
         Ok(())
     }
 
-    /// It succeeds only if there was nothing to delete, because brokers learn of a deletion later.
-    async fn delete_topics(&self, kept: &BTreeMap<String, i32>) -> Result<()> {
+    /// Deletes the topics, and succeeds only once none is left, because brokers learn of a deletion
+    /// with a delay.
+    async fn delete_topics(&self, topics_to_keep: &BTreeMap<String, i32>) -> Result<()> {
         let mut topics = self.topics().await?;
-        topics.retain(|topic| !kept.contains_key(topic));
+        topics.retain(|topic| !topics_to_keep.contains_key(topic));
         if topics.is_empty() {
             return Ok(());
         }
-        let names = topics.iter().map(|topic| TopicName(text(topic))).collect();
+        let names = topics.iter().map(|topic| TopicName(str_bytes(topic))).collect();
         let request =
             DeleteTopicsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topic_names(names);
-        for one in survey::first_link(self).await?.ask(&request).await?.responses {
-            explained("deleting topics", one.error_code, one.error_message.as_deref())?;
+        for result in inventory::connect_to_first(self).await?.send(&request).await?.responses {
+            check_error("deleting topics", result.error_code, result.error_message.as_deref())?;
         }
-        Err(busy(format!("the cluster still has the topics {}", survey::list(&topics))))
+        Err(busy_error(format!(
+            "the cluster still has the topics {}",
+            inventory::format_names(&topics)
+        )))
     }
 }
