@@ -1,5 +1,5 @@
-//! Backups of files that carry no checksums of their own: a list in the format of `sha256sum` is
-//! stored after them.
+//! A backup source for files that have no checksums of their own. It stores a list of checksums, in
+//! the format of `sha256sum`, after the files.
 
 use mainstay_drivers::{
     Result, files,
@@ -20,9 +20,10 @@ use std::{
     sync::Arc,
 };
 
-/// Its name sorts after those of the files.
+/// The file with the list of checksums. Its name sorts after the names of all other files.
 pub const SUMS: &str = "zz-sha256sums";
 
+/// One entry of a backup, with the place that its content comes from.
 pub enum ChecksummedItem {
     Dir,
     File { path: PathBuf, size: u64 },
@@ -30,44 +31,44 @@ pub enum ChecksummedItem {
     Remote { open: FileOpener, size: u64 },
 }
 
-/// Everything below `root`, by its path there.
+/// Lists all files and directories below `root`, by their paths relative to it.
 pub fn below(root: &Path) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
-    let mut found = BTreeMap::new();
-    let mut open = vec![PathBuf::new()];
-    while let Some(dir) = open.pop() {
+    let mut items = BTreeMap::new();
+    let mut unvisited = vec![PathBuf::new()];
+    while let Some(dir) = unvisited.pop() {
         for entry in files::read_dir(root.join(&dir))? {
             let entry = entry?;
             let name = dir.join(entry.file_name());
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
-                open.push(name.clone());
-                found.insert(name, ChecksummedItem::Dir);
+                unvisited.push(name.clone());
+                items.insert(name, ChecksummedItem::Dir);
             } else if metadata.is_file() && name.to_str().is_some_and(|name| !name.contains('\n')) {
-                found.insert(
+                items.insert(
                     name,
                     ChecksummedItem::File { path: entry.path(), size: metadata.len() },
                 );
             } else {
-                let sentence = format!(
+                let message = format!(
                     "{} is not a plain file or directory; move it out of the data directory",
                     entry.path().display()
                 );
-                return Err(Error::failed(ErrorCode::UnexpectedFile, sentence));
+                return Err(Error::failed(ErrorCode::UnexpectedFile, message));
             }
         }
     }
-    Ok(found)
+    Ok(items)
 }
 
-/// `None` until a file was read to its end.
+/// The checksum of each file. It is `None` until the file's reader is dropped.
 type Sums = Arc<Mutex<BTreeMap<PathBuf, Option<String>>>>;
 
 pub struct ChecksummedSource {
     items: BTreeMap<PathBuf, ChecksummedItem>,
     bytes: u64,
     sums: Sums,
-    is_listed: bool,
-    /// Checks that the files still are what was read.
+    has_sent_list: bool,
+    /// Checks that the files have not changed since they were read, and returns the metadata.
     finish: Box<dyn FnMut() -> Result<BackupMetadata> + Send>,
 }
 
@@ -76,18 +77,19 @@ impl ChecksummedSource {
         items: BTreeMap<PathBuf, ChecksummedItem>,
         finish: impl FnMut() -> Result<BackupMetadata> + Send + 'static,
     ) -> ChecksummedSource {
-        let bytes = items.values().map(size).sum();
+        let bytes = items.values().map(item_size).sum();
         ChecksummedSource {
             items,
             bytes,
             sums: Sums::default(),
-            is_listed: false,
+            has_sent_list: false,
             finish: Box::new(finish),
         }
     }
 
-    fn file(&self, name: &Path, item: ChecksummedItem) -> SourceEntryKind {
-        let size = Some(size(&item));
+    /// Returns the entry for a file whose checksum is computed while the storage reads it.
+    fn file_entry(&self, name: &Path, item: ChecksummedItem) -> SourceEntryKind {
+        let size = Some(item_size(&item));
         let name = name.to_owned();
         let sums = self.sums.clone();
         sums.lock().insert(name.clone(), None);
@@ -103,8 +105,9 @@ impl ChecksummedSource {
         SourceEntryKind::File { size, may_vanish: false, open, reuse: BaseReuse::Nothing }
     }
 
-    /// Storages read several files at once, so it waits for those before it.
-    fn list(&self) -> Result<SourceEntryKind> {
+    /// Returns the entry for the list of checksums. Storages read several files at once, so this
+    /// first waits until all readers are dropped.
+    fn checksum_list_entry(&self) -> Result<SourceEntryKind> {
         while Arc::strong_count(&self.sums) > 1 {
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
@@ -125,7 +128,7 @@ impl ChecksummedSource {
     }
 }
 
-fn size(item: &ChecksummedItem) -> u64 {
+fn item_size(item: &ChecksummedItem) -> u64 {
     match item {
         ChecksummedItem::Dir => 0,
         ChecksummedItem::File { size, .. } | ChecksummedItem::Remote { size, .. } => *size,
@@ -137,9 +140,9 @@ impl SnapshotSource for ChecksummedSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let (path, mode, kind) = match self.items.pop_first() {
             Some((name, ChecksummedItem::Dir)) => (name, 0o700, Ok(SourceEntryKind::Dir)),
-            Some((name, item)) => (name.clone(), 0o600, Ok(self.file(&name, item))),
-            None if std::mem::replace(&mut self.is_listed, true) => return None,
-            None => (SUMS.into(), 0o600, self.list()),
+            Some((name, item)) => (name.clone(), 0o600, Ok(self.file_entry(&name, item))),
+            None if std::mem::replace(&mut self.has_sent_list, true) => return None,
+            None => (SUMS.into(), 0o600, self.checksum_list_entry()),
         };
         Some(kind.map(|kind| SourceEntry {
             path,
@@ -173,7 +176,7 @@ impl Read for Sha256Reader {
     }
 }
 
-/// A storage that has read less than a file's size fails the backup by itself.
+/// Records the checksum. If a storage has read only a part of the file, it fails the backup itself.
 impl Drop for Sha256Reader {
     fn drop(&mut self) {
         let sum = hex::encode(std::mem::take(&mut self.sum).finalize());
@@ -181,7 +184,7 @@ impl Drop for Sha256Reader {
     }
 }
 
-/// Of the first `bytes` of a file.
+/// Returns the SHA-256 of the first `bytes` bytes of a file.
 pub fn sum_of(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
     let mut file = files::open(path)?.take(bytes);
     let mut sum = Sha256::new();
@@ -194,7 +197,7 @@ pub fn sum_of(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
     }
 }
 
-/// Compares restored files with their list, and removes the list.
+/// Compares restored files with the list of checksums, and removes the list if they match.
 pub async fn verify(root: &Path) -> Result<Check> {
     let root = root.to_owned();
     tokio::task::spawn_blocking(move || compare(&root)).await.map_err(Error::internal)?

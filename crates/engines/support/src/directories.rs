@@ -1,4 +1,4 @@
-//! Creates, publishes and deletes what is in a node's directory.
+//! Creates, publishes and deletes the files and directories of a node.
 
 use mainstay_drivers::{
     Result,
@@ -20,8 +20,8 @@ pub fn private_file(path: PathBuf, content: impl Into<Vec<u8>>) -> FileSpec {
     FileSpec { path, content: content.into(), mode: 0o600 }
 }
 
-/// Makes everything below `dir` belong to the node's user, where the agent may do that and has not
-/// yet.
+/// Makes the node's OS user the owner of everything below `dir`. Does nothing unless the agent runs
+/// as root.
 pub async fn give_to(node: &Node, dir: &Path) -> Result<()> {
     let user = node.installed.user.as_deref().filter(|_| rustix::process::geteuid().is_root());
     let Some(user) = user.and_then(|name| User::from_name(name).ok()?) else { return Ok(()) };
@@ -38,14 +38,15 @@ pub fn reflink(original: &File, copy: &File) -> std::io::Result<()> {
     Ok(rustix::fs::ioctl_ficlone(copy, original)?)
 }
 
+/// Returns the path with `suffix` appended to its file name.
 pub fn sibling(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(suffix);
     path.with_file_name(name)
 }
 
-/// Makes everything written to this file system durable with one call, instead of one fsync a
-/// file, which is most of what creating a database directory takes.
+/// Flushes the whole file system of `dir` with one call. One fsync for each file would take most of
+/// the time of creating a data directory.
 pub async fn sync_file_system(dir: &Path) -> Result<()> {
     let dir = dir.to_owned();
     tokio::task::spawn_blocking(move || {
@@ -55,7 +56,7 @@ pub async fn sync_file_system(dir: &Path) -> Result<()> {
     .map_err(Error::internal)?
 }
 
-/// Removes a directory if it is there.
+/// Removes a directory if it exists.
 pub async fn remove_dir(dir: &Path) -> Result<()> {
     match unblocked::remove_dir_all(dir).await {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
@@ -65,7 +66,7 @@ pub async fn remove_dir(dir: &Path) -> Result<()> {
     }
 }
 
-/// Removes a file if it is there.
+/// Removes a file if it exists.
 pub async fn remove_file(file: &Path) -> Result<()> {
     match unblocked::remove_file(file).await {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
@@ -75,7 +76,8 @@ pub async fn remove_file(file: &Path) -> Result<()> {
     }
 }
 
-/// Makes a finished directory durable, then gives it the name that means "complete".
+/// Flushes the finished directory `fresh` to disk, and renames it to `data`, which marks it as
+/// complete.
 pub async fn publish(fresh: &Path, data: &Path) -> Result<()> {
     sync_file_system(fresh).await?;
     unblocked::rename(fresh, data).await.map_err(|e| {
@@ -87,25 +89,24 @@ pub async fn publish(fresh: &Path, data: &Path) -> Result<()> {
         .map_err(Error::internal)?
 }
 
-/// Counts what has arrived; ends when the work is to be given up.
-pub async fn watch(fresh: &Path, progress: &Progress) {
-    let mut seen = 0;
+/// Adds the bytes that are written below `dir` to `progress`. Returns when `progress` is cancelled.
+pub async fn watch(dir: &Path, progress: &Progress) {
+    let mut counted = 0;
     while !progress.is_cancelled() {
         sleep(Duration::from_millis(500)).await;
-        let dir = fresh.to_owned();
-        let now = tokio::task::spawn_blocking(move || bytes_below(&dir)).await.unwrap_or(seen);
-        progress.add(now.saturating_sub(seen));
-        seen = seen.max(now);
+        let dir = dir.to_owned();
+        let size = tokio::task::spawn_blocking(move || bytes_below(&dir)).await.unwrap_or(counted);
+        progress.add(size.saturating_sub(counted));
+        counted = counted.max(size);
     }
 }
-
 fn bytes_below(dir: &Path) -> u64 {
     let Ok(entries) = files::read_dir(dir) else { return 0 };
     entries
         .flatten()
-        .map(|e| match e.metadata() {
-            Ok(m) if m.is_dir() => bytes_below(&e.path()),
-            Ok(m) => m.len(),
+        .map(|entry| match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
+            Ok(metadata) => metadata.len(),
             Err(_) => 0,
         })
         .sum()

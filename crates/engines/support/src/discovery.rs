@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Numbers of a version, so that `9.6 < 15.2 < 15.18` sorts as people mean it.
+/// Returns the numbers of a version, so that versions sort numerically: `9.6 < 15.2 < 15.18`.
 pub fn version_key(version: &str) -> Vec<u32> {
     version
         .split('.')
@@ -23,36 +23,39 @@ pub fn version_key(version: &str) -> Vec<u32> {
         .collect()
 }
 
-/// Where packages may be: the system, and the folders into which one was unpacked.
+/// Returns the roots below which packages may be installed: `/`, and the `extra` directories with
+/// unpacked packages.
 pub fn roots(extra: &[PathBuf]) -> impl Iterator<Item = &Path> {
     std::iter::once(Path::new("/")).chain(extra.iter().map(PathBuf::as_path))
 }
 
-/// Equal versions stay in their order, as they may be different builds.
+/// Sorts by version, newest first. Equal versions keep their order, as they may be different
+/// builds.
 pub fn newest_first(mut found: Vec<InstalledEngine>) -> Vec<InstalledEngine> {
     found.sort_by_key(|installed| std::cmp::Reverse(version_key(&installed.version)));
     found.dedup();
     found
 }
 
-/// Every `program` in `usr/bin`, `usr/local/bin` or `opt/<program>/bin`, whose version `read` finds
-/// in what it prints with `args`.
+/// Finds every `program` in `usr/bin`, `usr/local/bin` or `opt/<program>/bin`. Runs it with `args`,
+/// and reads its version from the output with `parse_version`.
 pub async fn programs(
     runtime: &dyn Runtime,
     extra: &[PathBuf],
     (program, args): (&str, &[&str]),
-    read: fn(&str) -> Option<String>,
+    parse_version: fn(&str) -> Option<String>,
 ) -> Vec<InstalledEngine> {
     let mut found = vec![];
     let user = os_user(program).or_else(|| os_user("nobody"));
-    let own = format!("opt/{program}/bin");
-    let places: Vec<_> = roots(extra)
-        .flat_map(|root| ["usr/bin", "usr/local/bin", &own].map(|place| root.join(place)))
+    let opt_dir = format!("opt/{program}/bin");
+    let bin_dirs: Vec<_> = roots(extra)
+        .flat_map(|root| ["usr/bin", "usr/local/bin", &opt_dir].map(|dir| root.join(dir)))
         .collect();
-    for bin_dir in places {
+    for bin_dir in bin_dirs {
         if host_files::is_file(bin_dir.join(program)) {
-            let asked = runtime.exec(ToolCommand::new(bin_dir.join(program), args)).await;
-            let version = asked.ok().and_then(|out| read(&String::from_utf8_lossy(&out.stdout)));
+            let output = runtime.exec(ToolCommand::new(bin_dir.join(program), args)).await;
+            let version =
+                output.ok().and_then(|out| parse_version(&String::from_utf8_lossy(&out.stdout)));
             found.extend(version.map(|version| InstalledEngine {
                 version,
                 bin_dir,
@@ -64,7 +67,7 @@ pub async fn programs(
     newest_first(found)
 }
 
-/// The version in the name of a file in `dir` that is called `<prefix><version>.jar`.
+/// Returns the version in the name of a file `<prefix><version>.jar` in `dir`.
 pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
     host_files::read_dir(dir).ok()?.flatten().find_map(|jar| {
         let version =
@@ -73,46 +76,49 @@ pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
     })
 }
 
-/// A file's format grows with the server's version: an older server cannot read a newer one's.
-pub fn not_newer(node: &Node, facts: &BackupMetadata) -> Result<()> {
-    let theirs = version_key(&facts.engine_version);
-    let ours = version_key(&node.installed.version);
+/// Fails if the backup is of a newer major or minor version than the node, because an older server
+/// cannot read the files of a newer one.
+pub fn not_newer(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+    let backup_version = version_key(&metadata.engine_version);
+    let installed_version = version_key(&node.installed.version);
     let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];
-    if major_minor(&theirs) <= major_minor(&ours) {
+    if major_minor(&backup_version) <= major_minor(&installed_version) {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "the backup was made by {} {}, but {} is installed",
-        facts.engine, facts.engine_version, node.installed.version
+        metadata.engine, metadata.engine_version, node.installed.version
     );
     Err(Error::failed(
         ErrorCode::VersionTooOld,
-        format!("{sentence}; install {} or later", facts.engine_version),
+        format!("{message}; install {} or later", metadata.engine_version),
     ))
 }
 
-/// The name, if this host has such a user.
+/// Returns the name if this host has such a user.
 pub fn os_user(name: &str) -> Option<String> {
     User::from_name(name).ok()?.map(|user| user.name)
 }
 
-/// Where the shared libraries of an unpacked package lie (`<root>/usr/lib/<triplet>`), as
-/// `LD_LIBRARY_PATH` wants it.
+/// Returns the directories with the shared libraries of an unpacked package
+/// (`<root>/usr/lib/<triplet>`), as a value for `LD_LIBRARY_PATH`.
 pub fn library_path(root: &Path) -> Option<String> {
     let lib = root.join("usr/lib");
     let mut dirs: Vec<PathBuf> = host_files::read_dir(&lib)
         .ok()?
         .flatten()
-        .map(|e| e.path())
-        .filter(|p| host_files::is_dir(p))
+        .map(|entry| entry.path())
+        .filter(|path| host_files::is_dir(path))
         .collect();
-    dirs.retain(|p| p.file_name().is_some_and(|n| n.to_string_lossy().contains("-linux-")));
+    dirs.retain(|path| {
+        path.file_name().is_some_and(|name| name.to_string_lossy().contains("-linux-"))
+    });
     dirs.sort();
     (!dirs.is_empty())
-        .then(|| dirs.iter().map(|p| p.to_string_lossy()).collect::<Vec<_>>().join(":"))
+        .then(|| dirs.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(":"))
 }
 
-/// What the programs below `root` need to find their libraries.
+/// Returns the environment in which the programs below `root` find their libraries.
 pub fn package_environment(root: &Path) -> BTreeMap<String, String> {
     library_path(root)
         .filter(|_| root != Path::new("/"))

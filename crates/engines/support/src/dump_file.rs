@@ -1,4 +1,5 @@
-//! Opening a dump as people save it: compressed with gzip, with a byte-order mark, or in UTF-16.
+//! Opens a dump in the forms that people save it in: compressed with gzip, with a byte-order mark,
+//! or in UTF-16.
 
 use crate::{
     host_files,
@@ -12,12 +13,13 @@ use std::{
     path::Path,
 };
 
-/// How much of the content is looked at to know its format.
-const HEAD: usize = 512;
-const BUFFER: usize = 64 << 10;
+/// How many bytes of the content are inspected to detect its format.
+const HEAD_BYTES: usize = 512;
+const BUFFER_BYTES: usize = 64 << 10;
 
-/// How files begin, what they are, and the program that unpacks them.
-const PACKED: [(&[u8], &str, &str); 8] = [
+/// Archive formats that are refused: the magic bytes, a description, and the program that unpacks
+/// the format.
+const UNSUPPORTED_ARCHIVES: [(&[u8], &str, &str); 8] = [
     (b"PK\x03\x04", "a zip file", "unzip"),
     (b"PK\x05\x06", "a zip file", "unzip"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd", "unzstd"),
@@ -32,7 +34,7 @@ type Content = Box<dyn BufRead + Send>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// No mark: the bytes are passed on as they are.
+    /// The file has no byte-order mark, so its bytes are passed on unchanged.
     Unmarked,
     Utf8,
     Utf16Le,
@@ -40,49 +42,49 @@ pub enum Encoding {
 }
 
 pub struct DumpFile {
-    /// Unpacked and without a byte-order mark. UTF-16 has become UTF-8; line ends are as in the
-    /// file.
+    /// The content, decompressed and without a byte-order mark. UTF-16 is converted to UTF-8; line
+    /// ends are unchanged.
     pub content: Content,
     /// The first bytes of the content.
     pub head: Vec<u8>,
     pub is_packed: bool,
     pub encoding: Encoding,
-    /// UTF-16 with CR LF, as the `>` of Windows PowerShell writes it. A line end in it may have
-    /// been LF, CR or both.
+    /// Whether the file is UTF-16 with CR LF, as the `>` of Windows PowerShell writes it. The
+    /// original line ends may have been LF, CR or both.
     pub has_new_line_ends: bool,
 }
 
 impl DumpFile {
-    /// Blocks, and reads UTF-16 to its end. `option` makes the dump tool write the file itself,
-    /// such as `pg_dump --file`.
+    /// Opens the dump. This blocks, and reads a UTF-16 file to its end. Errors recommend `option`,
+    /// with which the dump tool writes the file itself, such as `pg_dump --file`.
     pub fn open(path: &Path, option: &str) -> Result<DumpFile> {
-        let mut dump = DumpFile::decoded(path)?;
-        if dump.head.len() < HEAD && dump.head.trim_ascii().is_empty() {
+        let mut dump = DumpFile::decode(path)?;
+        if dump.head.len() < HEAD_BYTES && dump.head.trim_ascii().is_empty() {
             return Err(Error::invalid(
                 "file",
                 "the dump is empty; the command that made it has probably failed, so run it again",
             ));
         }
-        if let Some((_, what, program)) =
-            PACKED.iter().find(|(start, ..)| dump.head.starts_with(start))
+        if let Some((_, description, program)) =
+            UNSUPPORTED_ARCHIVES.iter().find(|(magic, ..)| dump.head.starts_with(magic))
         {
             return Err(Error::invalid(
                 "file",
-                format!("the dump is {what}; unpack it with {program} first"),
+                format!("the dump is {description}; unpack it with {program} first"),
             ));
         }
         if matches!(dump.encoding, Encoding::Utf16Le | Encoding::Utf16Be) {
-            dump.has_new_line_ends = judge_redirected(DumpFile::decoded(path)?, option)?;
+            dump.has_new_line_ends = check_powershell_redirect(DumpFile::decode(path)?, option)?;
         }
         Ok(dump)
     }
 
-    fn decoded(path: &Path) -> Result<DumpFile> {
+    fn decode(path: &Path) -> Result<DumpFile> {
         let (head, file) = peek(host_files::open(path)?)?;
         let is_packed = head.starts_with(&GZIP);
         let (head, mut bytes) =
             if is_packed { peek(MultiGzDecoder::new(file))? } else { (head, file) };
-        let (encoding, mark) = match head[..] {
+        let (encoding, mark_length) = match head[..] {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
                 return Err(Error::invalid("file", "the dump is in UTF-32; save it as UTF-8"));
             }
@@ -93,82 +95,88 @@ impl DumpFile {
             [0, 1..=127, 0, 1..=127, ..] => (Encoding::Utf16Be, 0),
             _ => (Encoding::Unmarked, 0),
         };
-        bytes.read_exact(&mut [0; 3][..mark]).map_err(unreadable)?;
+        bytes.read_exact(&mut [0; 3][..mark_length]).map_err(unreadable)?;
         let (head, content) = match encoding {
             Encoding::Unmarked | Encoding::Utf8 => peek(bytes)?,
             Encoding::Utf16Le => {
-                peek(Utf16 { bytes, unit: u16::from_le_bytes, text: Cursor::default() })?
+                peek(Utf16 { bytes, decode_unit: u16::from_le_bytes, text: Cursor::default() })?
             }
             Encoding::Utf16Be => {
-                peek(Utf16 { bytes, unit: u16::from_be_bytes, text: Cursor::default() })?
+                peek(Utf16 { bytes, decode_unit: u16::from_be_bytes, text: Cursor::default() })?
             }
         };
         Ok(DumpFile { content, head, is_packed, encoding, has_new_line_ends: false })
     }
 }
 
-/// The first bytes, and all of them.
-fn peek(mut from: impl Read + Send + 'static) -> Result<(Vec<u8>, Content)> {
+/// Returns the first bytes of `reader`, and a reader of all its bytes.
+fn peek(mut reader: impl Read + Send + 'static) -> Result<(Vec<u8>, Content)> {
     let mut head = vec![];
-    from.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(unreadable)?;
-    Ok((head.clone(), Box::new(BufReader::with_capacity(BUFFER, Cursor::new(head).chain(from)))))
+    reader.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head).map_err(unreadable)?;
+    Ok((
+        head.clone(),
+        Box::new(BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head).chain(reader))),
+    ))
 }
 
-/// Whether all lines end with CR LF. Windows PowerShell reads the output of a program in the
-/// console's code page, which the file does not name, so only ASCII is known to be what the program
-/// wrote.
-fn judge_redirected(mut dump: DumpFile, option: &str) -> Result<bool> {
+/// Returns whether all lines of a UTF-16 dump end with CR LF, as after PowerShell's `>`. Such a
+/// dump is refused unless it is ASCII: PowerShell reads a program's output in the console's code
+/// page, which the file does not name. Binary data is always refused.
+fn check_powershell_redirect(mut dump: DumpFile, option: &str) -> Result<bool> {
     let mut lines = 0u64;
-    let mut with_return = 0u64;
-    let mut last = 0;
-    let mut foreign = None;
+    let mut crlf_lines = 0u64;
+    let mut previous = 0;
+    let mut first_non_ascii_line = None;
     let mut is_binary = dump.head.starts_with(&GZIP[..1]);
     while !is_binary {
         let block = dump.content.fill_buf().map_err(unreadable)?;
         for &byte in block {
             lines += u64::from(byte == b'\n');
-            with_return += u64::from(byte == b'\n' && last == b'\r');
-            foreign = foreign.or((!byte.is_ascii()).then_some(lines + 1));
+            crlf_lines += u64::from(byte == b'\n' && previous == b'\r');
+            first_non_ascii_line = first_non_ascii_line.or((!byte.is_ascii()).then_some(lines + 1));
             is_binary |= byte == 0;
-            last = byte;
+            previous = byte;
         }
         match block.len() {
             0 => break,
             taken => dump.content.consume(taken),
         }
     }
-    let is_redirected = lines > 0 && with_return == lines;
-    let again = format!("create it again with {option} in place of `>`");
-    let why = match foreign {
+    let is_redirected = lines > 0 && crlf_lines == lines;
+    let advice = format!("create it again with {option} in place of `>`");
+    let message = match first_non_ascii_line {
         _ if is_binary => format!(
-            "the dump is binary data that was saved as UTF-16, as PowerShell's `>` does, which destroys it; {again}"
+            "the dump is binary data that was saved as UTF-16, as PowerShell's `>` does, which destroys it; {advice}"
         ),
         Some(line) if is_redirected => format!(
             "the dump is in UTF-16, as PowerShell's `>` writes it, which may have changed the characters beyond ASCII (the first is in \
-             line {line}); {again}, or save it as UTF-8 if its text is right"
+             line {line}); {advice}, or save it as UTF-8 if its text is right"
         ),
         _ => return Ok(is_redirected),
     };
-    Err(Error::invalid("file", why))
+    Err(Error::invalid("file", message))
 }
 
 /// Reads UTF-16 as UTF-8.
 struct Utf16 {
     bytes: Content,
-    unit: fn([u8; 2]) -> u16,
+    decode_unit: fn([u8; 2]) -> u16,
     text: Cursor<String>,
 }
 
 impl Utf16 {
     fn decode_more(&mut self) -> io::Result<String> {
         let mut bytes = vec![];
-        self.bytes.by_ref().take(BUFFER as u64).read_to_end(&mut bytes)?;
-        // The two halves of a character stay together.
-        if bytes.last_chunk().is_some_and(|last| (0xd800..0xdc00).contains(&(self.unit)(*last))) {
+        self.bytes.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut bytes)?;
+        // Do not split a surrogate pair.
+        if bytes
+            .last_chunk()
+            .is_some_and(|last| (0xd800..0xdc00).contains(&(self.decode_unit)(*last)))
+        {
             self.bytes.by_ref().take(2).read_to_end(&mut bytes)?;
         }
         let (pairs, rest) = bytes.as_chunks();
-        let text = char::decode_utf16(pairs.iter().copied().map(self.unit))
+        let text = char::decode_utf16(pairs.iter().copied().map(self.decode_unit))
             .collect::<std::result::Result<String, _>>();
         text.ok().filter(|_| rest.is_empty()).ok_or_else(|| {
             io::Error::other("it begins as UTF-16, but is cut off or goes on otherwise")
@@ -177,11 +185,11 @@ impl Utf16 {
 }
 
 impl Read for Utf16 {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.text.fill_buf()?.is_empty() {
             self.text = Cursor::new(self.decode_more()?);
         }
-        self.text.read(to)
+        self.text.read(buffer)
     }
 }
 
@@ -192,71 +200,72 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
     use std::io::Write;
 
-    fn opened(bytes: &[u8]) -> Result<(Vec<u8>, Encoding, bool, bool)> {
+    fn read_dump(bytes: &[u8]) -> Result<(Vec<u8>, Encoding, bool, bool)> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
         let mut dump = DumpFile::open(file.path(), "tool --file")?;
-        let mut all = vec![];
-        dump.content.read_to_end(&mut all).map_err(unreadable)?;
-        assert_eq!(dump.head, all[..all.len().min(HEAD)]);
-        Ok((all, dump.encoding, dump.is_packed, dump.has_new_line_ends))
+        let mut content = vec![];
+        dump.content.read_to_end(&mut content).map_err(unreadable)?;
+        assert_eq!(dump.head, content[..content.len().min(HEAD_BYTES)]);
+        Ok((content, dump.encoding, dump.is_packed, dump.has_new_line_ends))
     }
 
-    fn packed(bytes: &[u8]) -> Vec<u8> {
-        let mut to = flate2::write::GzEncoder::new(vec![], flate2::Compression::fast());
-        to.write_all(bytes).unwrap();
-        to.finish().unwrap()
+    fn gzip(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = flate2::write::GzEncoder::new(vec![], flate2::Compression::fast());
+        encoder.write_all(bytes).unwrap();
+        encoder.finish().unwrap()
     }
 
-    fn little(text: &str) -> Vec<u8> {
+    fn utf16_le(text: &str) -> Vec<u8> {
         text.encode_utf16().flat_map(u16::to_le_bytes).collect()
     }
 
     #[test]
     fn every_form_gives_the_same_text() {
-        // One of the characters of two units lies across the end of a buffer.
-        let text = format!("-- é\r\n{}\n", "a👍".repeat(BUFFER));
+        // One surrogate pair lies across the end of a buffer.
+        let text = format!("-- é\r\n{}\n", "a👍".repeat(BUFFER_BYTES));
         let marked = format!("\u{feff}{text}");
-        let big = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
+        let utf16_be =
+            |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
         for (bytes, encoding) in [
             (text.clone().into_bytes(), Encoding::Unmarked),
             (marked.clone().into_bytes(), Encoding::Utf8),
-            (little(&marked), Encoding::Utf16Le),
-            (little(&text), Encoding::Utf16Le),
-            (big(&marked), Encoding::Utf16Be),
-            (big(&text), Encoding::Utf16Be),
+            (utf16_le(&marked), Encoding::Utf16Le),
+            (utf16_le(&text), Encoding::Utf16Le),
+            (utf16_be(&marked), Encoding::Utf16Be),
+            (utf16_be(&text), Encoding::Utf16Be),
         ] {
             assert!(
-                opened(&bytes) == Ok((text.clone().into_bytes(), encoding, false, false)),
+                read_dump(&bytes) == Ok((text.clone().into_bytes(), encoding, false, false)),
                 "{encoding:?}"
             );
             assert!(
-                opened(&packed(&bytes)) == Ok((text.clone().into_bytes(), encoding, true, false)),
+                read_dump(&gzip(&bytes)) == Ok((text.clone().into_bytes(), encoding, true, false)),
                 "{encoding:?}"
             );
         }
         assert_eq!(
-            opened(&little("\u{feff}a;\r\n")),
+            read_dump(&utf16_le("\u{feff}a;\r\n")),
             Ok((b"a;\r\n".to_vec(), Encoding::Utf16Le, false, true))
         );
     }
 
     #[test]
     fn what_cannot_be_loaded_is_named_with_the_way_out() {
-        for (bytes, said) in [
+        for (bytes, expected) in [
             (vec![], "is empty"),
-            (packed(b""), "is empty"),
-            (little("\u{feff}\r\n"), "is empty"),
+            (gzip(b""), "is empty"),
+            (utf16_le("\u{feff}\r\n"), "is empty"),
             (b"PK\x03\x04abc".to_vec(), "unzip"),
             (b"\x28\xb5\x2f\xfdabc".to_vec(), "unzstd"),
-            (packed(&packed(b"a;")), "twice"),
-            (packed(b"SELECT 1;")[..15].to_vec(), "cannot be read"),
-            (little("\u{feff}--\r\n'M├╝ller'\r\n"), "line 2); create it again with tool --file"),
-            (little("\u{feff}PGDMP\u{1}\u{e}\0"), "binary"),
-            (little("\u{feff}abc")[..7].to_vec(), "cut off"),
+            (gzip(&gzip(b"a;")), "twice"),
+            (gzip(b"SELECT 1;")[..15].to_vec(), "cannot be read"),
+            (utf16_le("\u{feff}--\r\n'M├╝ller'\r\n"), "line 2); create it again with tool --file"),
+            (utf16_le("\u{feff}PGDMP\u{1}\u{e}\0"), "binary"),
+            (utf16_le("\u{feff}abc")[..7].to_vec(), "cut off"),
         ] {
-            let message = opened(&bytes).unwrap_err().message;
-            assert!(message.contains(said), "{said}: {message}");
+            let message = read_dump(&bytes).unwrap_err().message;
+            assert!(message.contains(expected), "{expected}: {message}");
         }
     }
 
@@ -268,8 +277,8 @@ mod tests {
             let rest = (0..length)
                 .map(|_| [0, b'a', b'\r', b'\n', 0xd8, 0xdc, 0xff][random.random_range(0..7)]);
             let bytes: Vec<u8> = [0xff, 0xfe].into_iter().chain(rest).collect();
-            if let Ok((text, ..)) = opened(&bytes) {
-                assert_eq!(little(std::str::from_utf8(&text).unwrap()), bytes[2..]);
+            if let Ok((text, ..)) = read_dump(&bytes) {
+                assert_eq!(utf16_le(std::str::from_utf8(&text).unwrap()), bytes[2..]);
             }
         }
     }

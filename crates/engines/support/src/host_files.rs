@@ -1,5 +1,5 @@
-//! Files that no engine controls: installed programs, and what an administrator names. Links are
-//! followed. For the files of nodes, use [`mainstay_drivers::files`].
+//! Access to files that no engine controls: installed programs, and paths that an administrator
+//! names. Links are followed. For the files of nodes, use [`mainstay_drivers::files`].
 #![allow(clippy::disallowed_methods, reason = "the one place for paths that are trusted")]
 
 use std::{

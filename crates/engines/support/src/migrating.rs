@@ -10,15 +10,16 @@ use std::{
     time::Duration,
 };
 
-/// What the other server is called in errors. No node has this name.
+/// The name of a migration's source server in errors. No node can have this name.
 pub const SOURCE: &str = "the source";
 
-/// For all questions of the checks to a source together.
+/// The time limit for all preflight queries to a source together.
 pub const WITHIN: Duration = Duration::from_secs(60);
 
+/// The magic bytes of a gzip file.
 pub const GZIP: [u8; 2] = [0x1f, 0x8b];
 
-/// Where distributions keep the certificates that everybody trusts.
+/// Returns the path of the distribution's bundle of trusted CA certificates.
 pub fn trusted_certificates() -> &'static str {
     const FILES: [&str; 3] = [
         "/etc/ssl/certs/ca-certificates.crt",
@@ -28,12 +29,14 @@ pub fn trusted_certificates() -> &'static str {
     FILES.into_iter().find(|file| host_files::is_file(Path::new(file))).unwrap_or(FILES[0])
 }
 
-/// A message of another server, which may be anything.
+/// Makes a message of another server safe to show: without control characters, and at most 500
+/// characters long.
 pub fn said(message: &str) -> String {
     message.chars().filter(|c| !c.is_control()).take(500).collect()
 }
 
-/// Where there is no source, or nothing is known of it.
+/// Returns a preflight with only these checks, for a migration without a source, or whose source is
+/// not known yet.
 pub fn only(checks: Vec<MigrationCheck>) -> MigrationPreflight {
     MigrationPreflight {
         checks,
@@ -45,13 +48,15 @@ pub fn only(checks: Vec<MigrationCheck>) -> MigrationPreflight {
     }
 }
 
+/// Returns the failed check for a source that did not answer in time.
 pub fn silent() -> MigrationCheck {
-    let late = format!("the source did not answer within {} s", WITHIN.as_secs());
-    MigrationCheck::stop("login", late, "check the address, the port and the firewall")
+    let message = format!("the source did not answer within {} s", WITHIN.as_secs());
+    MigrationCheck::stop("login", message, "check the address, the port and the firewall")
 }
 
+/// Returns the failed check for a login error, with advice that fits the error.
 pub fn no_login(e: Error) -> MigrationCheck {
-    let known = [
+    let fixes = [
         ("UnknownIssuer", "name the certificate of the source's CA with --ca-file"),
         ("not valid for name", "use the host name that the certificate has, or --tls require"),
         (
@@ -59,7 +64,8 @@ pub fn no_login(e: Error) -> MigrationCheck {
             "check the name of the database, and that the user has rights on it",
         ),
     ];
-    let fix = known.into_iter().find(|(said, _)| e.message.contains(said)).map(|(_, fix)| fix);
+    let fix =
+        fixes.into_iter().find(|(pattern, _)| e.message.contains(pattern)).map(|(_, fix)| fix);
     MigrationCheck::stop(
         "login",
         e.message,
@@ -67,23 +73,26 @@ pub fn no_login(e: Error) -> MigrationCheck {
     )
 }
 
+/// Checks that `free` bytes of disk hold a copy of `bytes`, plus 30 % and 1 GiB.
 pub fn room(bytes: u64, free: u64) -> MigrationCheck {
     let needed = bytes / 10 * 13 + (1 << 30);
-    let found = format!("{} MB are needed, {} MB are free", needed >> 20, free >> 20);
+    let detail = format!("{} MB are needed, {} MB are free", needed >> 20, free >> 20);
     match needed <= free {
-        true => MigrationCheck::ok("disk", found),
-        false => {
-            MigrationCheck::stop("disk", found, "free disk space, or use a host with a larger disk")
-        }
+        true => MigrationCheck::ok("disk", detail),
+        false => MigrationCheck::stop(
+            "disk",
+            detail,
+            "free disk space, or use a host with a larger disk",
+        ),
     }
 }
 
 pub fn source_changed() -> Error {
-    let sentence = "the source was written to although it was read-only; stop the applications that use it, and try again";
-    Error::conflict(ErrorCode::SourceChanged, sentence)
+    let message = "the source was written to although it was read-only; stop the applications that use it, and try again";
+    Error::conflict(ErrorCode::SourceChanged, message)
 }
 
-/// The content of a dump, which may be compressed with gzip.
+/// Opens a dump, and decompresses it if it is compressed with gzip.
 pub fn unpacked(dump: &Path) -> Result<Box<dyn Read + Send>> {
     let mut file = BufReader::new(host_files::open(dump)?);
     let is_packed = file.fill_buf()?.starts_with(&GZIP);
@@ -94,10 +103,10 @@ pub fn unreadable(e: io::Error) -> Error {
     Error::invalid("file", format!("the dump cannot be read: {e}"))
 }
 
-/// Does the work until it ends or is cancelled, and reports it as `doing`.
+/// Runs `work` until it ends or is cancelled, and reports `action` as the current phase.
 pub async fn cancellable<T>(
     progress: &Progress,
-    doing: &str,
+    action: &str,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let cancelled = async {
@@ -105,10 +114,10 @@ pub async fn cancellable<T>(
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    progress.start_phase(doing);
+    progress.start_phase(action);
     tokio::select! {
-        done = work => done,
-        () = cancelled => Err(Error::conflict(ErrorCode::Cancelled, format!("{doing} was cancelled"))),
+        result = work => result,
+        () = cancelled => Err(Error::conflict(ErrorCode::Cancelled, format!("{action} was cancelled"))),
     }
 }
 

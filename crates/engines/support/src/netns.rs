@@ -1,5 +1,5 @@
-//! Isolated servers that cannot listen on a Unix socket. As root they have a network of their own,
-//! which the agent enters.
+//! Reaches isolated servers that cannot listen on a Unix socket. Under root they run in their own
+//! network namespace, which the agent enters.
 
 use crate::host_files;
 use mainstay_drivers::{
@@ -11,8 +11,8 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use sha2::{Digest, Sha256};
 use std::{net::IpAddr, os::fd::AsFd, path::Path};
 
-/// The node's own address. An isolated instance has one that no cluster gets, as it may share the
-/// network with the node.
+/// Returns the address that the node listens on. An isolated instance gets one that no cluster
+/// uses, because it may share the network with the served node.
 pub fn address(node: &Node) -> IpAddr {
     let sum = Sha256::digest(node.paths.data.as_os_str().as_encoded_bytes());
     if node.exposure == Exposure::Served {
@@ -22,16 +22,17 @@ pub fn address(node: &Node) -> IpAddr {
     }
 }
 
-/// The process of the isolated instance, which works in `paths.run`.
+/// Returns the PID of the node's isolated instance, whose working directory is `paths.run`.
 pub async fn process(node: &Node) -> Result<u32> {
     let prefix = format!("{}.", node.plan.id);
-    let mut all = node
+    let mut instances = node
         .runtime
         .list()
         .await?
         .into_iter()
         .filter(|instance| instance.id.0.starts_with(&prefix));
-    let found = all.find_map(|instance| instance.pid.filter(|pid| works_in(*pid, &node.paths.run)));
+    let found = instances
+        .find_map(|instance| instance.pid.filter(|pid| has_working_dir(*pid, &node.paths.run)));
     found.map(i32::unsigned_abs).ok_or_else(|| {
         Error::unavailable(
             ErrorCode::NoServer,
@@ -40,33 +41,34 @@ pub async fn process(node: &Node) -> Result<u32> {
     })
 }
 
-/// Only root sees the directory of a program that has capabilities. Everybody sees its arguments,
-/// which name a file there.
+/// Whether the process has `dir` as its working directory. Only root can read that of a program
+/// with capabilities, so the fallback is the command line, which names a file in `dir`.
 #[allow(clippy::disallowed_methods, reason = "only names are compared")]
-fn works_in(pid: i32, dir: &Path) -> bool {
+fn has_working_dir(pid: i32, dir: &Path) -> bool {
     match std::fs::read_link(format!("/proc/{pid}/cwd")) {
-        Ok(at) => dir.canonicalize().is_ok_and(|dir| dir == at),
-        Err(_) => host_files::read(format!("/proc/{pid}/cmdline")).is_ok_and(|all| {
-            let is_there = |file: &str| Path::new(file).parent() == Some(dir);
-            String::from_utf8_lossy(&all)
+        Ok(cwd) => dir.canonicalize().is_ok_and(|dir| dir == cwd),
+        Err(_) => host_files::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command_line| {
+            let is_in_dir = |file: &str| Path::new(file).parent() == Some(dir);
+            String::from_utf8_lossy(&command_line)
                 .split('\0')
-                .any(|word| word.find('/').is_some_and(|at| is_there(&word[at..])))
+                .any(|word| word.find('/').is_some_and(|start| is_in_dir(&word[start..])))
         }),
     }
 }
 
-/// On a thread of its own, as that cannot come back.
+/// Runs `work` in the network namespace of the process. It uses a new thread, because a thread
+/// cannot return to its former namespace.
 pub async fn in_network_of<T: Send + 'static>(
     pid: u32,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         if let Ok(network) = host_files::open(format!("/proc/{pid}/ns/net")) {
-            // Who may not enter a network could not have made one.
+            // An agent that may not enter a namespace could not have created one either.
             let _ = move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network));
         }
-        let _ = tell.send(work());
+        let _ = sender.send(work());
     });
-    told.await.map_err(Error::internal)?
+    receiver.await.map_err(Error::internal)?
 }

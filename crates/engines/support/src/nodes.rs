@@ -18,30 +18,33 @@ use std::{
     sync::Arc,
 };
 
-/// The instance that serves a node. (An isolated one has a name only its starter knows.)
+/// Returns the ID of the instance that serves a node. The ID of an isolated instance is known only
+/// to the code that started it.
 pub fn served_instance(node: &Node) -> InstanceId {
     InstanceId(node.plan.id.to_string())
 }
 
-/// A secret for one purpose that all nodes of a cluster know, and that says nothing of the others.
+/// Derives a secret for one purpose from the admin password. All nodes of a cluster get the same
+/// secret, and it reveals nothing about the secrets for other purposes.
 pub fn derived(node: &Node, purpose: &str) -> [u8; 32] {
-    let sum = hmac::sign(
+    let tag = hmac::sign(
         &hmac::Key::new(hmac::HMAC_SHA256, node.plan.accounts.admin.reveal().as_bytes()),
         purpose.as_bytes(),
     );
-    std::array::from_fn(|at| sum.as_ref()[at])
+    std::array::from_fn(|i| tag.as_ref()[i])
 }
 
 /// The error of a node that must not start empty.
 pub fn data_lost(node: &Node, missing: &Path) -> Error {
-    let sentence = format!(
+    let message = format!(
         "{} has lost its data ({} is missing) and does not start empty",
         node.plan.name,
         missing.display()
     );
-    Error::failed(ErrorCode::DataLost, sentence)
+    Error::failed(ErrorCode::DataLost, message)
 }
 
+/// Returns the observation of a node whose server does not accept connections.
 pub async fn without_server(node: &Node, now: Time) -> NodeObservation {
     by_process(node, NodeObservation::unknown(now, "the server does not accept connections"), None)
         .await
@@ -51,7 +54,7 @@ pub async fn without_server(node: &Node, now: Time) -> NodeObservation {
 /// accepting. Probes of a server that hangs fill its backlog, and such a server is not starting.
 pub fn is_backlog_full(error: &dyn std::error::Error) -> bool {
     let Some(source) = error.source() else { return false };
-    // The Redis client shares its causes.
+    // The Redis client wraps its causes in an `Arc`.
     let shared = source
         .downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>()
         .and_then(|cause| cause.downcast_ref::<io::Error>());
@@ -61,35 +64,39 @@ pub fn is_backlog_full(error: &dyn std::error::Error) -> bool {
         .is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
 }
 
-/// The state of a node on whose address nobody listens: the runtime knows whether there is a
-/// process. `role_file` is one without which the server does not start.
+/// Observes a node that does not accept connections, by the state of its process. Returns `unknown`
+/// for an isolated node, or if the runtime does not answer. `role_file` is a file without which the
+/// server does not start.
 pub async fn by_process(
     node: &Node,
-    unseen: NodeObservation,
+    unknown: NodeObservation,
     role_file: Option<PathBuf>,
 ) -> NodeObservation {
-    let lost = role_file.filter(|file| !files::is_file(file)).map(|file| {
-        let why = "The node does not start empty, to protect the data of its replicas";
+    let data_loss = role_file.filter(|file| !files::is_file(file)).map(|file| {
+        let reason = "The node does not start empty, to protect the data of its replicas";
         format!(
-            "{} is missing, which means that this node has lost its data. {why}",
+            "{} is missing, which means that this node has lost its data. {reason}",
             file.display()
         )
     });
     let (state, detail) =
         match node.runtime.inspect(&served_instance(node)).await.map(|instance| instance.state) {
-            _ if node.exposure == Exposure::Isolated => return unseen,
+            _ if node.exposure == Exposure::Isolated => return unknown,
             Ok(InstanceState::Running) => (
                 EngineState::Starting,
                 Some("the process is running, but does not accept connections yet".into()),
             ),
-            Ok(InstanceState::Crashed { detail }) => (EngineState::Crashed, lost.or(Some(detail))),
-            Ok(InstanceState::Stopped) => (EngineState::Stopped, lost),
-            Err(_) => return unseen,
+            Ok(InstanceState::Crashed { detail }) => {
+                (EngineState::Crashed, data_loss.or(Some(detail)))
+            }
+            Ok(InstanceState::Stopped) => (EngineState::Stopped, data_loss),
+            Err(_) => return unknown,
         };
-    NodeObservation { state, detail, ..unseen }
+    NodeObservation { state, detail, ..unknown }
 }
 
-/// A session with a node that may rightly be stopped: `None` where there is no process.
+/// Turns a failed connection into `None` if the node has no running process, for callers that
+/// accept a stopped node.
 pub async fn unless_stopped<T>(node: &Node, session: Result<T>) -> Result<Option<T>> {
     match session {
         Err(_)
@@ -102,7 +109,8 @@ pub async fn unless_stopped<T>(node: &Node, session: Result<T>) -> Result<Option
     }
 }
 
-/// For the names of files, so that a check beside a served node overwrites nothing.
+/// Returns the stem for the names of an instance's files, so that an isolated instance does not
+/// overwrite those of the served one.
 pub fn stem(node: &Node) -> &'static str {
     if node.exposure == Exposure::Served { "served" } else { "isolated" }
 }

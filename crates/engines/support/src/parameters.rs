@@ -1,8 +1,8 @@
-//! Tables of parameters.
+//! A compact notation for an engine's table of parameters.
 
 use mainstay_model::engine::{Parameter, ParameterKind};
 
-/// Name, kind, default, whether it needs a restart, and description.
+/// A parameter's name, kind and default, whether it needs a restart, and its description.
 pub struct Row(pub &'static str, pub ParameterKind, pub &'static str, pub bool, pub &'static str);
 
 impl From<Row> for Parameter {

@@ -1,12 +1,13 @@
-//! Reads the assertion queries of engines that have no query language for them.
+//! Parses the assertion queries of engines that have no query language for them.
 
-/// The first word of a question, in lower case, and the name that follows it, without quotes around
-/// it.
-pub fn verb_and_name(question: &str) -> (String, &str) {
-    let (verb, name) = question
+/// Returns the first word of a query in lower case, and the name that follows it without its
+/// quotes.
+pub fn verb_and_name(query: &str) -> (String, &str) {
+    let (verb, name) = query
         .trim()
         .split_once(' ')
-        .map_or((question.trim(), ""), |(verb, name)| (verb, name.trim_start()));
-    let bare = ['"', '\''].iter().find_map(|quote| name.strip_prefix(*quote)?.strip_suffix(*quote));
-    (verb.to_ascii_lowercase(), bare.unwrap_or(name))
+        .map_or((query.trim(), ""), |(verb, name)| (verb, name.trim_start()));
+    let unquoted =
+        ['"', '\''].iter().find_map(|quote| name.strip_prefix(*quote)?.strip_suffix(*quote));
+    (verb.to_ascii_lowercase(), unquoted.unwrap_or(name))
 }

@@ -1,4 +1,4 @@
-//! The checksums of restored files, taken while they are written.
+//! Computes the checksums of restored files while they are written.
 
 use mainstay_drivers::storage::FileSink;
 use parking_lot::Mutex;
@@ -16,10 +16,12 @@ pub struct FileSum {
     pub size: u64,
 }
 
+/// The checksums of the files that a restore has written, by path.
 #[derive(Default, Clone)]
 pub struct WrittenFiles(Arc<Mutex<HashMap<PathBuf, FileSum>>>);
 
 impl WrittenFiles {
+    /// Wraps a sink so that the checksum of the written bytes is recorded for `path`.
     pub fn watch(&self, path: &Path, out: Box<dyn FileSink>) -> Box<dyn FileSink> {
         Box::new(ChecksumSink {
             out,
@@ -29,7 +31,8 @@ impl WrittenFiles {
         })
     }
 
-    /// `None` unless all bytes of the file were seen.
+    /// Returns `None` unless all bytes of the file passed through the sink. Those of a reflink do
+    /// not.
     pub fn get(&self, path: &Path) -> Option<FileSum> {
         self.0.lock().get(path).copied()
     }

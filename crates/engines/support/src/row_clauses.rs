@@ -18,15 +18,15 @@ pub trait SqlColumn {
 
 /// Finds a column by its exact name, or else in upper or lower case if only one matches.
 pub fn find_column<'a, C: SqlColumn>(columns: &'a [C], typed: &str, field: &str) -> Result<&'a C> {
-    let alike: Vec<&C> = columns
+    let matches: Vec<&C> = columns
         .iter()
         .filter(|column| column.name().to_lowercase() == typed.to_lowercase())
         .collect();
-    alike.iter().copied().find(|column| alike.len() == 1 || column.name() == typed).ok_or_else(
+    matches.iter().copied().find(|column| matches.len() == 1 || column.name() == typed).ok_or_else(
         || {
             let names: Vec<&str> = columns.iter().map(C::name).collect();
             let hint = match closest_name(typed, names.iter().copied()) {
-                Some(near) => format!("did you mean {}?", sanitize(near)),
+                Some(closest) => format!("did you mean {}?", sanitize(closest)),
                 None => format!("it has {}", sanitize(&names.join(", "))),
             };
             Error::invalid(
@@ -81,13 +81,13 @@ fn condition_sql<C: SqlColumn>(condition: &RowCondition, columns: &[C]) -> Resul
 
 /// The filter compares a column with the empty text, which is no value of the column's type.
 pub fn needs_value(column: &str) -> Error {
-    let sentence = format!("the filter on column {} needs a value", sanitize(column));
-    Error::invalid("filter", sentence).with_hint("to find rows without a value, use \"is null\"")
+    let message = format!("the filter on column {} needs a value", sanitize(column));
+    Error::invalid("filter", message).with_hint("to find rows without a value, use \"is null\"")
 }
 
 /// The engine has ended the query at its time limit. This error is not transient, since a
 /// repetition only adds load.
 pub fn too_slow() -> Error {
-    let sentence = "reading the rows took too long and was stopped; narrow the filter, choose columns with an index, or use the terminal";
-    Error::failed(ErrorCode::EngineRefused, sentence)
+    let message = "reading the rows took too long and was stopped; narrow the filter, choose columns with an index, or use the terminal";
+    Error::failed(ErrorCode::EngineRefused, message)
 }

@@ -1,22 +1,22 @@
-//! Tells from the first words of a statement in a user's SQL script how its changes are counted.
+//! Classifies the statements of a user's SQL script by their first words, to count their changes.
 
 use mainstay_drivers::{Result, script::RowChange};
 use mainstay_model::{Error, ErrorCode};
 
-/// What a statement does to rows.
+/// The effect of a statement on rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatementKind {
-    /// The server's reply has the number of rows that it wrote.
+    /// The server's reply has the number of rows that the statement wrote.
     Writes,
-    /// It may run code that writes rows, which only the server's counters show.
+    /// The statement may run code that writes rows, which only the server's counters show.
     Calls,
-    /// It empties tables, and no server counts their rows.
+    /// The statement empties tables, and no server counts their rows.
     Truncates,
-    /// It discards the changes of the open transaction.
+    /// The statement discards the changes of the open transaction.
     RollsBack,
-    /// It discards the changes after a savepoint.
+    /// The statement discards the changes after a savepoint.
     RollsBackToSavepoint,
-    /// It discards a two-phase transaction, or leaves one uncommitted.
+    /// The statement discards a two-phase transaction, or leaves one uncommitted.
     Discards,
     Other,
 }
@@ -27,7 +27,7 @@ pub struct Statement {
     /// The line of the script in which it begins.
     pub line: usize,
     pub sql: String,
-    /// Its first word, in upper case.
+    /// The statement's first word, in upper case.
     pub keyword: String,
     pub kind: StatementKind,
 }
@@ -68,8 +68,8 @@ impl Statement {
     }
 }
 
-/// What a session of a script has changed since its last `COMMIT`. A rollback of that would let the
-/// script end well without changes that its report lists.
+/// The changes that a script's session has made since its last `COMMIT`. If they were rolled back,
+/// the script would succeed without changes that its report lists.
 #[derive(Debug, Default)]
 pub struct OpenTransaction {
     /// The line of its first change.
@@ -90,15 +90,15 @@ impl OpenTransaction {
             _ => None,
         };
         let Some(lost) = lost else { return Ok(()) };
-        let sentence = format!(
+        let message = format!(
             "the script cannot run: {} in line {} could discard {lost}; remove that statement",
             statement.keyword, statement.line
         );
-        Err(Error::failed(ErrorCode::ScriptFailed, sentence).with_field("script"))
+        Err(Error::failed(ErrorCode::ScriptFailed, message).with_field("script"))
     }
 
-    /// Notes a statement that has run and has written so many rows. One that is not known to be
-    /// harmless counts as a change, since dropping a column masks it too.
+    /// Records a statement that has run and has written `rows` rows. Any statement that is not
+    /// known to be harmless counts as a change, since dropping a column masks it too.
     pub fn record(&mut self, statement: &Statement, rows: u64) {
         match statement.keyword.as_str() {
             "COMMIT" | "END" => *self = OpenTransaction::default(),

@@ -31,14 +31,14 @@ pub async fn connect(
 
 fn client_config(source: &SourceDatabase) -> io::Result<ClientConfig> {
     let provider = aws_lc_rs::default_provider();
-    let any = AnyCertificate(provider.signature_verification_algorithms);
+    let verifier = AnyCertificate(provider.signature_verification_algorithms);
     let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;
     if source.tls == SourceTls::Require {
         return Ok(config
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(any))
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth());
     }
     let pem = match &source.ca {
@@ -50,11 +50,12 @@ fn client_config(source: &SourceDatabase) -> io::Result<ClientConfig> {
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// For `--tls require`: the connection is encrypted, whoever is at its other end.
+/// Accepts any certificate, for `--tls require`: the connection is encrypted, but the server is not
+/// authenticated.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 
-type Verdict<T> = Result<T, rustls::Error>;
+type TlsResult<T> = Result<T, rustls::Error>;
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -64,26 +65,26 @@ impl ServerCertVerifier for AnyCertificate {
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
-    ) -> Verdict<ServerCertVerified> {
+    ) -> TlsResult<ServerCertVerified> {
         Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
-        of: &[u8],
-        by: &CertificateDer<'_>,
-        is: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
-        verify_tls12_signature(of, by, is, &self.0)
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> TlsResult<HandshakeSignatureValid> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
     }
 
     fn verify_tls13_signature(
         &self,
-        of: &[u8],
-        by: &CertificateDer<'_>,
-        is: &DigitallySignedStruct,
-    ) -> Verdict<HandshakeSignatureValid> {
-        verify_tls13_signature(of, by, is, &self.0)
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> TlsResult<HandshakeSignatureValid> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -4,7 +4,9 @@ use crate::{
     checksummed_source::{ChecksummedSource, below},
     directories::{remove_dir, watch},
 };
-use mainstay_drivers::{Result, engine::Node, files, progress::Progress, storage::SnapshotSource};
+use mainstay_drivers::{
+    Result, engine::Node, files, progress::Progress, storage::SnapshotSource, wait::Wait,
+};
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
@@ -13,17 +15,18 @@ use std::{
     time::Duration,
 };
 
-/// How long a server may write nothing.
+/// How long a server may write nothing before it counts as stalled.
 pub const STILL: Duration = Duration::from_secs(600);
 const PREFIX: &str = "staged-";
 
+/// Returns the staging directories that backups are using now.
 fn in_use() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     static DIRS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     DIRS.lock()
 }
 
-/// A directory beside the node's data. It is deleted when this is dropped, or else with the next
-/// one.
+/// A temporary directory beside the node's data. It is deleted on drop; after a crash, the creation
+/// of the next one deletes it.
 pub struct StagingDirectory(pub PathBuf);
 
 impl StagingDirectory {
@@ -35,18 +38,19 @@ impl StagingDirectory {
                 remove_dir(&entry.path()).await?;
             }
         }
-        let made = StagingDirectory(
+        let staging = StagingDirectory(
             node.paths.root.join(format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()))),
         );
-        in_use().insert(made.0.clone());
-        node.put_dir(&made.0).await.map(|()| made)
+        in_use().insert(staging.0.clone());
+        node.put_dir(&staging.0).await.map(|()| staging)
     }
 
-    /// Its files, with a list of their checksums.
-    pub fn source(self, facts: BackupMetadata) -> Result<Box<dyn SnapshotSource>> {
+    /// Returns the directory's files, with a list of their checksums, as a backup source.
+    pub fn source(self, metadata: BackupMetadata) -> Result<Box<dyn SnapshotSource>> {
         Ok(Box::new(ChecksummedSource::new(below(&self.0)?, move || {
-            let _until_read = &self;
-            Ok(facts.clone())
+            // The closure owns the directory, so that it exists until the backup ends.
+            let _directory = &self;
+            Ok(metadata.clone())
         })))
     }
 }
@@ -58,7 +62,7 @@ impl Drop for StagingDirectory {
     }
 }
 
-/// What is known of a backup of `node` that begins now.
+/// Returns the metadata for a backup of `node` that starts now.
 pub fn facts_now(node: &Node) -> BackupMetadata {
     BackupMetadata {
         engine: node.plan.engine.clone(),
@@ -70,28 +74,29 @@ pub fn facts_now(node: &Node) -> BackupMetadata {
     }
 }
 
-/// Gives up if it is cancelled, or nothing is written below `dir` for a long time.
+/// Runs `work`. Fails if it is cancelled, or if nothing is written below `dir` for too long.
 pub async fn while_it_grows<T>(
     work: impl Future<Output = Result<T>>,
     dir: &Path,
     progress: &Progress,
 ) -> Result<T> {
     let written = Progress::default();
-    let stands_still = async {
-        let mut last = 0;
-        let mut moved = tokio::time::Instant::now();
-        while moved.elapsed() < STILL && !progress.is_cancelled() {
-            tokio::time::sleep(Duration::from_millis(250)).await;
-            if std::mem::replace(&mut last, written.sample().done) != last {
-                moved = tokio::time::Instant::now();
-                progress.start_phase(&format!("the server has written {} MiB", last >> 20));
+    let stalled = async {
+        let mut reported_bytes = 0;
+        let mut wait = Wait::new(STILL, Duration::from_millis(250));
+        while !progress.is_cancelled() && wait.tick().await {
+            let bytes = written.sample().done;
+            if bytes != reported_bytes {
+                reported_bytes = bytes;
+                wait.reset();
+                progress.start_phase(&format!("the server has written {} MiB", bytes >> 20));
             }
         }
     };
     tokio::select! {
-        done = work => return done,
+        result = work => return result,
         () = watch(dir, &written) => {}
-        () = stands_still => {}
+        () = stalled => {}
     }
     Err(match progress.is_cancelled() {
         true => Error::conflict(ErrorCode::Cancelled, "the snapshot was cancelled"),

@@ -1,5 +1,5 @@
 //! Parameters of engines that read them only when they start. A file that is written at each start
-//! says which are in force.
+//! records the values in force.
 
 use mainstay_drivers::{
     Result,
@@ -14,6 +14,7 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
+/// Returns a parameter that needs a restart.
 pub fn parameter(name: &str, kind: ParameterKind, default: &str, description: &str) -> Parameter {
     Parameter {
         name: name.into(),
@@ -24,17 +25,17 @@ pub fn parameter(name: &str, kind: ParameterKind, default: &str, description: &s
     }
 }
 
-/// What the plan says of each, or its default.
+/// Pairs each parameter with its value in the node's plan, or else with its default.
 pub fn wanted<'a>(
-    all: &'a [Parameter],
+    parameters: &'a [Parameter],
     node: &'a Node,
 ) -> impl Iterator<Item = (&'a Parameter, &'a String)> {
-    all.iter().map(|parameter| {
+    parameters.iter().map(|parameter| {
         (parameter, node.plan.settings.get(&parameter.name).unwrap_or(&parameter.default))
     })
 }
 
-/// Sizes in bytes, durations in milliseconds.
+/// Converts a size to bytes and a duration to milliseconds. Other values are unchanged.
 pub fn plain(parameter: &Parameter, value: &str) -> String {
     let number = match parameter.kind {
         ParameterKind::Size { .. } => parse_size(value),
@@ -48,10 +49,11 @@ fn path(node: &Node) -> PathBuf {
     node.paths.run.join("settings.json")
 }
 
-/// One of the files of a service.
-pub fn file(all: &[Parameter], node: &Node) -> FileSpec {
+/// Returns the file that records the values of this start. It belongs among the files of the
+/// service.
+pub fn file(parameters: &[Parameter], node: &Node) -> FileSpec {
     let values: BTreeMap<_, _> =
-        wanted(all, node).map(|(parameter, value)| (&parameter.name, value)).collect();
+        wanted(parameters, node).map(|(parameter, value)| (&parameter.name, value)).collect();
     FileSpec {
         path: path(node),
         content: serde_json::to_vec(&values).unwrap_or_default(),
@@ -59,19 +61,21 @@ pub fn file(all: &[Parameter], node: &Node) -> FileSpec {
     }
 }
 
+/// Reads the values that the node started with.
 pub async fn in_force(node: &Node) -> Result<BTreeMap<String, String>> {
-    let reading =
+    let with_context =
         |e: Error| e.context(format!("reading the settings that {} started with", node.plan.name));
-    let bytes = unblocked::read(path(node)).await.map_err(|e| reading(e.into()))?;
-    serde_json::from_slice(&bytes).map_err(|e| reading(Error::internal(e)))
+    let bytes = unblocked::read(path(node)).await.map_err(|e| with_context(e.into()))?;
+    serde_json::from_slice(&bytes).map_err(|e| with_context(Error::internal(e)))
 }
 
-pub async fn waiting(all: &[Parameter], node: &Node) -> Result<Vec<PendingSetting>> {
-    let now = in_force(node).await?;
+/// Lists the settings whose planned value differs from the value in force.
+pub async fn waiting(parameters: &[Parameter], node: &Node) -> Result<Vec<PendingSetting>> {
+    let started_with = in_force(node).await?;
     let differs = |(parameter, value): (&Parameter, &String)| {
-        let in_force = now.get(&parameter.name).unwrap_or(&parameter.default).clone();
-        let waits = plain(parameter, value) != plain(parameter, &in_force);
-        waits.then(|| PendingSetting {
+        let in_force = started_with.get(&parameter.name).unwrap_or(&parameter.default).clone();
+        let is_pending = plain(parameter, value) != plain(parameter, &in_force);
+        is_pending.then(|| PendingSetting {
             name: parameter.name.clone(),
             value: value.clone(),
             in_force,
@@ -79,11 +83,12 @@ pub async fn waiting(all: &[Parameter], node: &Node) -> Result<Vec<PendingSettin
             replicas_first: false,
         })
     };
-    Ok(wanted(all, node).filter_map(differs).collect())
+    Ok(wanted(parameters, node).filter_map(differs).collect())
 }
 
-pub async fn configure(all: &[Parameter], node: &Node) -> Result<ConfigureOutcome> {
-    Ok(if waiting(all, node).await?.is_empty() {
+/// Reports whether the planned settings need a restart. Changes nothing.
+pub async fn configure(parameters: &[Parameter], node: &Node) -> Result<ConfigureOutcome> {
+    Ok(if waiting(parameters, node).await?.is_empty() {
         ConfigureOutcome::Unchanged
     } else {
         ConfigureOutcome::RestartNeeded

@@ -7,103 +7,116 @@ use mainstay_model::{
     error::{closest_name, sanitize},
 };
 
-/// How many tables are named where none is near.
-const NAMED: usize = 10;
+/// How many tables an error lists if none has a similar name.
+const MAX_LISTED_TABLES: usize = 10;
 
-/// A table, with what its engine knows it by.
+/// A table, with the ID that its engine uses for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table<Id> {
     pub id: Id,
     pub schema: String,
     pub name: String,
-    /// Its schema and its name as SQL has them, in quotes where they need some.
+    /// The schema and the name as SQL identifiers, quoted where necessary.
     pub quoted: (String, String),
 }
 
 impl<Id> Table<Id> {
+    /// Returns `schema.name`, without quotes.
     pub fn full(&self) -> String {
         format!("{}.{}", self.schema, self.name)
     }
 
-    fn is(&self, typed: &str) -> bool {
+    fn has_full_name(&self, typed: &str) -> bool {
         self.full() == typed || format!("{}.{}", self.quoted.0, self.quoted.1) == typed
     }
 
-    fn is_short(&self, typed: &str) -> bool {
+    fn has_short_name(&self, typed: &str) -> bool {
         self.name == typed || self.quoted.1 == typed
     }
 }
 
-/// With or without its schema, with or without quotes, and in capitals only where SQL would take
-/// them too. Of several with one name the one in the schema `own` is meant.
-pub fn find<'a, Id>(typed: &str, all: &'a [Table<Id>], own: &str) -> Result<&'a Table<Id>> {
+/// Finds the table that a user typed, with or without schema and quotes. If nothing matches, the
+/// name is tried in lower case. Of several tables with the name, the one in `default_schema` wins.
+pub fn find<'a, Id>(
+    typed: &str,
+    tables: &'a [Table<Id>],
+    default_schema: &str,
+) -> Result<&'a Table<Id>> {
     for typed in [typed, &typed.to_lowercase()] {
-        if let Some(table) = all.iter().find(|t| t.is(typed)) {
+        if let Some(table) = tables.iter().find(|table| table.has_full_name(typed)) {
             return Ok(table);
         }
-        let named: Vec<&Table<Id>> = all.iter().filter(|t| t.is_short(typed)).collect();
-        match named[..] {
+        let candidates: Vec<&Table<Id>> =
+            tables.iter().filter(|table| table.has_short_name(typed)).collect();
+        match candidates[..] {
             [] => {}
             [table] => return Ok(table),
             _ => {
-                return named
+                return candidates
                     .iter()
                     .copied()
-                    .find(|t| t.schema == own)
-                    .ok_or_else(|| ambiguous(typed, &named));
+                    .find(|table| table.schema == default_schema)
+                    .ok_or_else(|| ambiguous(typed, &candidates));
             }
         }
     }
-    Err(missing(typed, all))
+    Err(missing(typed, tables))
 }
 
-fn ambiguous<Id>(typed: &str, named: &[&Table<Id>]) -> Error {
-    let all: Vec<String> = named.iter().map(|t| t.full()).collect();
+fn ambiguous<Id>(typed: &str, candidates: &[&Table<Id>]) -> Error {
+    let names: Vec<String> = candidates.iter().map(|table| table.full()).collect();
     Error::invalid(
         "table",
         format!(
             "there are several tables \"{}\"; choose one of {}",
             sanitize(typed),
-            all.join(", ")
+            names.join(", ")
         ),
     )
 }
 
-fn missing<Id>(typed: &str, all: &[Table<Id>]) -> Error {
-    let full: Vec<String> = all.iter().map(Table::full).collect();
-    // The name alone may be in another schema, or be the part that was mistyped.
-    let short = typed.rsplit('.').next().unwrap_or(typed);
-    let near = closest_name(short, all.iter().map(|t| t.name.as_str()));
-    let mut near: Vec<String> =
-        all.iter().filter(|t| near == Some(t.name.as_str())).map(Table::full).collect();
-    near.extend(closest_name(typed, full.iter().map(String::as_str)).map(String::from));
-    near.sort();
-    near.dedup();
-    let hint = match (near.is_empty(), full.len()) {
-        (false, _) => format!("did you mean {}?", near.join(" or ")),
+fn missing<Id>(typed: &str, tables: &[Table<Id>]) -> Error {
+    let full_names: Vec<String> = tables.iter().map(Table::full).collect();
+    // The table may be in another schema, or only its name may be mistyped.
+    let short_name = typed.rsplit('.').next().unwrap_or(typed);
+    let closest = closest_name(short_name, tables.iter().map(|table| table.name.as_str()));
+    let mut similar: Vec<String> = tables
+        .iter()
+        .filter(|table| closest == Some(table.name.as_str()))
+        .map(Table::full)
+        .collect();
+    similar.extend(closest_name(typed, full_names.iter().map(String::as_str)).map(String::from));
+    similar.sort();
+    similar.dedup();
+    let hint = match (similar.is_empty(), full_names.len()) {
+        (false, _) => format!("did you mean {}?", similar.join(" or ")),
         (true, 0) => "this database has no tables".into(),
-        (true, n) if n > NAMED => {
-            format!("it has {} and {} others", full[..NAMED].join(", "), n - NAMED)
+        (true, count) if count > MAX_LISTED_TABLES => {
+            format!(
+                "it has {} and {} others",
+                full_names[..MAX_LISTED_TABLES].join(", "),
+                count - MAX_LISTED_TABLES
+            )
         }
-        (true, _) => format!("it has {}", full.join(", ")),
+        (true, _) => format!("it has {}", full_names.join(", ")),
     };
     Error::not_found("table", typed).with_field("table").with_hint(hint)
 }
 
 pub fn table_exists(name: &str) -> Error {
-    let why = format!(
+    let message = format!(
         "the cluster has a table {} already; give the copy another name, or replace the table",
         sanitize(name)
     );
-    Error::conflict(ErrorCode::TableExists, why).with_field("table")
+    Error::conflict(ErrorCode::TableExists, message).with_field("table")
 }
 
 pub fn database_exists(name: &str) -> Error {
-    let why = format!(
+    let message = format!(
         "the cluster has a database {} already; give the copy another name",
         sanitize(name)
     );
-    Error::conflict(ErrorCode::DatabaseExists, why).with_field("rename")
+    Error::conflict(ErrorCode::DatabaseExists, message).with_field("rename")
 }
 
 pub fn database_replaced() -> Error {
@@ -113,15 +126,16 @@ pub fn database_replaced() -> Error {
     )
 }
 
-/// Others would be lost with the table, or refer to nothing.
-pub fn table_needed(name: &str, why: &str) -> Error {
-    let sentence = format!(
-        "{name} cannot be replaced, as other objects need it: {why}; give the copy another name instead"
+/// The error for a table that cannot be replaced, because other objects would be lost with it or
+/// would refer to nothing.
+pub fn table_needed(name: &str, reason: &str) -> Error {
+    let message = format!(
+        "{name} cannot be replaced, as other objects need it: {reason}; give the copy another name instead"
     );
-    Error::conflict(ErrorCode::TableNeeded, sentence)
+    Error::conflict(ErrorCode::TableNeeded, message)
 }
 
-/// Tried again.
+/// The error for a table that a transaction has locked. It is transient, so the step is retried.
 pub fn table_busy() -> Error {
     Error::unavailable(ErrorCode::TableBusy, "a long transaction uses the table that is replaced")
 }
@@ -145,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_table_is_found_as_people_write_it() {
-        let all = [
+        let tables = [
             table("public", "orders"),
             table("old", "orders"),
             table("old", "Odd.Name"),
@@ -159,17 +173,21 @@ mod tests {
             ("Odd.Name", "old.Odd.Name"),
             ("old.\"Odd.Name\"", "old.Odd.Name"),
         ] {
-            assert_eq!(find(typed, &all, "public").unwrap().full(), full, "{typed}");
+            assert_eq!(find(typed, &tables, "public").unwrap().full(), full, "{typed}");
         }
-        assert_eq!(find("orders", &all, "old").unwrap().full(), "old.orders");
-        let why = |typed| find(typed, &all, "public").unwrap_err().message;
-        assert!(why("twice").contains("a.twice, b.twice"), "{}", why("twice"));
+        assert_eq!(find("orders", &tables, "old").unwrap().full(), "old.orders");
+        let error_for = |typed| find(typed, &tables, "public").unwrap_err().message;
+        assert!(error_for("twice").contains("a.twice, b.twice"), "{}", error_for("twice"));
         assert!(
-            why("ordres").contains("did you mean old.orders or public.orders?"),
+            error_for("ordres").contains("did you mean old.orders or public.orders?"),
             "{}",
-            why("ordres")
+            error_for("ordres")
         );
-        assert!(why("new.orders").contains("public.orders"), "{}", why("new.orders"));
-        assert!(why("customers").contains("it has public.orders"), "{}", why("customers"));
+        assert!(error_for("new.orders").contains("public.orders"), "{}", error_for("new.orders"));
+        assert!(
+            error_for("customers").contains("it has public.orders"),
+            "{}",
+            error_for("customers")
+        );
     }
 }

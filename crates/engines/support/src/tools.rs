@@ -10,9 +10,10 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-/// The last three lines a tool said on stderr.
-pub fn last_words(out: &ToolOutput) -> String {
-    let lines: Vec<_> = out.stderr.lines().map(str::trim).filter(|l| !l.is_empty()).collect();
+/// Returns the last three lines of a tool's stderr, as one line.
+pub fn last_words(output: &ToolOutput) -> String {
+    let lines: Vec<_> =
+        output.stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     if lines.is_empty() {
         "no output".into()
     } else {
@@ -20,7 +21,7 @@ pub fn last_words(out: &ToolOutput) -> String {
     }
 }
 
-/// A path as an argument. Paths of nodes are ours and UTF-8.
+/// Converts a path to an argument. Mainstay chooses the paths of nodes, so they are UTF-8.
 pub fn arg(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
@@ -31,39 +32,41 @@ pub async fn copy_data(node: &Node, to: &Path, progress: &Progress) -> Result<()
     node.put_dir(to).await?;
     let args = ["-a", "--reflink=auto", "--", &arg(&node.paths.data.join(".")), &arg(to)]
         .map(String::from);
-    let exec = ToolCommand {
-        // None of the engine's libraries: this is a program of the host.
+    let command = ToolCommand {
+        // `cp` is a program of the host, so it must not load the engine's libraries.
         env: [("LC_ALL".to_string(), "C".to_string())].into(),
         timeout: Duration::from_secs(30 * 60),
         ..node.tool_command("/bin/cp", args)
     };
-    let out = unless_cancelled(node.runtime.exec(exec), to, progress).await?;
-    match out.status {
+    let output = unless_cancelled(node.runtime.exec(command), to, progress).await?;
+    match output.status {
         0 => Ok(()),
-        _ => Err(upgrade_failed(format!("the data could not be copied: {}", last_words(&out)))),
+        _ => Err(upgrade_failed(format!("the data could not be copied: {}", last_words(&output)))),
     }
 }
 
-/// Ends the tool where the upgrade is cancelled, and counts what it has written.
+/// Runs a tool of an upgrade until it ends or is cancelled, and counts the bytes that it writes
+/// below `output_dir` as progress.
 pub async fn unless_cancelled(
     tool: impl Future<Output = Result<ToolOutput>>,
-    writes: &Path,
+    output_dir: &Path,
     progress: &Progress,
 ) -> Result<ToolOutput> {
     tokio::select! {
-        out = tool => out,
-        () = watch(writes, progress) => Err(Error::conflict(ErrorCode::Cancelled, "the upgrade was cancelled")),
+        output = tool => output,
+        () = watch(output_dir, progress) => Err(Error::conflict(ErrorCode::Cancelled, "the upgrade was cancelled")),
     }
 }
 
-pub fn upgrade_failed(sentence: String) -> Error {
-    match sentence.contains("No space left on device") {
-        true => Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence),
-        false => Error::failed(ErrorCode::UpgradeFailed, sentence),
+pub fn upgrade_failed(message: String) -> Error {
+    match message.contains("No space left on device") {
+        true => Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message),
+        false => Error::failed(ErrorCode::UpgradeFailed, message),
     }
 }
 
-/// Messages are read by people and code alike: English and UTC whatever the host speaks.
+/// Returns the environment for the engine's programs. It selects English and UTC on any host,
+/// because code parses their messages too.
 pub fn environment(node: &Node) -> BTreeMap<String, String> {
     node.installed
         .env

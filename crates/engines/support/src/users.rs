@@ -1,4 +1,4 @@
-//! Errors about the names of users and databases.
+//! Checks and errors for the names of users and databases.
 
 use mainstay_drivers::Result;
 use mainstay_model::{
@@ -17,7 +17,7 @@ pub fn reserved(name: &str) -> Error {
     )
 }
 
-/// Those of Mainstay's own accounts and temporary databases, in any engine.
+/// Whether the name is reserved for Mainstay's own accounts and temporary databases, in any engine.
 pub fn is_mainstays(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.strip_prefix("mainstay")
@@ -31,24 +31,26 @@ pub fn too_long(name: &str, limit: &str) -> Error {
     )
 }
 
+/// The error for a name that belongs to a user that Mainstay does not manage.
 pub fn made_by_hand(name: &str) -> Error {
-    let sentence = format!(
+    let message = format!(
         "the server has a user \"{}\" that Mainstay does not manage; drop it or choose another name",
         sanitize(name)
     );
-    Error::conflict(ErrorCode::UserTaken, sentence).with_field("name")
+    Error::conflict(ErrorCode::UserTaken, message).with_field("name")
 }
 
-/// [`check_scope`] for a change. A database that the user was limited to before may have been
-/// deleted since.
-pub fn check_changed_scope(before: &DbUser, after: &DbUser, all: &[Database]) -> Result<()> {
+/// Like [`check_scope`], but checks only the databases that a change adds. One that the user had
+/// before may have been deleted since.
+pub fn check_changed_scope(before: &DbUser, after: &DbUser, databases: &[Database]) -> Result<()> {
     let mut added = after.clone();
     added.databases.retain(|name| !before.databases.contains(name));
-    check_scope(&added, all)
+    check_scope(&added, databases)
 }
 
-/// For engines with databases and without keys.
-pub fn check_scope(user: &DbUser, all: &[Database]) -> Result<()> {
+/// Checks that the user is limited only to databases that exist, and to no keys. This suits engines
+/// with databases and without keys.
+pub fn check_scope(user: &DbUser, databases: &[Database]) -> Result<()> {
     if !user.keys.is_empty() {
         return Err(Error::invalid(
             "keys",
@@ -56,11 +58,11 @@ pub fn check_scope(user: &DbUser, all: &[Database]) -> Result<()> {
         ));
     }
     let Some(missing) =
-        user.databases.iter().find(|name| all.iter().all(|database| database.name != **name))
+        user.databases.iter().find(|name| databases.iter().all(|database| database.name != **name))
     else {
         return Ok(());
     };
-    let names: Vec<String> = all.iter().map(|database| sanitize(&database.name)).collect();
+    let names: Vec<String> = databases.iter().map(|database| sanitize(&database.name)).collect();
     Err(Error::invalid(
         "databases",
         format!(

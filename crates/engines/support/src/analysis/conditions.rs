@@ -3,10 +3,11 @@
 
 use super::tokens::{begins_with, is_any, is_name, top_level};
 
-/// With more columns, the key could exceed the engine's limit on its length.
+/// The most columns of a suggested index. With more, the key could exceed the engine's limit on its
+/// length.
 const MAX_KEY_COLUMNS: usize = 3;
 
-/// What has to be known of a table to suggest an index for it.
+/// The facts about a table that are needed to suggest an index for it.
 #[derive(Debug, Clone, Default)]
 pub struct IndexTarget {
     pub rows: u64,
@@ -28,8 +29,9 @@ pub struct KeyColumn {
 }
 
 impl IndexTarget {
-    /// The statement that creates an index for the condition. With an `alias`, only columns that
-    /// are qualified with it count. `None` too if the planner already has an index to choose.
+    /// Returns the statement that creates an index for the condition. With an `alias`, only columns
+    /// that are qualified with it count. Returns `None` also if the planner already has an index to
+    /// choose.
     pub fn index_for(&self, condition: &[&str], alias: Option<&str>) -> Option<String> {
         let compared = Vec::from_iter(
             conjuncts(condition).into_iter().filter_map(|part| self.comparison(part, alias)),
@@ -57,16 +59,17 @@ impl IndexTarget {
             .any(|(column, _)| column.leads_index)
     }
 
-    /// The column that is compared with something else, and whether for equality.
+    /// Returns the column that the tokens compare with something else, and whether they test
+    /// equality.
     fn comparison(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, bool)> {
         let Some((column, length)) = self.column(tokens, alias) else {
-            let at = top_level(tokens).into_iter().find(|at| is_sign(tokens[*at]))?;
+            let at = top_level(tokens).into_iter().find(|at| is_operator_char(tokens[*at]))?;
             let right = tokens[at..].strip_prefix(&["="])?;
             let (column, length) = self.column(right, alias)?;
             return (length == right.len()).then_some((column, true));
         };
         let rest = &tokens[length..];
-        let signs = rest.iter().take_while(|token| is_sign(token)).count();
+        let signs = rest.iter().take_while(|token| is_operator_char(token)).count();
         if self.column(&rest[signs..], alias).is_some() {
             return None;
         }
@@ -81,7 +84,7 @@ impl IndexTarget {
         Some((column, is_equality))
     }
 
-    /// The column that the tokens begin with, and the number of its tokens.
+    /// Returns the column that the tokens begin with, and the number of its tokens.
     fn column(&self, tokens: &[&str], alias: Option<&str>) -> Option<(&KeyColumn, usize)> {
         let start = usize::from(tokens.first() == Some(&"("));
         let mut end = start + 1;
@@ -102,27 +105,27 @@ impl IndexTarget {
     }
 }
 
-fn is_sign(token: &str) -> bool {
+fn is_operator_char(token: &str) -> bool {
     matches!(token, "<" | ">" | "=" | "!" | "@" | "~" | "&" | "|")
 }
 
-/// The parts of a condition that all have to be true.
+/// Splits a condition into the parts that all have to be true.
 fn conjuncts<'a, 'b>(condition: &'a [&'b str]) -> Vec<&'a [&'b str]> {
-    let mut found = vec![];
-    let mut open = vec![condition];
-    while let Some(tokens) = open.pop() {
+    let mut parts = vec![];
+    let mut unsplit = vec![condition];
+    while let Some(tokens) = unsplit.pop() {
         let top = top_level(tokens);
         let last_of = |words: &[&str]| top.iter().copied().rfind(|at| is_any(tokens[*at], words));
         if let (["(", inner @ .., ")"], 2) = (tokens, top.len()) {
-            open.push(inner);
+            unsplit.push(inner);
         } else if last_of(&["OR", "XOR", "CASE"]).is_none() {
             match last_of(&["AND"]) {
-                Some(at) => open.extend([&tokens[at + 1..], &tokens[..at]]),
-                None => found.push(tokens),
+                Some(at) => unsplit.extend([&tokens[at + 1..], &tokens[..at]]),
+                None => parts.push(tokens),
             }
         }
     }
-    found
+    parts
 }
 
 /// Whether this is a query that looks for rows and names the table.
@@ -131,22 +134,22 @@ pub fn reads_table(query: &[&str], table: &str) -> bool {
         && query.iter().any(|token| is_name(token, table))
 }
 
-/// The `WHERE` clause of a query that reads no other table than this one.
+/// Returns the `WHERE` clause of a query that reads no other table than this one.
 pub fn sole_condition<'a, 'b>(query: &'a [&'b str], table: &str) -> Option<&'a [&'b str]> {
     let top = top_level(query);
-    let next = |after: usize, words: &[&str]| {
+    let find_keyword = |after: usize, words: &[&str]| {
         top.iter().copied().find(|at| *at > after && is_any(query[*at], words))
     };
-    let from = if begins_with(query, &["UPDATE"]) { 0 } else { next(0, &["FROM"])? };
-    let source = &query[from..next(from, &["SET", "WHERE"])?];
+    let from = if begins_with(query, &["UPDATE"]) { 0 } else { find_keyword(0, &["FROM"])? };
+    let source = &query[from..find_keyword(from, &["SET", "WHERE"])?];
     let has_others = source.iter().any(|token| is_any(token, &[",", "("]))
-        || next(from, &["FROM", "JOIN", "STRAIGHT_JOIN", "USING", "UNION"]).is_some();
+        || find_keyword(from, &["FROM", "JOIN", "STRAIGHT_JOIN", "USING", "UNION"]).is_some();
     if has_others || !source.iter().any(|token| is_name(token, table)) {
         return None;
     }
-    let start = next(from, &["WHERE"])?;
+    let start = find_keyword(from, &["WHERE"])?;
     let ends = ["GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "FOR", "RETURNING", ";"];
-    Some(&query[start + 1..next(start, &ends).unwrap_or(query.len())])
+    Some(&query[start + 1..find_keyword(start, &ends).unwrap_or(query.len())])
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Why there is no plan, in the same words for each engine.
+//! Errors for a statement that cannot be planned, with the same words for each engine.
 
 use mainstay_model::{Error, ErrorCode};
 use std::time::Duration;
@@ -17,6 +17,7 @@ pub fn not_a_query() -> Error {
     )
 }
 
+/// The error for a query whose recorded text is truncated.
 pub fn cut() -> Error {
     Error::invalid(
         "statement",
@@ -45,7 +46,7 @@ pub fn would_write() -> Error {
     )
 }
 
-/// `reason` is the server's message.
+/// The error for a query that the server refused to plan. `reason` is the server's message.
 pub fn refused(reason: &str) -> Error {
     Error::invalid("statement", format!("the server cannot plan this query: {reason}"))
         .with_hint("check the values, or give the statement as the application sends it")

@@ -10,7 +10,7 @@ use mainstay_model::{
 /// many.
 pub const LARGE_TABLE_ROWS: u64 = 10_000;
 pub const MIN_SCANS: u64 = 10;
-/// How many scanned tables are looked at: those whose scans have read the most rows.
+/// How many scanned tables are examined. Those whose scans have read the most rows come first.
 pub const MAX_SCANNED_TABLES: usize = 20;
 const MAX_QUERIES_OF_TABLE: usize = 3;
 
@@ -18,10 +18,10 @@ const MAX_QUERIES_OF_TABLE: usize = 3;
 #[derive(Debug, Clone, Default)]
 pub struct IndexDefinition {
     pub name: String,
-    /// What has to be equal for one index to serve the queries of another, such as the access
-    /// method and the predicate.
+    /// The properties that have to be equal for one index to serve the queries of another, such as
+    /// the access method and the predicate.
     pub kind: String,
-    /// Its columns with their options. An index serves the queries of any beginning of its key.
+    /// The columns with their options. An index serves the queries of any prefix of its key.
     pub key: Vec<String>,
     /// Whether it does more than speed up queries, as the index of a constraint does.
     pub is_required: bool,
@@ -38,7 +38,8 @@ pub struct IndexDefinition {
 }
 
 impl IndexDefinition {
-    /// Of two equal indexes, only the one with the later name is covered.
+    /// Whether this index makes `other` redundant. Of two equal indexes, only the one with the
+    /// later name is covered.
     fn covers(&self, other: &IndexDefinition) -> bool {
         let is_preferred =
             self.key.len() > other.key.len() || self.is_required || self.name < other.name;
@@ -75,16 +76,17 @@ impl TableOfFinding<'_> {
         }
     }
 
-    /// The findings about all indexes of this table. It is safe to run all of their statements: an
-    /// index that takes over from a duplicate is not called unused.
-    pub fn index_findings(&self, all: &[IndexDefinition]) -> Vec<IndexFinding> {
-        let kept =
-            Vec::from_iter(all.iter().filter(|index| !all.iter().any(|other| other.covers(index))));
+    /// Returns the findings about all indexes of this table. It is safe to run all of their
+    /// statements: an index that takes over from a duplicate is not called unused.
+    pub fn index_findings(&self, indexes: &[IndexDefinition]) -> Vec<IndexFinding> {
+        let uncovered = Vec::from_iter(
+            indexes.iter().filter(|index| !indexes.iter().any(|other| other.covers(index))),
+        );
         let finding = |index: &IndexDefinition| {
-            let cover = kept.iter().find(|other| other.covers(index));
+            let cover = uncovered.iter().find(|other| other.covers(index));
             let is_needed = index.is_required
                 || index.serves_constraint
-                || all.iter().any(|other| index.covers(other));
+                || indexes.iter().any(|other| index.covers(other));
             let (problem, statement) = match (&index.repair, cover) {
                 (Some(repair), _) => (IndexProblem::Invalid, repair),
                 (None, Some(_)) => (IndexProblem::Duplicate, &index.drop),
@@ -102,21 +104,21 @@ impl TableOfFinding<'_> {
                 ..self.finding(problem)
             })
         };
-        all.iter().filter_map(finding).collect()
+        indexes.iter().filter_map(finding).collect()
     }
 
-    /// The finding that this table is scanned, with the top queries that name it as `bare_name`,
-    /// and an index for the first of them whose text suggests one.
+    /// Returns the finding that this table is scanned. It lists the top queries that name the table
+    /// as `bare_name`, and an index for the first of them whose text suggests one.
     pub fn scan_finding(
         &self,
         bare_name: &str,
         target: &IndexTarget,
         queries: &[QueryStats],
-        tokens: fn(&str) -> Vec<&str>,
+        tokenize: fn(&str) -> Vec<&str>,
     ) -> IndexFinding {
         let mut finding = self.finding(IndexProblem::Scanned);
         for query in queries {
-            let words = tokens(query.query.as_deref().unwrap_or_default());
+            let words = tokenize(query.query.as_deref().unwrap_or_default());
             if query.database.as_deref() != Some(self.database) || !reads_table(&words, bare_name) {
                 continue;
             }

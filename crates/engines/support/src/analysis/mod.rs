@@ -1,4 +1,4 @@
-//! What the SQL engines share to explain a query and to advise on indexes. It does no I/O.
+//! Code that the SQL engines share to explain a query and to advise on indexes. It does no I/O.
 
 pub mod conditions;
 pub mod failures;

@@ -1,4 +1,5 @@
-//! Helpers for the tokens of a statement: its words, quoted texts and single signs.
+//! Helpers for the tokens of a statement: its words, quoted texts and single punctuation
+//! characters.
 
 /// Whether the token is one of these keywords.
 pub fn is_any(token: &str, keywords: &[&str]) -> bool {
@@ -10,7 +11,7 @@ pub fn begins_with(tokens: &[&str], keywords: &[&str]) -> bool {
     tokens.iter().find(|token| **token != "(").is_some_and(|first| is_any(first, keywords))
 }
 
-/// The name that an identifier stands for.
+/// Returns the name that an identifier stands for, without its quotes.
 pub fn unquoted(token: &str) -> String {
     for quote in ["\"", "`"] {
         if let Some(inner) = token.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)) {
@@ -28,20 +29,20 @@ pub fn is_name(token: &str, name: &str) -> bool {
     }
 }
 
-/// The positions of the tokens outside of parentheses, and of the outermost parentheses.
+/// Returns the positions of the tokens outside of parentheses, and of the outermost parentheses.
 pub fn top_level(tokens: &[&str]) -> Vec<usize> {
     let mut depth = 0_usize;
-    let mut found = vec![];
-    for (at, token) in tokens.iter().enumerate() {
+    let mut positions = vec![];
+    for (position, token) in tokens.iter().enumerate() {
         if *token == ")" {
             depth = depth.saturating_sub(1);
         }
         if depth == 0 {
-            found.push(at);
+            positions.push(position);
         }
         if *token == "(" {
             depth += 1;
         }
     }
-    found
+    positions
 }

@@ -8,12 +8,12 @@ use mainstay_model::{
 
 const MAX_STEPS: usize = 500;
 const MAX_TEXT_CHARS: usize = 1_000;
-/// For how many scans an index is considered.
+/// The number of full scans for which an index is considered.
 const MAX_SCANS: usize = 5;
 /// A smaller table is scanned about as fast as an index is searched.
 const MIN_ROWS: u64 = 1_000;
-/// An index does not pay for a condition that more of the table meets. It is above a third, which
-/// planners assume for a range that they know nothing about.
+/// An index does not help a condition that matches a larger share of the table. The limit is above
+/// a third, which planners assume for a range that they know nothing about.
 const MAX_MATCHING_SHARE: f64 = 0.35;
 /// A scan with a smaller share of the cost is not why the query is slow.
 const MIN_EXPLAINED_PERCENT: f64 = 10.0;
@@ -24,9 +24,10 @@ pub struct PlanTree {
     pub operation: String,
     pub detail: Option<String>,
     pub rows: Option<f64>,
-    /// The cost with that of its inputs. `None` stands for their sum.
+    /// The cost, including that of the inputs. `None` stands for the sum of the inputs.
     pub cost: Option<f64>,
-    /// Whether it runs for each row of the step that it feeds, which then has the cost of that.
+    /// Whether the step runs once for each row of its parent, whose cost then includes the
+    /// repetitions.
     pub is_repeated: bool,
     /// The table that it reads in full.
     pub scan: Option<ScannedRelation>,
@@ -53,13 +54,13 @@ pub struct PlanCondition {
 #[derive(Debug, Clone)]
 pub struct FullScan {
     pub relation: ScannedRelation,
-    /// Its own conditions, and then those of the steps that it feeds, such as joins.
+    /// The scan's own conditions, and then those of the steps that it feeds, such as joins.
     conditions: Vec<PlanCondition>,
     cost_percent: f64,
 }
 
 impl FullScan {
-    /// The statement that creates an index in place of this scan.
+    /// Returns the statement that creates an index in place of this scan.
     pub fn index(&self, target: &IndexTarget, tokens: fn(&str) -> Vec<&str>) -> Option<String> {
         if target.rows < MIN_ROWS {
             return None;
@@ -87,7 +88,8 @@ impl FullScan {
         }
     }
 
-    /// `None` if the scan is small, cheap or without a condition.
+    /// Explains why no index is suggested. `None` if the scan is small, cheap or without a
+    /// condition.
     fn why_no_index(&self, target: &IndexTarget, tokens: fn(&str) -> Vec<&str>) -> Option<String> {
         if target.rows < MIN_ROWS || self.cost_percent < MIN_EXPLAINED_PERCENT {
             return None;
@@ -97,7 +99,7 @@ impl FullScan {
             .conditions
             .iter()
             .find(|condition| tokens(&condition.text).iter().any(|token| is_name(token, alias)))?;
-        let why = if !condition.is_selective(target) {
+        let reason = if !condition.is_selective(target) {
             "the planner expects a large part of the table to match; consider a narrower condition"
         } else if target.has_index_for(&tokens(&condition.text), Some(alias)) {
             "the planner did not choose the index that exists; consider updating the table's statistics with ANALYZE"
@@ -105,7 +107,7 @@ impl FullScan {
             "an ordinary index on a column does not serve the condition; if it compares an expression such as lower(name), consider an index on that expression"
         };
         Some(format!(
-            "no index is suggested for the full scan of {}, because {why}",
+            "no index is suggested for the full scan of {}, because {reason}",
             self.relation.table
         ))
     }
@@ -162,35 +164,43 @@ impl PlanTree {
 
     /// Divides `percent` between this step and its inputs. Inputs can cost more than their step, as
     /// below a limit; they are then scaled down.
-    fn visit(&self, flat: &mut Flattened, depth: u32, percent: f64, above: &[&PlanCondition]) {
-        let of_inputs = self.cost_of_inputs();
-        let whole = self.total_cost().max(of_inputs);
-        let scale = if whole > 0.0 { percent / whole } else { 0.0 };
-        let rest = (percent - of_inputs * scale).max(0.0);
-        let repeated = (0..self.inputs.len())
-            .filter(|at| self.inputs[*at].is_repeated)
+    fn visit(
+        &self,
+        flat: &mut Flattened,
+        depth: u32,
+        percent: f64,
+        parent_conditions: &[&PlanCondition],
+    ) {
+        let input_cost = self.cost_of_inputs();
+        let total = self.total_cost().max(input_cost);
+        let scale = if total > 0.0 { percent / total } else { 0.0 };
+        let remaining_percent = (percent - input_cost * scale).max(0.0);
+        let repeated_input = (0..self.inputs.len())
+            .filter(|i| self.inputs[*i].is_repeated)
             .max_by(|a, b| self.inputs[*a].total_cost().total_cmp(&self.inputs[*b].total_cost()));
-        let own = if repeated.is_some() { 0.0 } else { rest };
+        let own_percent = if repeated_input.is_some() { 0.0 } else { remaining_percent };
         flat.steps.push(QueryPlanStep {
             depth,
             operation: truncate_chars(&self.operation, MAX_TEXT_CHARS),
             detail: self.detail.as_deref().map(|detail| truncate_chars(detail, MAX_TEXT_CHARS)),
             rows: self.rows,
-            cost_percent: Some(own),
+            cost_percent: Some(own_percent),
             is_costliest: false,
         });
-        let conditions = Vec::from_iter(self.conditions.iter().chain(above.iter().copied()));
+        let conditions =
+            Vec::from_iter(self.conditions.iter().chain(parent_conditions.iter().copied()));
         if let Some(relation) = self.scan.clone() {
             let conditions = conditions.iter().copied().cloned().collect();
-            flat.scans.push(FullScan { relation, conditions, cost_percent: own });
+            flat.scans.push(FullScan { relation, conditions, cost_percent: own_percent });
         }
-        for (at, input) in self.inputs.iter().enumerate() {
-            let repetitions = if repeated == Some(at) { rest } else { 0.0 };
+        for (i, input) in self.inputs.iter().enumerate() {
+            let repetitions = if repeated_input == Some(i) { remaining_percent } else { 0.0 };
             input.visit(flat, depth + 1, input.total_cost() * scale + repetitions, &conditions);
         }
     }
 
-    /// One line for each step, for tests of the engines' parsers. A star marks the costliest.
+    /// Returns one line for each step, for tests of the engines' parsers. A star marks the
+    /// costliest.
     pub fn outline(&self) -> Vec<String> {
         let mut plan = QueryPlan::default();
         self.flatten_into(&mut plan);
@@ -249,7 +259,7 @@ mod tests {
             is_text: false,
             leads_index: name == "id",
         };
-        for (text, matching, rows, indexes, why) in [
+        for (text, matching, rows, indexes, reason) in [
             ("o . email = 1", 5.0, 100_000, 1, None),
             ("lower ( o . email ) = 1", 5.0, 100_000, 0, Some("an index on that expression")),
             ("o . email = 1", 90_000.0, 100_000, 0, Some("a narrower condition")),
@@ -273,8 +283,8 @@ mod tests {
                 scan.advise(&target, tokens, &mut plan);
             }
             assert_eq!(plan.suggested_indexes.len(), indexes, "{text}");
-            assert_eq!(plan.notes.len(), usize::from(why.is_some()), "{text}");
-            assert!(why.is_none_or(|why| plan.notes[0].contains(why)), "{:?}", plan.notes);
+            assert_eq!(plan.notes.len(), usize::from(reason.is_some()), "{text}");
+            assert!(reason.is_none_or(|reason| plan.notes[0].contains(reason)), "{:?}", plan.notes);
         }
     }
 }

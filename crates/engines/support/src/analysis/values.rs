@@ -9,21 +9,22 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, ops::Range};
 
-/// How much of the text before a placeholder its label has.
+/// How many characters before a placeholder go into its label.
 const LABEL_CHARS: usize = 40;
-/// A long value for a parameter that is used many times could otherwise fill the memory.
+/// The limit for a filled statement. A long value for a parameter that is used many times could
+/// otherwise exhaust the memory.
 const MAX_FILLED_BYTES: usize = 10 * MAX_STATEMENT_CHARS;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placeholder {
-    /// Its bytes in the statement.
+    /// The placeholder's bytes in the statement.
     pub range: Range<usize>,
     /// Placeholders with the same number get the same value.
     pub number: usize,
     pub is_list: bool,
 }
 
-/// The first placeholder of each number.
+/// Returns the first placeholder of each number.
 fn by_number(placeholders: &[Placeholder]) -> BTreeMap<usize, &Placeholder> {
     let mut first = BTreeMap::new();
     for placeholder in placeholders {
@@ -32,6 +33,7 @@ fn by_number(placeholders: &[Placeholder]) -> BTreeMap<usize, &Placeholder> {
     first
 }
 
+/// Returns one parameter for each number, labelled with the text before its first placeholder.
 pub fn parameters(statement: &str, placeholders: &[Placeholder]) -> Vec<QueryParameter> {
     let parameter = |placeholder: &Placeholder| {
         let mut words = vec![];
@@ -54,7 +56,8 @@ pub fn parameters(statement: &str, placeholders: &[Placeholder]) -> Vec<QueryPar
     by_number(placeholders).into_values().map(parameter).collect()
 }
 
-/// The placeholders are in the order of the statement. `quote` makes a string constant.
+/// Replaces the placeholders, which must be in the order of the statement, with the values. `quote`
+/// makes a string constant.
 pub fn fill(
     statement: &str,
     placeholders: &[Placeholder],
@@ -63,24 +66,24 @@ pub fn fill(
 ) -> Result<String> {
     let numbers = by_number(placeholders);
     if numbers.len() != values.len() {
-        let sentence = format!(
+        let message = format!(
             "the query has {}, but got {}",
             pluralize(numbers.len(), "parameter"),
             pluralize(values.len(), "value")
         );
-        return Err(Error::invalid("values", sentence));
+        return Err(Error::invalid("values", message));
     }
     let values: BTreeMap<usize, &String> = numbers.into_keys().zip(values).collect();
     let mut filled = String::new();
-    let mut done = 0;
+    let mut copied_to = 0;
     for placeholder in placeholders {
         let value = values[&placeholder.number].as_str();
         let items = if placeholder.is_list { list_items(value) } else { vec![value] };
         let constants = Vec::from_iter(items.into_iter().map(|item| constant(item, quote)));
-        filled.push_str(&statement[done..placeholder.range.start]);
+        filled.push_str(&statement[copied_to..placeholder.range.start]);
         // Without the spaces, a negative number after a minus would begin a comment.
         filled.push_str(&format!(" {} ", constants.join(", ")));
-        done = placeholder.range.end;
+        copied_to = placeholder.range.end;
         if filled.len() > MAX_FILLED_BYTES {
             return Err(Error::invalid(
                 "values",
@@ -88,7 +91,7 @@ pub fn fill(
             ));
         }
     }
-    filled.push_str(&statement[done..]);
+    filled.push_str(&statement[copied_to..]);
     Ok(filled)
 }
 
@@ -102,6 +105,7 @@ fn list_items(list: &str) -> Vec<&str> {
     list.split(separates).map(str::trim).collect()
 }
 
+/// Converts a value to an SQL constant. Only numbers, `NULL`, `TRUE` and `FALSE` stay unquoted.
 fn constant(value: &str, quote: fn(&str) -> String) -> String {
     let bare = value.trim();
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
@@ -154,7 +158,8 @@ mod tests {
             number,
             is_list: false,
         });
-        let labels = parameters(statement, &placeholders).into_iter().map(|one| one.label);
+        let labels =
+            parameters(statement, &placeholders).into_iter().map(|parameter| parameter.label);
         assert_eq!(Vec::from_iter(labels), ["a = $2 OR b = $1", "a = $2"]);
         let filled = fill(statement, &placeholders, &["1".into(), "2".into()], quote);
         assert_eq!(filled.unwrap(), "a =  2  OR b =  1  OR c =  2 ");
