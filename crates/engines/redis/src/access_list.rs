@@ -1,4 +1,4 @@
-//! A node's users and their rights.
+//! Builds a node's ACL: its users and their rules.
 
 use crate::{
     keydb,
@@ -11,37 +11,38 @@ use mainstay_model::{
 };
 use sha2::{Digest, Sha256};
 
-/// `MIGRATE` opens connections to anywhere and `RESTORE-ASKING` belongs to the cluster protocol;
-/// neither counts as administration. `CLIENT KILL` and `CLIENT UNPAUSE`, which do, could end a
-/// hand-over's pause; `CONFIG GET` would show the replication password.
-const USER_RIGHTS: &str = "~* &* +@all -@admin -migrate -restore-asking -cluster +cluster|info \
+/// The rules of the cluster's user. `MIGRATE` opens connections to any host and `RESTORE-ASKING`
+/// belongs to the cluster protocol, yet neither is in `@admin`. `CLIENT KILL` and `CLIENT UNPAUSE`,
+/// which are, could end the pause of a switchover, and `CONFIG GET` would show the replication
+/// password.
+const USER_RULES: &str = "~* &* +@all -@admin -migrate -restore-asking -cluster +cluster|info \
                            +role +lastsave +client|list +client|unblock +slowlog +latency";
 
-const ADMIN_RIGHTS: &str = "~* &* +@all";
+const ADMIN_RULES: &str = "~* &* +@all";
 
-const REPLICATION_RIGHTS: &str = "resetkeys resetchannels -@all +ping +replconf +psync +sync";
+const REPLICATION_RULES: &str = "resetkeys resetchannels -@all +ping +replconf +psync +sync";
 
-/// What a cluster client needs to find the node of a key.
-const ROUTING: &str =
+/// The commands that a cluster client needs to find the node of a key.
+const ROUTING_RULES: &str =
     " +cluster|info +cluster|slots +cluster|shards +cluster|nodes +cluster|keyslot +cluster|myid";
-/// What reads and changes nothing. `@admin` comes last, as some of its commands are in the other
-/// categories too.
-const READS: &str = "-@all +@read +@connection +@transaction +@pubsub -publish -spublish +eval_ro +evalsha_ro +fcall_ro -@admin +info +role";
-/// What changes all keys at once, or the code that other users run.
-const WHOLESALE: &str = "-flushall -flushdb -swapdb -function +function|list";
-/// What shows keys whatever their names.
-const LISTS_KEYS: &str = "-keys -scan -randomkey -slowlog";
+/// The commands of a read-only user. `-@admin` follows the categories, as some of its commands are
+/// in them too.
+const READ_ONLY_RULES: &str = "-@all +@read +@connection +@transaction +@pubsub -publish -spublish +eval_ro +evalsha_ro +fcall_ro -@admin +info +role";
+/// Denies the commands that change all keys at once, or the functions that other users run.
+const DENY_GLOBAL_CHANGES: &str = "-flushall -flushdb -swapdb -function +function|list";
+/// Denies the commands that show keys outside a user's key patterns.
+const DENY_KEY_LISTING: &str = "-keys -scan -randomkey -slowlog";
 
-/// Each user's name, with the rules for it.
+/// Returns each user's name with its ACL rules.
 pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
     let accounts = &node.plan.accounts;
-    let routing = if node.plan.shard.is_some() { ROUTING } else { "" };
-    let user_rights =
-        format!("{}{routing}", if keydb::is(node) { keydb::USER_RIGHTS } else { USER_RIGHTS });
-    let own = [
-        (USER, &accounts.user.password, user_rights.as_str()),
-        (ADMIN, &accounts.admin, ADMIN_RIGHTS),
-        (REPLICATION, &accounts.replication, REPLICATION_RIGHTS),
+    let routing = if node.plan.shard.is_some() { ROUTING_RULES } else { "" };
+    let user_rules =
+        format!("{}{routing}", if keydb::is(node) { keydb::USER_RULES } else { USER_RULES });
+    let built_in = [
+        (USER, &accounts.user.password, user_rules.as_str()),
+        (ADMIN, &accounts.admin, ADMIN_RULES),
+        (REPLICATION, &accounts.replication, REPLICATION_RULES),
     ];
     let others = accounts.users.iter().map(|DbAccount { user, password, old_password, .. }| {
         let passwords =
@@ -51,42 +52,43 @@ pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
             format!(
                 "{} {passwords} {}{routing}",
                 if user.disabled { "off" } else { "on" },
-                rights(user)
+                rules_for(user)
             ),
         )
     });
-    own.map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password))))
+    built_in
+        .map(|(name, password, rules)| (name, format!("on {} {rules}", hashed(password))))
         .into_iter()
         .chain(others)
         .collect()
 }
 
-fn rights(user: &DbUser) -> String {
-    let writes = USER_RIGHTS.trim_start_matches("~* &* ");
+fn rules_for(user: &DbUser) -> String {
+    let writes = USER_RULES.trim_start_matches("~* &* ");
     let is_limited = !user.keys.is_empty() && !user.keys.iter().any(|keys| keys == "*");
     let (permission, commands) = match user.access {
-        DbAccess::ReadOnly => ("%R", READS.into()),
-        DbAccess::Replication => ("%R", format!("{READS} +psync +sync +replconf")),
+        DbAccess::ReadOnly => ("%R", READ_ONLY_RULES.into()),
+        DbAccess::Replication => ("%R", format!("{READ_ONLY_RULES} +psync +sync +replconf")),
         DbAccess::Owner if !is_limited => ("", writes.into()),
-        DbAccess::ReadWrite | DbAccess::Owner => ("", format!("{writes} {WHOLESALE}")),
+        DbAccess::ReadWrite | DbAccess::Owner => ("", format!("{writes} {DENY_GLOBAL_CHANGES}")),
     };
     match is_limited {
         true => {
             user.keys.iter().map(|keys| format!("{permission}~{keys} &{keys} ")).collect::<String>()
                 + &commands
                 + " "
-                + LISTS_KEYS
+                + DENY_KEY_LISTING
         }
         false => format!("{permission}~* &* {commands}"),
     }
 }
 
-/// A password as the lists hold it: nobody who reads them learns it.
+/// Returns the ACL rule for a password as a SHA-256 hash, so that the file does not reveal it.
 pub(super) fn hashed(password: &Secret) -> String {
     format!("#{}", hex::encode(Sha256::digest(password.reveal())))
 }
 
-/// The file the server reads at its start.
+/// Returns the content of the ACL file, which the server reads at startup.
 pub(super) fn access_list(node: &Node) -> String {
     users(node).iter().map(|(name, rules)| format!("user {name} {rules}\n")).collect()
 }

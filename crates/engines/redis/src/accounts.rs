@@ -9,7 +9,7 @@ use crate::{
     RedisFamily,
     access_list::users,
     config::files,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     names::{REPLICATION, USER},
 };
 use async_trait::async_trait;
@@ -20,22 +20,24 @@ use mainstay_drivers::{
 use mainstay_model::{ClusterName, Secret, credentials::Credentials};
 use redis::{Pipeline, pipe};
 
-/// Tells a running server the same. `reset` and the new rules are one command: no session ever sees
-/// the moment between, and sessions that are logged in stay.
-pub(super) async fn tell(session: &mut Session, node: &Node) -> Result<()> {
-    let mut all = pipe();
+/// Applies the ACL to a running server. `reset` and the new rules are one command, so no session
+/// sees a user without rules, and sessions stay logged in.
+pub(super) async fn apply_acl(session: &mut Session, node: &Node) -> Result<()> {
+    let mut pipeline = pipe();
     for (name, rules) in users(node) {
-        all.cmd("ACL")
+        pipeline
+            .cmd("ACL")
             .arg("SETUSER")
             .arg(name)
             .arg("reset")
             .arg(rules.split_whitespace().collect::<Vec<_>>());
     }
-    log_in_upstream(&mut all, node);
-    session.ask_all::<()>("setting up its accounts", &all).await
+    add_replication_login(&mut pipeline, node);
+    session.query_pipeline::<()>("setting up its accounts", &pipeline).await
 }
 
-pub(super) fn log_in_upstream(commands: &mut Pipeline, node: &Node) {
+/// Adds the commands that set the login with which a replica connects to its primary.
+pub(super) fn add_replication_login(commands: &mut Pipeline, node: &Node) {
     commands.cmd("CONFIG").arg("SET").arg("masteruser").arg(REPLICATION).ignore();
     commands
         .cmd("CONFIG")
@@ -51,11 +53,11 @@ impl AccountManager for RedisFamily {
         Credentials { user: USER.into(), password, database: None }
     }
 
-    /// The files come first: a restart in between must not bring an old password back.
+    /// Writes the files first, so that a restart in between cannot bring an old password back.
     async fn ensure(&self, node: &Node) -> Result<()> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         node.put_files(files(node)).await?;
-        tell(&mut session, node).await
+        apply_acl(&mut session, node).await
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
@@ -66,6 +68,6 @@ impl AccountManager for RedisFamily {
             refuse.cmd("ACL").arg("SETUSER").arg(name).arg("off").ignore();
             refuse.cmd("CLIENT").arg("KILL").arg("USER").arg(name).ignore();
         }
-        admin(node).await?.ask_all("refusing clients", &refuse).await
+        admin_session(node).await?.query_pipeline("refusing clients", &refuse).await
     }
 }

@@ -1,27 +1,27 @@
-//! The manifest, in which the server lists the parts of its append-only file.
+//! Reads the manifest in which the server lists the parts of its append-only file.
 
-use crate::role::LOG_DIR;
+use crate::role::AOF_DIR;
 use mainstay_drivers::files;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, PartialEq)]
 pub(super) struct AofPart {
-    /// Of a file in [`LOG_DIR`].
+    /// The name of a file in [`AOF_DIR`].
     pub name: String,
     /// The server appends to the last increment. The other kind of part is the base.
     pub is_increment: bool,
 }
 
 pub(super) fn path(data: &Path) -> PathBuf {
-    data.join(LOG_DIR).join("appendonly.aof.manifest")
+    data.join(AOF_DIR).join("appendonly.aof.manifest")
 }
 
-/// The parts that are in use, oldest first. `None` if there is no manifest.
+/// Returns the parts that are in use, oldest first. `None` if there is no manifest.
 pub(super) fn read(data: &Path) -> Option<Vec<AofPart>> {
     files::read_to_string(path(data)).ok().map(|manifest| parse(&manifest))
 }
 
-/// Parts of the type `h` are about to be deleted.
+/// Skips parts of the type `h` (history), which the server is about to delete.
 fn parse(manifest: &str) -> Vec<AofPart> {
     let part = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
         ["file", name, "seq", _, "type", kind @ ("b" | "i"), ..] if !name.contains('/') => {

@@ -8,7 +8,7 @@ use crate::{
     RedisFamily,
     cluster::{self, table::Table},
     command::words,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     names::socket,
 };
 use async_trait::async_trait;
@@ -29,8 +29,8 @@ use std::{
     time::Duration,
 };
 
-/// Harmless, though the server counts them otherwise.
-const FINE: [&str; 3] = ["info", "dbsize", "ping"];
+/// Harmless commands that the server does not flag as `readonly`.
+const ALWAYS_ALLOWED: [&str; 3] = ["info", "dbsize", "ping"];
 
 #[async_trait]
 impl AssertionQueries for RedisFamily {
@@ -38,27 +38,27 @@ impl AssertionQueries for RedisFamily {
         "one read-only command, such as GET, DBSIZE or SCARD"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let words = words(question)?;
-        let mut session = admin(node).await?;
-        only_reads(&mut session, &words).await?;
-        let asking = async {
-            let mut answers = vec![];
-            for at in whom_to_ask(node, &mut session, &words).await? {
+    async fn run_query(&self, node: &Node, query: &str, timeout: Duration) -> Result<String> {
+        let words = words(query)?;
+        let mut session = admin_session(node).await?;
+        check_read_only(&mut session, &words).await?;
+        let querying = async {
+            let mut results = vec![];
+            for address in nodes_to_query(node, &mut session, &words).await? {
                 let mut lines = Vec::new();
-                flatten(&answer(node, at, &words, within).await?, &mut lines)?;
-                answers.push(lines.join("\n"));
+                flatten(&run_as_user(node, address, &words, timeout).await?, &mut lines)?;
+                results.push(lines.join("\n"));
             }
-            Ok(if answers.len() == 1 { answers.remove(0) } else { combine_results(&answers) })
+            Ok(if results.len() == 1 { results.remove(0) } else { combine_results(&results) })
         };
-        let late = |_| Error::timed_out("it took too long and was cancelled");
-        tokio::time::timeout(within, asking).await.map_err(late)?
+        let timed_out = |_| Error::timed_out("it took too long and was cancelled");
+        tokio::time::timeout(timeout, querying).await.map_err(timed_out)?
     }
 }
 
-/// In a sharded cluster the primary that has the key, or without a key all. `None` is the node
-/// itself.
-async fn whom_to_ask(
+/// Returns the nodes that have to run the command, where `None` is the node itself. In a sharded
+/// cluster that is the primary with the command's key, or all primaries if it has no key.
+async fn nodes_to_query(
     node: &Node,
     session: &mut Session,
     words: &[String],
@@ -78,36 +78,40 @@ async fn whom_to_ask(
         return Err(unknown());
     }
     let address = |port| {
-        cluster::node_at(node, port)
+        cluster::peer_with_port(node, port)
             .map(|other| Some((other.address, other.port).into()))
             .ok_or_else(unknown)
     };
     let owners = table.owners().filter(|owner| slot.is_none_or(|slot| owner.slots.contains(slot)));
-    owners.map(|owner| if owner.is_own() { Ok(None) } else { address(owner.port) }).collect()
+    owners.map(|owner| if owner.is_myself() { Ok(None) } else { address(owner.port) }).collect()
 }
 
-async fn only_reads(session: &mut Session, words: &[String]) -> Result<()> {
+/// Fails unless `COMMAND INFO` describes the command as a plain read.
+async fn check_read_only(session: &mut Session, words: &[String]) -> Result<()> {
     let name = words[0].to_ascii_lowercase();
-    if FINE.contains(&name.as_str()) {
+    if ALWAYS_ALLOWED.contains(&name.as_str()) {
         return Ok(());
     }
-    let mut asked = cmd("COMMAND");
-    asked.arg("INFO").arg(&name);
-    if let Some(sub) = words.get(1) {
-        asked.arg(format!("{name}|{}", sub.to_ascii_lowercase()));
+    let mut command_info = cmd("COMMAND");
+    command_info.arg("INFO").arg(&name);
+    if let Some(subcommand) = words.get(1) {
+        command_info.arg(format!("{name}|{}", subcommand.to_ascii_lowercase()));
     }
-    let known: Vec<Value> = session.ask("reading the type of a command", &asked).await?;
-    // That of the sub-command, where it has one, says more.
-    let Some(Value::Array(facts)) = known.iter().rfind(|v| matches!(v, Value::Array(_))) else {
+    let descriptions: Vec<Value> =
+        session.query("reading the type of a command", &command_info).await?;
+    // The description of the subcommand, if there is one, comes last and is more specific.
+    let Some(Value::Array(description)) =
+        descriptions.iter().rfind(|value| matches!(value, Value::Array(_)))
+    else {
         return Err(Error::invalid("query", format!("unknown command {}", words[0])));
     };
-    let marks: Vec<String> = facts
+    let flags: Vec<String> = description
         .iter()
-        .filter(|v| matches!(v, Value::Array(_) | Value::Set(_)))
-        .flat_map(texts)
+        .filter(|value| matches!(value, Value::Array(_) | Value::Set(_)))
+        .flat_map(lowercase_strings)
         .collect();
-    let has = |mark: &str| marks.iter().any(|m| m == mark);
-    let bad = [
+    let has = |flag: &str| flags.iter().any(|present| present == flag);
+    let forbidden = [
         "write",
         "blocking",
         "noscript",
@@ -118,14 +122,14 @@ async fn only_reads(session: &mut Session, words: &[String]) -> Result<()> {
         "@scripting",
         "@admin",
     ];
-    if has("readonly") && !bad.iter().any(|mark| has(mark)) {
+    if has("readonly") && !forbidden.iter().any(|flag| has(flag)) {
         return Ok(());
     }
     Err(Error::invalid("query", format!("{} is not a fast read-only command", words[0])))
 }
 
-/// The plain words of an array.
-fn texts(value: &Value) -> Vec<String> {
+/// Returns the strings of an array or set reply, in lower case.
+fn lowercase_strings(value: &Value) -> Vec<String> {
     let (Value::Array(items) | Value::Set(items)) = value else { return vec![] };
     let text = |v: &Value| match v {
         Value::SimpleString(text) => Some(text.to_ascii_lowercase()),
@@ -135,49 +139,52 @@ fn texts(value: &Value) -> Vec<String> {
     items.iter().filter_map(text).collect()
 }
 
-/// Reads on a thread that may wait: the library's own way of reading takes an answer whole.
-async fn answer(
+/// Runs the command as the cluster's user. It uses a blocking thread, because the library's async
+/// connection reads a reply of any size into memory.
+async fn run_as_user(
     node: &Node,
-    at: Option<SocketAddr>,
+    address: Option<SocketAddr>,
     words: &[String],
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Value> {
     let user = &node.plan.accounts.user;
     let mut login = cmd("AUTH");
     login.arg(&user.user).arg(user.password.reveal());
-    let mut asked = cmd(&words[0]);
-    asked.arg(&words[1..]);
+    let mut command = cmd(&words[0]);
+    command.arg(&words[1..]);
     let socket = socket(node);
     let name = node.plan.name.clone();
-    let both = [login.get_packed_command(), asked.get_packed_command()].concat();
+    let commands = [login.get_packed_command(), command.get_packed_command()].concat();
     let reading = move || {
-        converse(&socket, at, &both, within).map_err(|e| {
+        connect_and_exchange(&socket, address, &commands, timeout).map_err(|e| {
             Error::unavailable(ErrorCode::EngineUnreachable, format!("node {name}: {e}"))
         })
     };
     tokio::task::spawn_blocking(reading).await.map_err(Error::internal)??
 }
 
-/// What the protocol adds to an answer is less than the answer and a little.
-const MOST_READ: u64 = 4 * MAX_RESULT_BYTES as u64;
+/// The most bytes that are read of a reply. This leaves room for the overhead of the protocol.
+const MAX_REPLY_BYTES: u64 = 4 * MAX_RESULT_BYTES as u64;
 
-fn converse(
+/// Sends the commands to `address`, or else to the Unix socket, and returns the last reply.
+fn connect_and_exchange(
     socket: &Path,
-    at: Option<SocketAddr>,
+    address: Option<SocketAddr>,
     commands: &[u8],
-    within: Duration,
+    timeout: Duration,
 ) -> std::io::Result<Result<Value>> {
-    let Some(at) = at else {
-        let link = UnixStream::connect(socket)?;
-        link.set_read_timeout(Some(within)).and(link.set_write_timeout(Some(within)))?;
-        return exchange(link, commands);
+    let Some(address) = address else {
+        let stream = UnixStream::connect(socket)?;
+        stream.set_read_timeout(Some(timeout)).and(stream.set_write_timeout(Some(timeout)))?;
+        return exchange(stream, commands);
     };
-    let link = TcpStream::connect_timeout(&at, within)?;
-    link.set_read_timeout(Some(within)).and(link.set_write_timeout(Some(within)))?;
-    exchange(link, commands)
+    let stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout)).and(stream.set_write_timeout(Some(timeout)))?;
+    exchange(stream, commands)
 }
 
-/// A signal interrupts a read that has a timeout, and the library's parser would give up.
+/// Retries interrupted reads. A signal interrupts a read that has a timeout, and the library's
+/// parser would fail.
 struct Uninterrupted<R>(R);
 
 impl<R: Read> Read for Uninterrupted<R> {
@@ -191,9 +198,10 @@ impl<R: Read> Read for Uninterrupted<R> {
     }
 }
 
-fn exchange(mut link: impl Read + Write, commands: &[u8]) -> std::io::Result<Result<Value>> {
-    link.write_all(commands)?;
-    let mut bounded = Uninterrupted(link).take(MOST_READ);
+/// Writes `AUTH` and the command, and reads both replies. The inner error is the server's.
+fn exchange(mut stream: impl Read + Write, commands: &[u8]) -> std::io::Result<Result<Value>> {
+    stream.write_all(commands)?;
+    let mut bounded = Uninterrupted(stream).take(MAX_REPLY_BYTES);
     let mut parser = redis::Parser::new();
     let mut value = Value::Nil;
     for _ in 0..2 {
@@ -215,10 +223,10 @@ fn exchange(mut link: impl Read + Write, commands: &[u8]) -> std::io::Result<Res
     Ok(Ok(value))
 }
 
-fn refused(said: &str) -> Error {
-    // A value of another kind than was asked for is an answer about the data.
-    let code = if said.contains("WRONGTYPE") { NOT_THERE } else { ErrorCode::EngineRefused };
-    Error::failed(code, format!("the command failed: {said}"))
+fn refused(message: &str) -> Error {
+    // `WRONGTYPE` is a finding about the data, not a failure of the query.
+    let code = if message.contains("WRONGTYPE") { NOT_THERE } else { ErrorCode::EngineRefused };
+    Error::failed(code, format!("the command failed: {message}"))
 }
 
 fn too_long() -> Error {
@@ -228,7 +236,7 @@ fn too_long() -> Error {
     )
 }
 
-/// One line for each plain value.
+/// Appends one line for each scalar value of the reply.
 fn flatten(value: &Value, lines: &mut Vec<String>) -> Result<()> {
     match value {
         Value::Nil => lines.push(String::new()),
@@ -270,7 +278,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_lines() {
-        let of = |value: Value| {
+        let flattened = |value: Value| {
             let mut lines = Vec::new();
             flatten(&value, &mut lines).map(|()| lines.join("\n"))
         };
@@ -278,7 +286,7 @@ mod tests {
             Value::Int(1),
             Value::Array(vec![Value::BulkString(b"a".to_vec()), Value::Nil]),
         ]);
-        assert_eq!(of(nested).unwrap(), "1\na\n");
-        assert!(of(Value::Array(vec![Value::SimpleString("x".repeat(1000)); 70])).is_err());
+        assert_eq!(flattened(nested).unwrap(), "1\na\n");
+        assert!(flattened(Value::Array(vec![Value::SimpleString("x".repeat(1000)); 70])).is_err());
     }
 }

@@ -1,9 +1,9 @@
-//! Pages of keys and of their values. No command here takes long, or returns more than the
+//! Reads pages of keys and of their values. No command here takes long, or returns more than the
 //! beginning of a large value.
 
 use crate::{
     RedisFamily,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, browse::DataBrowser, engine::Node};
@@ -15,15 +15,15 @@ use mainstay_model::{
 };
 use redis::{Cmd, FromRedisValue, Value, cmd};
 
-/// Of a key or an element.
+/// How many bytes of a key or an element are shown.
 const SHOWN_BYTES: usize = 1_000;
-/// Of a string, on one page.
-const STRING_BYTES: u64 = 16_000;
-/// A page of keys ends after so many rounds, even if few have matched.
-const SCANS: usize = 200;
+/// How many bytes of a string value one page shows.
+const STRING_PAGE_BYTES: u64 = 16_000;
+/// A page of keys ends after this many `SCAN` calls, even if few keys have matched.
+const MAX_SCAN_CALLS: usize = 200;
 
-/// Runs a command on a key, and cuts the strings and lists of its reply.
-const SHORTENED: &str = "
+/// A Lua script that runs a command on a key, and truncates the strings and lists of its reply.
+const TRUNCATING_SCRIPT: &str = "
 local function cut(reply)
   if type(reply) == 'string' then return string.sub(reply, 1, 1001) end
   if type(reply) ~= 'table' then return reply end
@@ -33,8 +33,9 @@ local function cut(reply)
 end
 return cut(redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2)))";
 
-/// As text. [`unescaped`] returns the bytes.
-fn escaped(bytes: &[u8]) -> String {
+/// Converts bytes to text, with `\xNN` for control characters and invalid UTF-8. [`unescape`]
+/// reverses it.
+fn escape(bytes: &[u8]) -> String {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
     let character = |c: char| match c {
         '\\' => "\\\\".into(),
@@ -49,7 +50,7 @@ fn escaped(bytes: &[u8]) -> String {
         .collect()
 }
 
-fn unescaped(text: &str) -> Vec<u8> {
+fn unescape(text: &str) -> Vec<u8> {
     let mut rest = text.as_bytes();
     let mut bytes = vec![];
     while let Some(first) = rest.first() {
@@ -68,49 +69,51 @@ fn unescaped(text: &str) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn beginning(bytes: &[u8], show: fn(&[u8]) -> String) -> String {
+/// Formats the first [`SHOWN_BYTES`] with `show`, and marks a longer value with an ellipsis.
+pub(super) fn preview(bytes: &[u8], show: fn(&[u8]) -> String) -> String {
     if bytes.len() > SHOWN_BYTES { show(&bytes[..SHOWN_BYTES]) + "…" } else { show(bytes) }
 }
 
 pub(super) fn key_name(key: &[u8]) -> String {
-    beginning(key, escaped)
+    preview(key, escape)
 }
 
-/// Text as it is, other bytes escaped. The last character may be cut.
+/// Returns text unchanged, and escapes binary data. Text may end within a character.
 pub(super) fn readable(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
         Ok(text) if !text.contains(|c: char| c.is_control() && !c.is_whitespace()) => text.into(),
         Err(e) if e.error_len().is_none() && e.valid_up_to() > 0 => {
-            readable(&bytes[..e.valid_up_to()]) + &escaped(&bytes[e.valid_up_to()..])
+            readable(&bytes[..e.valid_up_to()]) + &escape(&bytes[e.valid_up_to()..])
         }
-        _ => escaped(bytes),
+        _ => escape(bytes),
     }
 }
 
-async fn select(node: &Node, request: &PageRequest) -> Result<(Session, u32)> {
+/// Opens a session in the database that the request names, and returns it with that number.
+async fn select_database(node: &Node, request: &PageRequest) -> Result<(Session, u32)> {
     let number = request.database.as_deref().map_or(Ok(0), str::parse::<u32>);
     let number = number.map_err(|_| {
         Error::invalid("database", "the databases of this engine are numbers, such as 0")
     })?;
-    let mut session = admin(node).await?;
-    session.ask::<()>(&format!("selecting database {number}"), cmd("SELECT").arg(number)).await?;
+    let mut session = admin_session(node).await?;
+    session.query::<()>(&format!("selecting database {number}"), cmd("SELECT").arg(number)).await?;
     Ok((session, number))
 }
 
-/// Keys that have expired meanwhile are left out.
+/// Reads the type, size and TTL of each key. Keys that have expired meanwhile are left out.
 pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<Vec<DataItem>> {
-    let questions = |key| {
+    let commands = |key| {
         [
             cmd("TYPE").arg(key).clone(),
             cmd("MEMORY").arg("USAGE").arg(key).clone(),
             cmd("TTL").arg(key).clone(),
         ]
     };
-    let answers = session
-        .ask_each("reading the keys", keys.iter().flat_map(questions).collect(), &[])
+    let replies = session
+        .query_each("reading the keys", keys.iter().flat_map(commands).collect(), &[])
         .await?;
-    let item = |(key, answers): (&Vec<u8>, &[Value])| {
-        let [Value::SimpleString(kind), Value::Int(bytes), Value::Int(ttl)] = answers else {
+    let item = |(key, replies): (&Vec<u8>, &[Value])| {
+        let [Value::SimpleString(kind), Value::Int(bytes), Value::Int(ttl)] = replies else {
             return None;
         };
         let size_bytes = u64::try_from(*bytes).ok();
@@ -123,17 +126,17 @@ pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<
             ttl_seconds,
         })
     };
-    Ok(keys.iter().zip(answers.chunks(3)).filter_map(item).collect())
+    Ok(keys.iter().zip(replies.chunks(3)).filter_map(item).collect())
 }
 
 #[async_trait]
 impl DataBrowser for RedisFamily {
     async fn list_items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
         let mut cursor = request.offset()?;
-        let (mut session, database) = select(node, request).await?;
+        let (mut session, database) = select_database(node, request).await?;
         let pattern = if request.name.is_empty() { "*" } else { &request.name };
         let mut keys = vec![];
-        for _ in 0..SCANS {
+        for _ in 0..MAX_SCAN_CALLS {
             let scan = cmd("SCAN")
                 .arg(cursor)
                 .arg("MATCH")
@@ -141,8 +144,9 @@ impl DataBrowser for RedisFamily {
                 .arg("COUNT")
                 .arg(ITEMS_PER_PAGE)
                 .clone();
-            let (next, some): (u64, Vec<Vec<u8>>) = session.ask("listing the keys", &scan).await?;
-            keys.extend(some);
+            let (next, batch): (u64, Vec<Vec<u8>>) =
+                session.query("listing the keys", &scan).await?;
+            keys.extend(batch);
             cursor = next;
             if cursor == 0 || keys.len() >= ITEMS_PER_PAGE {
                 break;
@@ -170,10 +174,10 @@ impl DataBrowser for RedisFamily {
                 "the value of a key cannot be sorted or filtered here; use the terminal",
             ));
         }
-        let (mut session, _) = select(node, request).await?;
-        let key = unescaped(&request.name);
-        let kind: String = session.ask("reading the key", cmd("TYPE").arg(&key)).await?;
-        let mut reader = Reader { session, key, request };
+        let (mut session, _) = select_database(node, request).await?;
+        let key = unescape(&request.name);
+        let kind: String = session.query("reading the key", cmd("TYPE").arg(&key)).await?;
+        let mut reader = ValueReader { session, key, request };
         let (columns, (rows, next_cursor)): (&[&str], _) = match kind.as_str() {
             "none" => return Err(Error::not_found("key", &request.name)),
             "string" => (&["value"], reader.string().await?),
@@ -198,38 +202,39 @@ impl DataBrowser for RedisFamily {
     }
 }
 
-struct Reader<'a> {
+/// Reads one page of a key's value.
+struct ValueReader<'a> {
     session: Session,
     key: Vec<u8>,
     request: &'a PageRequest,
 }
 
-/// Rows, and the cursor of the next page.
+/// The rows of a page, and the cursor of the next page.
 type Page = (Vec<Vec<Option<String>>>, Option<String>);
 
-fn in_rows(values: &[Vec<u8>], columns: usize) -> Vec<Vec<Option<String>>> {
+fn to_rows(values: &[Vec<u8>], columns: usize) -> Vec<Vec<Option<String>>> {
     values
         .chunks(columns)
-        .map(|row| row.iter().map(|value| Some(beginning(value, readable))).collect())
+        .map(|row| row.iter().map(|value| Some(preview(value, readable))).collect())
         .collect()
 }
 
-impl Reader<'_> {
-    fn shortened(&self, command: &str) -> Cmd {
-        cmd("EVAL_RO").arg(SHORTENED).arg(1).arg(&self.key).arg(command).clone()
+impl ValueReader<'_> {
+    fn truncating_command(&self, command: &str) -> Cmd {
+        cmd("EVAL_RO").arg(TRUNCATING_SCRIPT).arg(1).arg(&self.key).arg(command).clone()
     }
 
-    async fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T> {
-        self.session.ask("reading the value", command).await
+    async fn query<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T> {
+        self.session.query("reading the value", command).await
     }
 
     async fn string(&mut self) -> Result<Page> {
-        let from = self.request.offset()?;
-        let to = self.request.offset()?.saturating_add(STRING_BYTES);
+        let start = self.request.offset()?;
+        let end = start.saturating_add(STRING_PAGE_BYTES);
         let mut bytes: Vec<u8> =
-            self.ask(&cmd("GETRANGE").arg(&self.key).arg(from).arg(to).clone()).await?;
-        let has_more = bytes.len() as u64 > STRING_BYTES;
-        bytes.truncate(STRING_BYTES as usize);
+            self.query(&cmd("GETRANGE").arg(&self.key).arg(start).arg(end).clone()).await?;
+        let has_more = bytes.len() as u64 > STRING_PAGE_BYTES;
+        bytes.truncate(STRING_PAGE_BYTES as usize);
         // The next page begins with a whole character.
         if let Some(e) =
             str::from_utf8(&bytes).err().filter(|e| has_more && e.error_len().is_none())
@@ -237,30 +242,33 @@ impl Reader<'_> {
             bytes.truncate(e.valid_up_to());
         }
         let text = readable(&bytes) + if has_more { "…" } else { "" };
-        Ok((vec![vec![Some(text)]], has_more.then(|| (from + bytes.len() as u64).to_string())))
+        Ok((vec![vec![Some(text)]], has_more.then(|| (start + bytes.len() as u64).to_string())))
     }
 
     async fn scan(&mut self, command: &str, columns: usize) -> Result<Page> {
         let (cursor, values): (u64, Vec<Vec<u8>>) = self
-            .ask(
-                self.shortened(command).arg(self.request.offset()?).arg("COUNT").arg(ROWS_PER_PAGE),
+            .query(
+                self.truncating_command(command)
+                    .arg(self.request.offset()?)
+                    .arg("COUNT")
+                    .arg(ROWS_PER_PAGE),
             )
             .await?;
-        Ok((in_rows(&values, columns), (cursor != 0).then(|| cursor.to_string())))
+        Ok((to_rows(&values, columns), (cursor != 0).then(|| cursor.to_string())))
     }
 
-    /// Each of the `options` adds a column.
+    /// Reads a page of a list or sorted set. Each of the `options` adds a column.
     async fn range(&mut self, command: &str, options: &[&str]) -> Result<Page> {
         let offset = self.request.offset()?;
         let values: Vec<Vec<u8>> = self
-            .ask(
-                self.shortened(command)
+            .query(
+                self.truncating_command(command)
                     .arg(offset)
                     .arg(offset.saturating_add(ROWS_PER_PAGE as u64))
                     .arg(options),
             )
             .await?;
-        let mut rows = in_rows(&values, 1 + options.len());
+        let mut rows = to_rows(&values, 1 + options.len());
         let next_cursor = truncate_page(&mut rows, offset, ROWS_PER_PAGE);
         Ok((rows, next_cursor))
     }
@@ -268,12 +276,18 @@ impl Reader<'_> {
     async fn stream(&mut self) -> Result<Page> {
         let first = self.request.cursor.as_deref().unwrap_or("-");
         let entries: Vec<Value> = self
-            .ask(self.shortened("XRANGE").arg(first).arg("+").arg("COUNT").arg(ROWS_PER_PAGE + 1))
+            .query(
+                self.truncating_command("XRANGE")
+                    .arg(first)
+                    .arg("+")
+                    .arg("COUNT")
+                    .arg(ROWS_PER_PAGE + 1),
+            )
             .await?;
         let row = |entry: Value| {
             let (id, fields) = <(String, Vec<Vec<u8>>)>::from_redis_value(entry).ok()?;
             let fields: Vec<Vec<u8>> = fields.chunks(2).map(|pair| pair.join(&b"="[..])).collect();
-            Some(vec![Some(id), Some(beginning(&fields.join(&b" "[..]), readable))])
+            Some(vec![Some(id), Some(preview(&fields.join(&b" "[..]), readable))])
         };
         let mut rows: Vec<_> = entries.into_iter().filter_map(row).collect();
         let next_cursor =
@@ -289,12 +303,12 @@ mod tests {
 
     #[test]
     fn every_key_is_found_again_by_its_name() {
-        assert_eq!(escaped(b"gr\xc3\xb6\\\n\xff"), "grö\\\\\\x0a\\xff");
+        assert_eq!(escape(b"gr\xc3\xb6\\\n\xff"), "grö\\\\\\x0a\\xff");
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         for _ in 0..2000 {
             let key: Vec<u8> =
                 (0..8).map(|_| b"\\x4a\xc3\xb6\xc2\x85\0"[random.random_range(0..9)]).collect();
-            assert_eq!(unescaped(&escaped(&key)), key);
+            assert_eq!(unescape(&escape(&key)), key);
         }
     }
 }

@@ -7,7 +7,7 @@
 
 use crate::{
     cluster::{self, table::Table},
-    connect::{Access, Session, admin},
+    connect::{Access, Session, admin_session},
     flavour::{Flavour, VALKEY},
     info::Info,
     names::{DUMP, REPLICATION},
@@ -20,35 +20,33 @@ use mainstay_drivers::{
     gate::CaptureGate,
     progress::Progress,
     storage::{BaseReuse, SnapshotSource, SourceEntry, SourceEntryKind},
+    wait::Wait,
 };
 use mainstay_engine_support::version_key;
 use mainstay_model::{
     Error, ErrorCode, Secret, Time, backup::BackupMetadata, node::WalPosition, shard::HashSlots,
 };
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 
-/// How long another fork may show no progress.
+/// How long another child process of the server may make no progress.
 const FORK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// With a `gate` the snapshot, whose beginning is its point, is asked for only there.
+/// Returns the snapshot as a backup source. With a `gate`, the snapshot is requested only when the
+/// gate opens, because the backup has the data of that moment.
 pub(super) async fn capture(
     flavour: &Flavour,
     node: &Node,
     gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let before = session.info().await?;
-    let every = replication_timeout(&mut session).await? / 3;
+    let keep_alive_interval = replication_timeout(&mut session).await? / 3;
     if !before.is("loading", "0") {
-        let sentence =
+        let message =
             format!("{} is still loading its data; back it up when it is ready", node.plan.name);
-        return Err(Error::unavailable(ErrorCode::EngineStarting, sentence));
+        return Err(Error::unavailable(ErrorCode::EngineStarting, message));
     }
     let version = before.text(flavour.version_field).unwrap_or(&node.installed.version).to_string();
     let shard = if cluster::is_member(node) {
@@ -56,7 +54,7 @@ pub(super) async fn capture(
     } else {
         None
     };
-    let facts = BackupMetadata {
+    let metadata = BackupMetadata {
         slots: shard.as_ref().map(|(slots, _)| slots.clone()),
         engine: flavour.name.into(),
         engine_version: version.clone(),
@@ -78,59 +76,59 @@ pub(super) async fn capture(
         password,
         gate,
         progress,
-        facts,
+        metadata,
         before,
         shard,
-        every,
-        opened: false,
+        keep_alive_interval,
+        is_opened: false,
         outcome,
     }))
 }
 
-/// The slots and the epoch of a shard's primary. An error if keys are on their way between shards.
+/// Returns the slots and the config epoch of a shard's primary. Fails while slots are migrating.
 async fn settled_slots(session: &mut Session, name: &str) -> Result<(HashSlots, u64)> {
     let table = Table::read(session).await?;
-    match table.own() {
-        own if !own.is_primary() => Err(Error::unavailable(
+    match table.myself() {
+        myself if !myself.is_primary() => Err(Error::unavailable(
             ErrorCode::NotAPrimary,
             format!("{name} is not the primary of its shard any more"),
         )),
-        own if !own.open().is_empty() => Err(Error::conflict(
+        myself if !myself.open_slots().is_empty() => Err(Error::conflict(
             ErrorCode::SlotsMoving,
             format!("{name} has slots that are being moved"),
         )),
-        own => Ok((own.slots.clone(), own.epoch)),
+        myself => Ok((myself.slots.clone(), myself.epoch)),
     }
 }
 
-/// A server forks once at a time, and writers must not wait for the end of another fork.
+/// Waits until the server has no child process. It forks only one at a time, and the paused writers
+/// of a group backup must not wait for another one to end.
 fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
-    let mut saved = None;
-    let mut since = Instant::now();
-    while !progress.is_cancelled() && since.elapsed() < FORK_TIMEOUT {
+    let mut wait = Wait::new(FORK_TIMEOUT, Duration::from_millis(50));
+    while !progress.is_cancelled() {
         let info = admin.info_blocking()?;
-        if !["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]
-            .iter()
-            .any(|key| info.is(key, "1"))
-        {
+        let is_forked =
+            ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]
+                .iter()
+                .any(|key| info.is(key, "1"));
+        if !is_forked {
             break;
         }
-        if std::mem::replace(&mut saved, info.number::<u64>("current_save_keys_processed")) != saved
-        {
-            since = Instant::now();
-        }
+        wait.reset_on_change(info.number("current_save_keys_processed").unwrap_or(0));
         progress.start_phase(&format!("waiting until {} has written its own snapshot", admin.name));
-        std::thread::sleep(Duration::from_millis(50));
+        if !wait.tick_blocking() {
+            break;
+        }
     }
     Ok(())
 }
 
-/// How long the server waits for a replica that reads nothing.
+/// Returns `repl-timeout`: how long the server waits for a replica that reads nothing.
 async fn replication_timeout(session: &mut Session) -> Result<Duration> {
-    let mut question = redis::cmd("CONFIG");
-    question.arg("GET").arg("repl-timeout");
-    let found: BTreeMap<String, u64> = session.ask("reading its timeout", &question).await?;
-    Ok(Duration::from_secs(found.get("repl-timeout").copied().unwrap_or(60).max(1)))
+    let mut command = redis::cmd("CONFIG");
+    command.arg("GET").arg("repl-timeout");
+    let config: BTreeMap<String, u64> = session.query("reading its timeout", &command).await?;
+    Ok(Duration::from_secs(config.get("repl-timeout").copied().unwrap_or(60).max(1)))
 }
 
 struct Snapshot {
@@ -140,18 +138,18 @@ struct Snapshot {
     password: Secret,
     gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
-    facts: BackupMetadata,
+    metadata: BackupMetadata,
     before: Info,
     shard: Option<(HashSlots, u64)>,
-    /// How often something is taken of what the server sends, whoever reads it.
-    every: Duration,
-    opened: bool,
+    /// How often the connection is read ahead while the storage stalls.
+    keep_alive_interval: Duration,
+    is_opened: bool,
     outcome: Outcome,
 }
 
 impl SnapshotSource for Snapshot {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        if std::mem::replace(&mut self.opened, true) {
+        if std::mem::replace(&mut self.is_opened, true) {
             return None;
         }
         let admin = self.admin.clone();
@@ -159,9 +157,9 @@ impl SnapshotSource for Snapshot {
         let gate = self.gate.clone();
         let progress = self.progress.clone();
         let outcome = self.outcome.clone();
-        let every = self.every;
-        let version = match version_key(&self.facts.engine_version)[..] {
-            [major, minor, patch, ..] if major >= 9 && self.facts.engine == VALKEY.name => {
+        let keep_alive_interval = self.keep_alive_interval;
+        let version = match version_key(&self.metadata.engine_version)[..] {
+            [major, minor, patch, ..] if major >= 9 && self.metadata.engine == VALKEY.name => {
                 Some(format!("{major}.{minor}.{patch}"))
             }
             _ => None,
@@ -170,20 +168,20 @@ impl SnapshotSource for Snapshot {
             if gate.is_some() {
                 wait_for_forks(&admin, &progress).map_err(std::io::Error::other)?;
             }
-            let mut link = SnapshotStream::connect(
+            let mut connection = SnapshotStream::connect(
                 &admin.socket,
                 (REPLICATION, &password),
-                every,
+                keep_alive_interval,
                 progress,
                 outcome,
             )?;
             if let Some(version) = &version {
-                link.name_version(version)?;
+                connection.announce_version(version)?;
             }
             if let Some(gate) = &gate {
                 gate.wait_until_open().map_err(std::io::Error::other)?;
             }
-            let stream = link.begin()?;
+            let stream = connection.begin()?;
             if let Some(gate) = &gate {
                 gate.report_point_fixed();
             }
@@ -205,10 +203,11 @@ impl SnapshotSource for Snapshot {
 
     fn finish(&mut self) -> Result<BackupMetadata> {
         let Some(header) = self.outcome.get() else {
-            let sentence = format!("the snapshot of {} was not read completely", self.admin.name);
-            return Err(Error::integrity(sentence));
+            let message = format!("the snapshot of {} was not read completely", self.admin.name);
+            return Err(Error::integrity(message));
         };
-        // By the session it began with, where that is still there: no other may be free.
+        // Prefer the session from the start of the backup, as the server may have no free
+        // connection.
         let after = match self.handle.block_on(self.session.info()) {
             Ok(info) => info,
             Err(_) => self.admin.info_blocking()?,
@@ -222,16 +221,16 @@ impl SnapshotSource for Snapshot {
                 format!("the slots of {} changed during the backup", self.admin.name),
             ));
         }
-        let mut facts = self.facts.clone();
-        facts.memory_bytes = after.number("used_memory");
-        facts.as_of = header
+        let mut metadata = self.metadata.clone();
+        metadata.memory_bytes = after.number("used_memory");
+        metadata.as_of = header
             .fields
             .get("ctime")
             .and_then(|seconds| Some(Time::from_micros(seconds.parse::<i64>().ok()? * 1_000_000)));
-        facts.stop = moment(header).or_else(|| after.position());
-        facts.history = facts.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
-        count(&mut facts, header, &self.before, &after);
-        Ok(facts)
+        metadata.stop = fork_position(header).or_else(|| after.position());
+        metadata.history = metadata.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
+        add_key_counts(&mut metadata, header, &self.before, &after);
+        Ok(metadata)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -239,8 +238,8 @@ impl SnapshotSource for Snapshot {
     }
 }
 
-/// The position of the fork, where the server wrote it down.
-fn moment(header: &Header) -> Option<WalPosition> {
+/// Returns the replication offset at the time of the fork, if the snapshot's header has it.
+fn fork_position(header: &Header) -> Option<WalPosition> {
     let text = header.fields.get("repl-offset")?;
     Some(WalPosition::from_bytes(
         header.fields.get("repl-id")?.clone(),
@@ -249,22 +248,25 @@ fn moment(header: &Header) -> Option<WalPosition> {
     ))
 }
 
-fn count(facts: &mut BackupMetadata, header: &Header, before: &Info, after: &Info) {
+/// Adds the key counts of each database to the metadata, as estimates and, where certain, as exact
+/// counts.
+fn add_key_counts(metadata: &mut BackupMetadata, header: &Header, before: &Info, after: &Info) {
     for (db, keys) in after.keyspace() {
-        facts.estimates.insert(format!("keys.db{db}"), keys.keys);
-        facts.estimates.insert(format!("expires.db{db}"), keys.expires);
+        metadata.estimates.insert(format!("keys.db{db}"), keys.keys);
+        metadata.estimates.insert(format!("expires.db{db}"), keys.expires);
     }
     if is_unchanged(before, after) {
-        facts.exact.extend(
+        metadata.exact.extend(
             after.keyspace().into_iter().map(|(db, keys)| (format!("keys.db{db}"), keys.keys)),
         );
     }
     if let Some((db, keys)) = header.first {
-        facts.exact.insert(format!("keys.db{db}"), keys);
+        metadata.exact.insert(format!("keys.db{db}"), keys);
     }
 }
 
-/// Positions alone do not tell: a primary that never had a replica does not move its own.
+/// Whether nothing was written between two `INFO` replies. Offsets alone do not show that: a
+/// primary that never had a replica does not advance its offset.
 fn is_unchanged(before: &Info, after: &Info) -> bool {
     let same = |key| before.text(key).is_some() && before.text(key) == after.text(key);
     before.keyspace() == after.keyspace()
@@ -293,11 +295,11 @@ mod tests {
     fn counts_are_exact_where_they_are_of_the_moment() {
         let header = Header { first: Some((0, 9)), ..Header::default() };
         let mut quiet = BackupMetadata::default();
-        count(&mut quiet, &header, &info(7, 1, 9), &info(7, 1, 9));
+        add_key_counts(&mut quiet, &header, &info(7, 1, 9), &info(7, 1, 9));
         assert_eq!(quiet.exact, BTreeMap::from([("keys.db0".into(), 9), ("keys.db3".into(), 4)]));
         for after in [info(8, 1, 9), info(7, 2, 9), info(7, 1, 10)] {
             let mut busy = BackupMetadata::default();
-            count(&mut busy, &header, &info(7, 1, 9), &after);
+            add_key_counts(&mut busy, &header, &info(7, 1, 9), &after);
             assert_eq!(busy.exact, BTreeMap::from([("keys.db0".into(), 9)]));
             assert_eq!((busy.estimates["keys.db3"], busy.estimates["expires.db0"]), (4, 1));
         }

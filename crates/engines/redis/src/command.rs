@@ -3,14 +3,14 @@
 use mainstay_drivers::Result;
 use mainstay_model::Error;
 
-/// Most words of a command.
-const WORDS: usize = 64;
+/// The most words that a command can have.
+const MAX_WORDS: usize = 64;
 
-/// A command as people type it: words apart by spaces, in quotes where they hold some.
-pub(crate) fn words(question: &str) -> Result<Vec<String>> {
-    let bad = |why: &str| Error::invalid("query", why.to_string());
+/// Splits a command at whitespace. A word in quotes can contain spaces.
+pub(crate) fn words(query: &str) -> Result<Vec<String>> {
+    let invalid = |message: &str| Error::invalid("query", message.to_string());
     let mut words = Vec::new();
-    let mut chars = question.trim().chars().peekable();
+    let mut chars = query.trim().chars().peekable();
     while let Some(first) = chars.peek().copied() {
         if first.is_whitespace() {
             chars.next();
@@ -23,11 +23,11 @@ pub(crate) fn words(question: &str) -> Result<Vec<String>> {
         let mut word = String::new();
         loop {
             match (chars.next(), quote) {
-                (None, Some(_)) => return Err(bad("a quote is missing at the end")),
+                (None, Some(_)) => return Err(invalid("a quote is missing at the end")),
                 (None, None) => break,
                 (Some(c), Some(q)) if c == q => break,
                 (Some('\\'), Some(_)) => {
-                    word.push(chars.next().ok_or_else(|| bad("a quote is missing at the end"))?)
+                    word.push(chars.next().ok_or_else(|| invalid("a quote is missing at the end"))?)
                 }
                 (Some(c), None) if c.is_whitespace() => break,
                 (Some(c), _) => word.push(c),
@@ -35,8 +35,8 @@ pub(crate) fn words(question: &str) -> Result<Vec<String>> {
         }
         words.push(word);
     }
-    if words.is_empty() || words.len() > WORDS || words[0].is_empty() {
-        return Err(bad("a command must have 1 to 64 words"));
+    if words.is_empty() || words.len() > MAX_WORDS || words[0].is_empty() {
+        return Err(invalid("a command must have 1 to 64 words"));
     }
     Ok(words)
 }

@@ -1,7 +1,8 @@
-//! Whether keys have the same type, expiry time and content on two servers.
+//! Compares the type, expiry time and content of keys on two servers.
 //!
-//! Equal dumps are equal values. Dumps of equal values differ between versions and encodings, and
-//! in the order of a hash table; then the elements are read with the commands of their type.
+//! Equal dumps mean equal values. But the dumps of equal values differ between versions and
+//! encodings, and in the order of a hash table. So if the dumps differ, the elements are read with
+//! the commands of their type.
 
 use crate::{
     connect::Session,
@@ -12,84 +13,91 @@ use mainstay_model::{error::sanitize, text::pluralize};
 use redis::{Cmd, Value, cmd};
 use std::collections::BTreeMap;
 
-/// Milliseconds. What expires so soon may be gone on one side, and an expiry time that was computed
-/// may be so far off.
-const SOON: i64 = 2000;
-/// The version of the format and a checksum end a dump.
-const FOOTER: usize = 10;
-/// A dump begins with its encoding. Hashes with fields that expire have this one or a later one.
-const EXPIRING_HASH: u8 = 22;
-/// Dragonfly's encodings of hashes and sets with members that expire. Before 1.40, and for sets, no
-/// command of Redis reads these times.
-const DRAGONFLY_EXPIRING: [u8; 2] = [31, 32];
-/// Milliseconds. Dragonfly shortens lifetimes to 8.5 years, so times after 8 years count as equal.
-const DRAGONFLY_LIFETIME: i64 = 8 * 365 * 24 * 3600 * 1000;
+/// A key that expires within this time may be gone on one side already. An expiry time that was
+/// computed from a TTL may be off by as much.
+const EXPIRY_MARGIN_MS: i64 = 2000;
+/// A dump ends with its RDB version and a checksum.
+const DUMP_FOOTER_BYTES: usize = 10;
+/// A dump begins with its RDB type. Hashes with fields that expire have this type or a higher one.
+const EXPIRING_HASH_TYPE: u8 = 22;
+/// Dragonfly's RDB types for hashes and sets with members that expire. Before 1.40, and for sets,
+/// no command of Redis reads these times.
+const DRAGONFLY_EXPIRING_TYPES: [u8; 2] = [31, 32];
+/// Dragonfly shortens TTLs to 8.5 years, so all times more than 8 years ahead count as equal.
+const DRAGONFLY_MAX_TTL_MS: i64 = 8 * 365 * 24 * 3600 * 1000;
 
-/// A name or an item, its value or score, and when it expires.
+/// A hash field, member or list item, with its value or score and its expiry time.
 type Element = (Vec<u8>, Vec<u8>, Option<i64>);
 
 pub(super) struct Difference {
     pub key: Key,
-    /// Only the copy has the key.
+    /// Whether only the target has the key.
     pub is_extra: bool,
-    what: &'static str,
+    description: &'static str,
 }
 
 impl std::fmt::Display for Difference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the key {} {}", shown_key(&self.key), self.what)
+        write!(f, "the key {} {}", shown_key(&self.key), self.description)
     }
 }
 
 #[derive(Default)]
 pub(super) struct Comparison {
-    /// Consumer groups change without a report while the source takes writes.
+    /// Whether consumer groups are ignored. They change without an invalidation message while the
+    /// source accepts writes.
     pub skips_groups: bool,
-    /// How many keys of which type have different dumps, and no commands here that read them.
+    /// The number of keys, by type, whose dumps differ and whose elements no command here can read.
     unreadable: BTreeMap<String, u64>,
-    /// How many keys expire so late that Dragonfly may have shortened their time.
+    /// The number of keys that expire so late that Dragonfly may have shortened their TTL.
     shortened: u64,
 }
 
 impl Comparison {
-    /// `copies` are the names that `keys` have on the server `to`.
+    /// Compares `keys` on the source with the keys named `copies` on the target.
     pub async fn differences(
         &mut self,
-        from: &mut Server,
-        to: &mut Server,
+        source: &mut Server,
+        target: &mut Server,
         keys: &[Key],
         copies: &[Key],
     ) -> Result<Vec<Difference>> {
-        let (theirs, ours) = tokio::try_join!(from.read(keys), to.read(copies))?;
-        let latest = if to.is_dragonfly { now() + DRAGONFLY_LIFETIME } else { i64::MAX };
-        let expiry = |value: &StoredValue| value.expires.map(|at| at.min(latest));
+        let (source_values, target_values) =
+            tokio::try_join!(source.read(keys), target.read(copies))?;
+        let latest = if target.is_dragonfly { now() + DRAGONFLY_MAX_TTL_MS } else { i64::MAX };
+        let expiry = |value: &StoredValue| value.expires.map(|time| time.min(latest));
         self.shortened +=
-            theirs.iter().flatten().filter(|value| value.expires > Some(latest)).count() as u64;
+            source_values.iter().flatten().filter(|value| value.expires > Some(latest)).count()
+                as u64;
         let mut unequal = vec![];
-        for (at, (there, here)) in theirs.iter().zip(&ours).enumerate() {
-            match (there, here) {
-                (Some(there), Some(here))
-                    if there.kind == here.kind && payload(there) == payload(here) => {}
-                (Some(there), Some(here))
-                    if there.kind == here.kind && !is_readable(there, from.is_dragonfly) =>
+        for (i, pair) in source_values.iter().zip(&target_values).enumerate() {
+            match pair {
+                (Some(original), Some(copy))
+                    if original.kind == copy.kind && payload(original) == payload(copy) => {}
+                (Some(original), Some(copy))
+                    if original.kind == copy.kind
+                        && !is_readable(original, source.is_dragonfly) =>
                 {
-                    *self.unreadable.entry(there.kind.clone()).or_default() += 1;
+                    *self.unreadable.entry(original.kind.clone()).or_default() += 1;
                 }
                 (None, None) => {}
-                _ => unequal.push(at),
+                _ => unequal.push(i),
             }
         }
-        let (there, here) = tokio::try_join!(
-            self.elements(&mut from.session, keys, &theirs, &unequal),
-            self.elements(&mut to.session, copies, &ours, &unequal)
+        let (source_elements, target_elements) = tokio::try_join!(
+            self.read_elements(&mut source.session, keys, &source_values, &unequal),
+            self.read_elements(&mut target.session, copies, &target_values, &unequal)
         )?;
-        let horizon = now() + from.clock_offset + SOON;
-        let tolerance = if from.is_7_or_later && !to.is_dragonfly { 0 } else { SOON };
-        let mut found = vec![];
-        for (at, key) in keys.iter().enumerate() {
-            let [there, here] = [(&theirs, &there), (&ours, &here)]
-                .map(|(all, elements)| lasting(&all[at], elements.get(&at), horizon));
-            let what = match (there, here, &theirs[at], &ours[at]) {
+        let horizon = now() + source.clock_offset + EXPIRY_MARGIN_MS;
+        let tolerance =
+            if source.is_7_or_later && !target.is_dragonfly { 0 } else { EXPIRY_MARGIN_MS };
+        let mut differences = vec![];
+        for (i, key) in keys.iter().enumerate() {
+            let original = &source_values[i];
+            let copy = &target_values[i];
+            let original_elements = unexpired_elements(original, source_elements.get(&i), horizon);
+            let copy_elements = unexpired_elements(copy, target_elements.get(&i), horizon);
+            let description = match (original_elements, copy_elements, original, copy) {
                 (None, None, ..) => continue,
                 (_, _, Some(a), Some(b)) if a.kind != b.kind => "has another type",
                 (_, _, Some(a), Some(b)) if !same_time(expiry(a), expiry(b), tolerance) => {
@@ -99,17 +107,22 @@ impl Comparison {
                 (_, _, _, None) => "is missing",
                 (_, _, None, _) => "is not at the source",
                 (_, _, Some(a), Some(b))
-                    if a.expires.into_iter().chain(b.expires).any(|at| at <= horizon) =>
+                    if a.expires.into_iter().chain(b.expires).any(|time| time <= horizon) =>
                 {
                     continue;
                 }
                 _ => "has another value",
             };
-            found.push(Difference { key: key.clone(), is_extra: theirs[at].is_none(), what });
+            differences.push(Difference {
+                key: key.clone(),
+                is_extra: original.is_none(),
+                description,
+            });
         }
-        Ok(found)
+        Ok(differences)
     }
 
+    /// Returns a note for each thing that could not be compared exactly.
     pub fn notes(&self) -> Vec<String> {
         let note = |(kind, keys): (&String, &u64)| {
             format!(
@@ -127,52 +140,52 @@ impl Comparison {
         self.unreadable.iter().map(note).chain(shortened).collect()
     }
 
-    /// Of the keys at these places, in an order that does not depend on the server.
-    async fn elements(
+    /// Reads the elements of the keys at `indexes`, in an order that does not depend on the server.
+    async fn read_elements(
         &self,
         session: &mut Session,
         keys: &[Key],
         values: &[Option<StoredValue>],
-        places: &[usize],
+        indexes: &[usize],
     ) -> Result<BTreeMap<usize, Vec<Element>>> {
-        let readable = |at: &usize| {
-            values[*at]
+        let readable = |i: &usize| {
+            values[*i]
                 .as_ref()
-                .and_then(|value| Some(((*at, value), reader(&value.kind, &keys[*at])?)))
+                .and_then(|value| Some(((*i, value), read_command(&value.kind, &keys[*i])?)))
         };
-        let (wanted, questions): (Vec<_>, Vec<_>) = places.iter().filter_map(readable).unzip();
-        let answers = session.ask_each("reading the values", questions, &["WRONGTYPE"]).await?;
-        let mut all = BTreeMap::new();
+        let (requested, commands): (Vec<_>, Vec<_>) = indexes.iter().filter_map(readable).unzip();
+        let replies = session.query_each("reading the values", commands, &["WRONGTYPE"]).await?;
+        let mut by_index = BTreeMap::new();
         let mut expiring = vec![];
-        let mut questions = vec![];
-        for ((at, value), answer) in wanted.into_iter().zip(answers) {
-            let mut elements = normalised(&value.kind, answer);
+        let mut commands = vec![];
+        for ((i, value), reply) in requested.into_iter().zip(replies) {
+            let mut elements = normalise(&value.kind, reply);
             if value.kind == "stream" && !self.skips_groups {
-                let state = stream_state(session, &keys[at]).await?;
+                let state = stream_state(session, &keys[i]).await?;
                 elements.extend(state.into_iter().map(|word| (word, vec![], None)));
             } else if value.kind == "hash"
-                && value.dump.first() >= Some(&EXPIRING_HASH)
+                && value.dump.first() >= Some(&EXPIRING_HASH_TYPE)
                 && !elements.is_empty()
             {
                 let fields: Vec<_> = elements.iter().map(|element| &element.0).collect();
-                questions.push(
+                commands.push(
                     cmd("HPEXPIRETIME")
-                        .arg(&keys[at])
+                        .arg(&keys[i])
                         .arg("FIELDS")
                         .arg(fields.len())
                         .arg(fields)
                         .to_owned(),
                 );
-                expiring.push(at);
+                expiring.push(i);
             }
-            all.insert(at, elements);
+            by_index.insert(i, elements);
         }
-        for (at, times) in expiring
+        for (i, times) in expiring
             .into_iter()
-            .zip(session.ask_each("reading when fields expire", questions, &["WRONGTYPE"]).await?)
+            .zip(session.query_each("reading when fields expire", commands, &["WRONGTYPE"]).await?)
         {
             let mut times = times.into_sequence().unwrap_or_default().into_iter();
-            for element in all.entry(at).or_default() {
+            for element in by_index.entry(i).or_default() {
                 element.2 = match times.next() {
                     Some(Value::Int(-1)) => None,
                     Some(Value::Int(time)) => Some(time),
@@ -180,38 +193,41 @@ impl Comparison {
                 };
             }
         }
-        Ok(all)
+        Ok(by_index)
     }
 }
 
 fn payload(value: &StoredValue) -> &[u8] {
-    &value.dump[..value.dump.len().saturating_sub(FOOTER)]
+    &value.dump[..value.dump.len().saturating_sub(DUMP_FOOTER_BYTES)]
 }
 
 /// Whether commands can read all of a value's content.
 fn is_readable(value: &StoredValue, is_dragonfly: bool) -> bool {
-    let has_expiring_members =
-        is_dragonfly && value.dump.first().is_some_and(|kind| DRAGONFLY_EXPIRING.contains(kind));
-    !has_expiring_members && reader(&value.kind, b"").is_some()
+    let has_expiring_members = is_dragonfly
+        && value.dump.first().is_some_and(|kind| DRAGONFLY_EXPIRING_TYPES.contains(kind));
+    !has_expiring_members && read_command(&value.kind, b"").is_some()
 }
 
 fn same_time(a: Option<i64>, b: Option<i64>, tolerance: i64) -> bool {
     a.zip(b).map_or(a == b, |(a, b)| (a - b).abs() <= tolerance)
 }
 
-/// What is left of a key at the time `horizon`; no elements if none were read.
-fn lasting<'a>(
+/// Returns the elements of a key that still exist at the time `horizon`, or `None` if the key does
+/// not. The list is empty if no elements were read.
+fn unexpired_elements<'a>(
     value: &Option<StoredValue>,
     elements: Option<&'a Vec<Element>>,
     horizon: i64,
 ) -> Option<Vec<&'a Element>> {
-    let lasts = |expires: Option<i64>| expires.is_none_or(|at| at > horizon);
+    let lasts = |expires: Option<i64>| expires.is_none_or(|time| time > horizon);
     let value = value.as_ref().filter(|value| lasts(value.expires))?;
-    let left: Vec<_> = elements.into_iter().flatten().filter(|element| lasts(element.2)).collect();
-    (value.kind != "hash" || elements.is_none() || !left.is_empty()).then_some(left)
+    let remaining: Vec<_> =
+        elements.into_iter().flatten().filter(|element| lasts(element.2)).collect();
+    (value.kind != "hash" || elements.is_none() || !remaining.is_empty()).then_some(remaining)
 }
 
-fn reader(kind: &str, key: &[u8]) -> Option<Cmd> {
+/// Returns the command that reads all elements of a value of this type.
+fn read_command(kind: &str, key: &[u8]) -> Option<Cmd> {
     let (name, arguments): (_, &[&str]) = match kind {
         "string" => ("GET", &[]),
         "list" => ("LRANGE", &["0", "-1"]),
@@ -224,8 +240,9 @@ fn reader(kind: &str, key: &[u8]) -> Option<Cmd> {
     Some(cmd(name).arg(key).arg(arguments).to_owned())
 }
 
-fn normalised(kind: &str, answer: Value) -> Vec<Element> {
-    let mut words = words(answer).into_iter();
+/// Converts a reply to elements that are equal for equal values on any server.
+fn normalise(kind: &str, reply: Value) -> Vec<Element> {
+    let mut words = words(reply).into_iter();
     let mut elements = vec![];
     while let Some(mut word) = words.next() {
         let value = match kind {
@@ -233,7 +250,8 @@ fn normalised(kind: &str, answer: Value) -> Vec<Element> {
             "zset" => score(words.next().unwrap_or_default()),
             _ => vec![],
         };
-        // `PFCOUNT` keeps its last answer in a HyperLogLog, also on a server that takes no writes.
+        // `PFCOUNT` caches its last result in a HyperLogLog, even on a server that accepts no
+        // writes.
         if kind == "string" && word.len() >= 16 && word.starts_with(b"HYLL") {
             word[8..16].fill(0);
         }
@@ -245,22 +263,22 @@ fn normalised(kind: &str, answer: Value) -> Vec<Element> {
     elements
 }
 
-/// Versions print the same number with different digits, and small sorted sets do not keep the sign
-/// of a zero.
+/// Converts a score to the bytes of its number. Versions print the same number with different
+/// digits, and small sorted sets do not keep the sign of a zero.
 fn score(text: Vec<u8>) -> Vec<u8> {
     let number = std::str::from_utf8(&text).ok().and_then(|text| text.parse::<f64>().ok());
     number.map_or(text, |number| (number + 0.0).to_be_bytes().into())
 }
 
-/// All strings and numbers of an answer, in order. A list within it is preceded by its length.
-fn words(answer: Value) -> Vec<Vec<u8>> {
+/// Returns all strings and numbers of a reply, in order. A nested list is preceded by its length.
+fn words(reply: Value) -> Vec<Vec<u8>> {
     let inner = |item: Value| {
         item.as_sequence()
             .map(|list| list.len().to_string().into_bytes())
             .into_iter()
             .chain(words(item))
     };
-    match answer {
+    match reply {
         Value::BulkString(bytes) => vec![bytes],
         Value::SimpleString(text) => vec![text.into()],
         Value::Int(number) => vec![number.to_string().into()],
@@ -269,47 +287,43 @@ fn words(answer: Value) -> Vec<Vec<u8>> {
     }
 }
 
-/// What a stream has beside its entries: its last id, and its groups with their consumers and
-/// pending entries.
+/// Reads the state of a stream apart from its entries: its last ID, and its groups with their
+/// consumers and pending entries.
 pub(super) async fn stream_state(session: &mut Session, key: &[u8]) -> Result<Vec<Vec<u8>>> {
     // The stream may have expired or changed its type.
-    const GONE: [&str; 3] = ["ERR", "WRONGTYPE", "NOGROUP"];
-    let about = |what: &str| cmd("XINFO").arg(what).arg(key).to_owned();
-    let mut answers = session
-        .ask_each("reading a stream", vec![about("STREAM"), about("GROUPS")], &GONE)
+    const STREAM_GONE_ERRORS: [&str; 3] = ["ERR", "WRONGTYPE", "NOGROUP"];
+    let xinfo = |subcommand: &str| cmd("XINFO").arg(subcommand).arg(key).to_owned();
+    let mut replies = session
+        .query_each("reading a stream", vec![xinfo("STREAM"), xinfo("GROUPS")], &STREAM_GONE_ERRORS)
         .await?
         .into_iter();
-    let mut state = vec![field(&answers.next().unwrap_or_default(), "last-generated-id")];
-    for group in rows(answers.next()) {
+    let mut state = vec![field(&replies.next().unwrap_or_default(), "last-generated-id")];
+    for group in rows(replies.next()) {
         let name = field(&group, "name");
         let pending =
             cmd("XPENDING").arg(key).arg(&name).arg("-").arg("+").arg(i64::MAX).to_owned();
-        let consumers = about("CONSUMERS").arg(&name).to_owned();
-        let mut answers = session
-            .ask_each("reading a consumer group", vec![consumers, pending], &GONE)
+        let consumers = xinfo("CONSUMERS").arg(&name).to_owned();
+        let mut replies = session
+            .query_each("reading a consumer group", vec![consumers, pending], &STREAM_GONE_ERRORS)
             .await?
             .into_iter();
         state.extend([name, field(&group, "last-delivered-id")]);
-        state.extend(rows(answers.next()).iter().map(|consumer| field(consumer, "name")));
-        for entry in rows(answers.next()) {
-            // The third is for how long the entry has been waiting.
+        state.extend(rows(replies.next()).iter().map(|consumer| field(consumer, "name")));
+        for entry in rows(replies.next()) {
+            // Skip the third field, which is the entry's idle time.
             state.extend(
-                words(entry)
-                    .into_iter()
-                    .enumerate()
-                    .filter(|(at, _)| *at != 2)
-                    .map(|(_, word)| word),
+                words(entry).into_iter().enumerate().filter(|(i, _)| *i != 2).map(|(_, word)| word),
             );
         }
     }
     Ok(state)
 }
 
-fn rows(answer: Option<Value>) -> Vec<Value> {
-    answer.and_then(|answer| answer.into_sequence().ok()).unwrap_or_default()
+fn rows(reply: Option<Value>) -> Vec<Value> {
+    reply.and_then(|reply| reply.into_sequence().ok()).unwrap_or_default()
 }
 
-/// Of a list in which names and values alternate.
+/// Returns the value for `name` from a reply in which names and values alternate.
 fn field(list: &Value, name: &str) -> Vec<u8> {
     let found = list
         .as_sequence()

@@ -5,7 +5,7 @@
 use crate::{
     access_list::access_list,
     cluster,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     flavour::Flavour,
     keydb,
     names::{DUMP, REPLICATION, socket},
@@ -34,7 +34,7 @@ fn access_file(node: &Node) -> PathBuf {
     node.paths.run.join(format!("{}.acl", stem(node)))
 }
 
-/// What an isolated instance had been given, to be removed when it is done with.
+/// Returns the files of an isolated instance, which are removed after its use.
 pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
     let node = Node { exposure: Exposure::Isolated, ..node.clone() };
     vec![main_file(&node), access_file(&node), socket(&node)]
@@ -47,8 +47,8 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> ServiceSpec {
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
-            // One of several primaries would come back with its old data. That of a shard must pass
-            // `prepare_start` each time.
+            // The runtime must not restart a multi-primary node, which would come back with its old
+            // data, nor a node of a shard, which has to pass `prepare_start` each time.
             restarts: if served && node.plan.peers.is_none() && node.plan.shard.is_none() {
                 5
             } else {
@@ -86,29 +86,31 @@ fn configuration(node: &Node) -> String {
     }
     let head =
         "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
-    lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} {value}\n"))
+    lines
+        .iter()
+        .fold(head.to_string(), |content, (name, value)| format!("{content}{name} {value}\n"))
 }
 
 fn common_lines(node: &Node) -> Vec<Line> {
     vec![
         ("daemonize", "no".into()),
         ("supervised", "no".into()),
-        // To standard output, and so to the file the runtime keeps.
+        // Log to standard output, which the runtime writes to its log file.
         ("logfile", "\"\"".into()),
         ("always-show-logo", "no".into()),
         ("dir", quoted(&text(&node.paths.data))),
         ("dbfilename", DUMP.into()),
-        ("appenddirname", role::LOG_DIR.into()),
+        ("appenddirname", role::AOF_DIR.into()),
         ("aclfile", quoted(&text(&access_file(node)))),
         ("unixsocket", quoted(&text(&socket(node)))),
         ("unixsocketperm", "700".into()),
-        // It only guards servers without passwords; ours have them.
+        // Protected mode guards only servers without passwords, and these have passwords.
         ("protected-mode", "no".into()),
-        // Dumped values that a client hands in are looked through before they are believed.
+        // Validate the payloads that clients pass to `RESTORE`.
         ("sanitize-dump-payload", "clients".into()),
         ("rdbchecksum", "yes".into()),
-        // The log is flushed at a stop and holds everything: to write a snapshot as well would only
-        // make stops as slow as the data is large.
+        // The append-only file is flushed at shutdown and has all data. Saving a snapshot too would
+        // only make the shutdown of a large node slow.
         ("shutdown-on-sigterm", "nosave".into()),
         ("shutdown-timeout", "5".into()),
     ]
@@ -121,16 +123,16 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("port", node.plan.port.to_string()),
         ("appendonly", "yes".into()),
         ("save", "3600 1 300 100 60 10000".into()),
-        // Seen from its primary a replica has the address it connects from, on loopback always the
-        // same.
+        // Otherwise the primary lists a replica by the address that it connects from, which on
+        // loopback is the same for all.
         ("replica-announce-ip", address),
         ("replica-announce-port", node.plan.port.to_string()),
         ("masteruser", REPLICATION.into()),
         ("masterauth", quoted(node.plan.accounts.replication.reveal())),
         ("repl-diskless-sync", "yes".into()),
-        // Waiting for further replicas would cost each deploy and each backup five seconds.
+        // Waiting for further replicas would add five seconds to each deploy and each backup.
         ("repl-diskless-sync-delay", "0".into()),
-        // A replica keeps what it has until all of the new has arrived.
+        // A replica keeps its old data until the whole new snapshot has arrived.
         ("repl-diskless-load", "disabled".into()),
         ("repl-backlog-size", "16mb".into()),
     ];
@@ -143,8 +145,9 @@ fn served_lines(node: &Node) -> Vec<Line> {
     lines
 }
 
-/// No network, no log yet, no snapshots of its own, no limit that would evict what was restored,
-/// and whoever is at the socket may ask for digests of values.
+/// An isolated instance has no network, no append-only file yet, no automatic snapshots, and no
+/// memory limit that would evict restored keys. It allows `DEBUG` on its socket, for the digests of
+/// values.
 fn isolated_lines() -> Vec<Line> {
     vec![
         ("port", "0".into()),
@@ -156,11 +159,12 @@ fn isolated_lines() -> Vec<Line> {
     ]
 }
 
-/// Paths of nodes are ours and UTF-8.
+/// Converts a path to text. Mainstay chooses the paths of nodes, so they are UTF-8.
 pub(super) fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
+/// Quotes a value for the configuration file, with escapes for all special bytes.
 fn quoted(value: &str) -> String {
     let mut out = String::from("\"");
     for byte in value.bytes() {
@@ -173,69 +177,80 @@ fn quoted(value: &str) -> String {
     out + "\""
 }
 
-/// Tells the running server what differs, then writes the files for its next start. What was never
-/// chosen is left as the server has it; what was chosen once and is no longer goes back to the
-/// default.
+/// Changes the settings that differ on the running server, then writes the files for its next
+/// start. A setting that the user never chose keeps the server's value, and one that is no longer
+/// chosen returns to its default.
 pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<ConfigureOutcome> {
     let wanted =
-        parameters::wanted(flavour.frees_lazily(&node.installed.version), &node.plan.settings)?;
+        parameters::wanted(flavour.lazyfree_default(&node.installed.version), &node.plan.settings)?;
     let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| written.lines().any(|line| line.split(' ').next() == Some(name));
-    let mut session = admin(node).await?;
-    let before = ask_for(&mut session, node, &wanted).await?;
-    let differs = |w: &&RedisSetting| {
-        (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value)
+    let mut session = admin_session(node).await?;
+    let before = read_settings(&mut session, node, &wanted).await?;
+    let differs = |setting: &&RedisSetting| {
+        (setting.is_chosen || was_chosen(setting.name))
+            && before.get(setting.name).is_some_and(|value| *value != setting.value)
     };
-    let changes: Vec<_> = wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
-    // All in one command, which takes every value or none. KeyDB takes one at a time.
-    for together in changes.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
+    let changes: Vec<_> =
+        wanted.iter().filter(|setting| !setting.needs_restart).filter(differs).collect();
+    // One `CONFIG SET` applies all values or none. KeyDB accepts only one setting at a time.
+    for batch in changes.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
         let mut change = cmd("CONFIG");
         change.arg("SET");
-        together.iter().for_each(|w| {
-            change.arg(w.name).arg(&w.value);
+        batch.iter().for_each(|setting| {
+            change.arg(setting.name).arg(&setting.value);
         });
-        session.ask::<()>("changing its settings", &change).await?;
+        session.query::<()>("changing its settings", &change).await?;
     }
     node.put_files(files(node)).await?;
-    let after = ask_for(&mut session, node, &wanted).await?;
-    let waits = wanted.iter().any(|w| w.needs_restart && w.waiting(&after).is_some());
-    Ok(match (waits, before == after) {
+    let after = read_settings(&mut session, node, &wanted).await?;
+    let needs_restart = wanted
+        .iter()
+        .any(|setting| setting.needs_restart && setting.pending_change(&after).is_some());
+    Ok(match (needs_restart, before == after) {
         (true, _) => ConfigureOutcome::RestartNeeded,
         (false, false) => ConfigureOutcome::Reloaded,
         (false, true) => ConfigureOutcome::Unchanged,
     })
 }
 
-/// What the server has of them, as it says it.
-async fn ask_for(
+/// Reads the values of these settings from the server, in the server's notation.
+async fn read_settings(
     session: &mut Session,
     node: &Node,
     wanted: &[RedisSetting],
 ) -> Result<BTreeMap<String, String>> {
-    let mut all = BTreeMap::new();
-    // KeyDB takes one name at a time.
-    for together in wanted.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
-        all.extend(
+    let mut values = BTreeMap::new();
+    // KeyDB accepts only one name at a time.
+    for batch in wanted.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
+        values.extend(
             session
-                .ask::<BTreeMap<String, String>>("reading its settings", &question(together))
+                .query::<BTreeMap<String, String>>(
+                    "reading its settings",
+                    &config_get_command(batch),
+                )
                 .await?,
         );
     }
-    Ok(all)
+    Ok(values)
 }
 
-pub(super) fn question(wanted: &[RedisSetting]) -> redis::Cmd {
-    let mut question = cmd("CONFIG");
-    question.arg("GET").arg(wanted.iter().map(|w| w.name).collect::<Vec<_>>());
-    question
+pub(super) fn config_get_command(wanted: &[RedisSetting]) -> redis::Cmd {
+    let mut command = cmd("CONFIG");
+    command.arg("GET").arg(wanted.iter().map(|setting| setting.name).collect::<Vec<_>>());
+    command
 }
 
+/// Reads all settings from the server, in the notation that users type.
 pub(super) async fn settings(flavour: &Flavour, node: &Node) -> Result<BTreeMap<String, String>> {
-    let all = parameters::wanted(flavour.frees_lazily(&node.installed.version), &BTreeMap::new())?;
-    let now = ask_for(&mut admin(node).await?, node, &all).await?;
-    Ok(all
+    let known =
+        parameters::wanted(flavour.lazyfree_default(&node.installed.version), &BTreeMap::new())?;
+    let reported = read_settings(&mut admin_session(node).await?, node, &known).await?;
+    Ok(known
         .iter()
-        .filter_map(|w| Some((w.name.to_string(), w.in_words(now.get(w.name)?))))
+        .filter_map(|setting| {
+            Some((setting.name.to_string(), setting.to_user_notation(reported.get(setting.name)?)))
+        })
         .collect())
 }
 

@@ -27,15 +27,15 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
-const ANSWER: Duration = Duration::from_secs(15);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Where a node is reached and as whom; no more than a backup's own threads need to know.
+/// A node's socket and login. The blocking threads of a backup need no more than this.
 #[derive(Clone)]
 pub(super) struct Access {
     pub name: String,
     pub socket: PathBuf,
-    /// `None` for Dragonfly, which asks for no login at its socket, and has no users while it has
-    /// no port.
+    /// `None` for Dragonfly, which needs no login on its socket, and has no users while it has no
+    /// port.
     password: Option<Secret>,
 }
 
@@ -58,53 +58,62 @@ impl Access {
         )
     }
 
-    /// `INFO` for threads that must not wait on the async side.
+    /// Runs `INFO` on a new blocking connection, for threads that must not wait for the async
+    /// runtime.
     pub fn info_blocking(&self) -> Result<Info> {
-        let look = || {
-            let mut link = self.client()?.get_connection_with_timeout(ANSWER)?;
-            link.set_read_timeout(Some(ANSWER))?;
-            redis::cmd("INFO").query::<String>(&mut link)
+        let query_info = || {
+            let mut connection = self.client()?.get_connection_with_timeout(REPLY_TIMEOUT)?;
+            connection.set_read_timeout(Some(REPLY_TIMEOUT))?;
+            redis::cmd("INFO").query::<String>(&mut connection)
         };
         // Each signal to this process can interrupt a read that has a timeout, and the library
         // hides the kind of an I/O error.
-        const RETRIES: usize = 20;
+        const MAX_ATTEMPTS: usize = 20;
         let is_final = |reply: &RedisResult<String>| {
             !reply.as_ref().is_err_and(|e| e.is_io_error() && !e.is_timeout())
         };
-        let reply = std::iter::repeat_with(look).take(RETRIES).find(is_final).unwrap_or_else(look);
+        let reply = std::iter::repeat_with(query_info)
+            .take(MAX_ATTEMPTS)
+            .find(is_final)
+            .unwrap_or_else(query_info);
         reply
             .map(|text| Info::parse(&text))
-            .map_err(|e| reading(&self.name, "reading its state", &e))
+            .map_err(|e| convert_error(&self.name, "reading its state", &e))
     }
 }
 
-/// A session that says, where something fails, on which node and at what.
+/// A connection whose errors name the server and the action that failed.
 pub(super) struct Session {
-    link: MultiplexedConnection,
-    whom: String,
+    connection: MultiplexedConnection,
+    server_name: String,
 }
 
-pub(super) async fn admin(node: &Node) -> Result<Session> {
-    admin_within(node, ANSWER).await
+/// Logs in as the administrator on the node's socket.
+pub(super) async fn admin_session(node: &Node) -> Result<Session> {
+    admin_session_with_timeout(node, REPLY_TIMEOUT).await
 }
 
-/// One whose questions take as long as that.
-pub(super) async fn admin_within(node: &Node, answer: Duration) -> Result<Session> {
-    let link =
-        link(node, ANSWER, answer).await.map_err(|e| reading(&node.plan.name, "logging in", &e))?;
-    Ok(Session { link, whom: node.plan.name.clone() })
-}
-
-/// The administrator of another node of the cluster, at its address.
-pub(super) async fn admin_at(
+/// Like [`admin_session`], for commands whose reply may take up to `reply_timeout`.
+pub(super) async fn admin_session_with_timeout(
     node: &Node,
-    other: &mainstay_drivers::engine::ClusterPeer,
+    reply_timeout: Duration,
 ) -> Result<Session> {
-    let stream = tokio::net::TcpStream::connect((other.address, other.port)).await;
+    let connection = open_connection(node, REPLY_TIMEOUT, reply_timeout)
+        .await
+        .map_err(|e| convert_error(&node.plan.name, "logging in", &e))?;
+    Ok(Session { connection, server_name: node.plan.name.clone() })
+}
+
+/// Logs in as the administrator of another node of the cluster, over TCP.
+pub(super) async fn peer_admin_session(
+    node: &Node,
+    peer: &mainstay_drivers::engine::ClusterPeer,
+) -> Result<Session> {
+    let stream = tokio::net::TcpStream::connect((peer.address, peer.port)).await;
     let stream = stream.map_err(|_| {
         Error::unavailable(
             ErrorCode::NoServer,
-            format!("{} does not accept connections", other.name),
+            format!("{} does not accept connections", peer.name),
         )
     })?;
     let login = RedisConnectionInfo::default()
@@ -112,152 +121,177 @@ pub(super) async fn admin_at(
         .set_password(node.plan.accounts.admin.reveal())
         .set_skip_set_lib_name();
     let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(ANSWER))
-        .set_response_timeout(Some(ANSWER));
-    Session::over(&other.name, stream, &login, config).await
+        .set_connection_timeout(Some(REPLY_TIMEOUT))
+        .set_response_timeout(Some(REPLY_TIMEOUT));
+    Session::log_in(&peer.name, stream, &login, config).await
 }
 
-/// The administrator of a node that may rightly be stopped: `None` where there is no process.
-pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
-    unless_stopped(node, admin(node).await).await
+/// Like [`admin_session`], but returns `None` if the node has no running process.
+pub(super) async fn admin_session_if_running(node: &Node) -> Result<Option<Session>> {
+    unless_stopped(node, admin_session(node).await).await
 }
 
-/// The caller limits the time: a server that answers slowly does not hang.
-pub(super) async fn try_admin(node: &Node) -> RedisResult<MultiplexedConnection> {
-    link(node, PROBE_TIMEOUT, PROBE_TIMEOUT).await
+/// Connects for a probe, which inspects the library's error. The caller limits the total time,
+/// because a server that replies slowly does not hang.
+pub(super) async fn connect_for_probe(node: &Node) -> RedisResult<MultiplexedConnection> {
+    open_connection(node, PROBE_TIMEOUT, PROBE_TIMEOUT).await
 }
 
-async fn link(
+async fn open_connection(
     node: &Node,
-    login: Duration,
-    answer: Duration,
+    login_timeout: Duration,
+    reply_timeout: Duration,
 ) -> RedisResult<MultiplexedConnection> {
     let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(login))
-        .set_response_timeout(Some(answer));
+        .set_connection_timeout(Some(login_timeout))
+        .set_response_timeout(Some(reply_timeout));
     let access = Access::admin(node);
     let opened = access.client()?.get_multiplexed_async_connection_with_config(&config).await;
-    let may_be_full = opened.as_ref().is_err_and(may_be_full);
-    if may_be_full && turns_away(&access.socket).await { Err(full()) } else { opened }
+    if opened.as_ref().is_err_and(may_be_max_clients)
+        && refuses_with_max_clients(&access.socket).await
+    {
+        Err(max_clients_error())
+    } else {
+        opened
+    }
 }
 
-/// A server without a free connection refuses before it was asked anything. The client's library
-/// takes that for the answer to its login, or finds the connection gone.
-fn may_be_full(e: &RedisError) -> bool {
+/// Whether a failed login may mean that `maxclients` is reached. Such a server sends an error at
+/// once, which the library takes for the reply to its login, or it finds the connection closed.
+fn may_be_max_clients(e: &RedisError) -> bool {
     e.kind() == ErrorKind::AuthenticationFailed || e.kind() == ErrorKind::Io && !e.is_timeout()
 }
 
-/// Whether a connection is answered before it says anything.
-async fn turns_away(socket: &Path) -> bool {
-    let said = async {
-        let mut said = String::new();
+/// Whether the server greets a new connection with "max number of clients reached".
+async fn refuses_with_max_clients(socket: &Path) -> bool {
+    let reading_greeting = async {
+        let mut greeting = String::new();
         tokio::net::UnixStream::connect(socket)
             .await
             .ok()?
             .take(100)
-            .read_to_string(&mut said)
+            .read_to_string(&mut greeting)
             .await
             .ok()?;
-        Some(said.contains("max number of clients"))
+        Some(greeting.contains("max number of clients"))
     };
-    // One that would let us in waits for us to speak.
-    tokio::time::timeout(Duration::from_millis(200), said).await.ok().flatten().unwrap_or(false)
+    // A server that accepts the connection sends nothing before a command.
+    tokio::time::timeout(Duration::from_millis(200), reading_greeting)
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or(false)
 }
 
-/// The code of the error of a server without a free connection.
-pub(super) const FULL: &str = "MAXCLIENTS";
+/// The error code that is used here for a server without a free connection.
+pub(super) const MAX_CLIENTS_CODE: &str = "MAXCLIENTS";
 
-fn full() -> RedisError {
-    let way_out = "there is no free connection, the clients use all of them; close connections in the application, or raise maxclients";
-    redis::make_extension_error(FULL.into(), Some(way_out.into()))
+fn max_clients_error() -> RedisError {
+    let message = "there is no free connection, the clients use all of them; close connections in the application, or raise maxclients";
+    redis::make_extension_error(MAX_CLIENTS_CODE.into(), Some(message.into()))
 }
 
 impl Session {
-    /// Logs in on a connection that is open.
-    pub async fn over(
-        whom: &str,
+    /// Logs in on an open stream.
+    pub async fn log_in(
+        server_name: &str,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         login: &RedisConnectionInfo,
         config: AsyncConnectionConfig,
     ) -> Result<Session> {
-        let (link, driver) = MultiplexedConnection::new_with_config(login, stream, config)
+        let (connection, driver) = MultiplexedConnection::new_with_config(login, stream, config)
             .await
-            .map_err(|e| reading(whom, "logging in", &e))?;
-        // It ends with the session.
+            .map_err(|e| convert_error(server_name, "logging in", &e))?;
+        // The task ends when the session is dropped.
         tokio::spawn(driver);
-        Ok(Session { link, whom: whom.into() })
+        Ok(Session { connection, server_name: server_name.into() })
     }
 
-    /// How long an answer may take from now on.
-    pub fn set_timeout(&mut self, answer: Duration) {
-        self.link.set_response_timeout(answer);
+    /// Sets how long each reply may take from now on.
+    pub fn set_timeout(&mut self, reply_timeout: Duration) {
+        self.connection.set_response_timeout(reply_timeout);
     }
 
-    pub async fn ask<T: FromRedisValue>(&mut self, doing: &str, cmd: &Cmd) -> Result<T> {
-        cmd.query_async(&mut self.link).await.map_err(|e| reading(&self.whom, doing, &e))
+    /// Runs one command. `action` describes it in errors, as in "reading its state".
+    pub async fn query<T: FromRedisValue>(&mut self, action: &str, command: &Cmd) -> Result<T> {
+        command
+            .query_async(&mut self.connection)
+            .await
+            .map_err(|e| convert_error(&self.server_name, action, &e))
     }
 
-    /// Several commands in one go, answered in order.
-    pub async fn ask_all<T: FromRedisValue>(&mut self, doing: &str, cmds: &Pipeline) -> Result<T> {
-        cmds.query_async(&mut self.link).await.map_err(|e| reading(&self.whom, doing, &e))
-    }
-
-    /// The same, where an error with one of the `expected` codes is the answer `Nil`.
-    pub async fn ask_each(
+    /// Sends several commands at once, and returns their replies in order.
+    pub async fn query_pipeline<T: FromRedisValue>(
         &mut self,
-        doing: &str,
-        cmds: Vec<Cmd>,
+        action: &str,
+        commands: &Pipeline,
+    ) -> Result<T> {
+        commands
+            .query_async(&mut self.connection)
+            .await
+            .map_err(|e| convert_error(&self.server_name, action, &e))
+    }
+
+    /// Like [`Session::query_pipeline`], but an error with one of the `expected` codes becomes the
+    /// reply `Nil`.
+    pub async fn query_each(
+        &mut self,
+        action: &str,
+        commands: Vec<Cmd>,
         expected: &[&str],
     ) -> Result<Vec<Value>> {
-        if cmds.is_empty() {
+        if commands.is_empty() {
             return Ok(vec![]);
         }
-        let mut all = redis::pipe();
-        for cmd in cmds {
-            all.add_command(cmd);
+        let mut pipeline = redis::pipe();
+        for command in commands {
+            pipeline.add_command(command);
         }
-        let answers: Vec<RedisResult<Value>> = self.ask_all(doing, all.ignore_errors()).await?;
-        let judged = |e: RedisError| match e.code().is_some_and(|code| expected.contains(&code)) {
-            true => Ok(Value::Nil),
-            false => Err(reading(&self.whom, doing, &e)),
-        };
-        answers.into_iter().map(|answer| answer.or_else(judged)).collect()
+        let replies: Vec<RedisResult<Value>> =
+            self.query_pipeline(action, pipeline.ignore_errors()).await?;
+        let nil_if_expected =
+            |e: RedisError| match e.code().is_some_and(|code| expected.contains(&code)) {
+                true => Ok(Value::Nil),
+                false => Err(convert_error(&self.server_name, action, &e)),
+            };
+        replies.into_iter().map(|reply| reply.or_else(nil_if_expected)).collect()
     }
 
     pub async fn info(&mut self) -> Result<Info> {
-        let text: String = self.ask("reading its state", &redis::cmd("INFO")).await?;
+        let text: String = self.query("reading its state", &redis::cmd("INFO")).await?;
         Ok(Info::parse(&text))
     }
 }
 
-/// What a failure means to a caller. The server's words carry no values of ours.
-fn reading(whom: &str, doing: &str, e: &RedisError) -> Error {
-    if whom == SOURCE {
-        let sentence = format!("{whom}, {doing}: {}", said(&e.to_string()));
-        let is_away = e.is_timeout()
+/// Converts an error of the library, and classifies it as transient or not. The server's message
+/// contains none of the values that were sent.
+fn convert_error(server_name: &str, action: &str, e: &RedisError) -> Error {
+    if server_name == SOURCE {
+        let message = format!("{server_name}, {action}: {}", said(&e.to_string()));
+        let is_unreachable = e.is_timeout()
             || matches!(e.kind(), ErrorKind::Io | ErrorKind::Server(ServerErrorKind::BusyLoading));
-        return if is_away {
-            Error::unavailable(ErrorCode::SourceUnreachable, sentence)
+        return if is_unreachable {
+            Error::unavailable(ErrorCode::SourceUnreachable, message)
         } else {
-            Error::failed(ErrorCode::SourceRefused, sentence)
+            Error::failed(ErrorCode::SourceRefused, message)
         };
     }
-    let sentence = format!("node {whom}, {doing}: {e}");
+    let message = format!("node {server_name}, {action}: {e}");
     match e.kind() {
-        _ if e.code() == Some(FULL) => Error::unavailable(
+        _ if e.code() == Some(MAX_CLIENTS_CODE) => Error::unavailable(
             ErrorCode::ConnectionsFull,
-            format!("node {whom}: {}", e.detail().unwrap_or(FULL)),
+            format!("node {server_name}: {}", e.detail().unwrap_or(MAX_CLIENTS_CODE)),
         ),
         ErrorKind::AuthenticationFailed => Error::failed(
             ErrorCode::EngineLogin,
-            format!("{sentence}; restart the node to repair its accounts"),
+            format!("{message}; restart the node to repair its accounts"),
         ),
         ErrorKind::Server(ServerErrorKind::BusyLoading) => Error::unavailable(
             ErrorCode::EngineStarting,
-            format!("{sentence}; it is still loading its data"),
+            format!("{message}; it is still loading its data"),
         ),
-        _ if e.is_timeout() => Error::timed_out(sentence),
-        ErrorKind::Io => Error::unavailable(ErrorCode::EngineUnreachable, sentence),
-        _ => Error::failed(ErrorCode::EngineRefused, sentence),
+        _ if e.is_timeout() => Error::timed_out(message),
+        ErrorKind::Io => Error::unavailable(ErrorCode::EngineUnreachable, message),
+        _ => Error::failed(ErrorCode::EngineRefused, message),
     }
 }

@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const PLACES: [&str; 2] = ["usr/bin", "usr/local/bin"];
+const BIN_DIRS: [&str; 2] = ["usr/bin", "usr/local/bin"];
 
 pub(super) async fn discover(
     flavour: &Flavour,
@@ -24,21 +24,21 @@ pub(super) async fn discover(
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
-        for bin_dir in PLACES.map(|place| root.join(place)) {
-            let Some(version) = version_of(flavour, runtime, &bin_dir, &env).await else {
+        for bin_dir in BIN_DIRS.map(|dir| root.join(dir)) {
+            let Some(version) = read_version(flavour, runtime, &bin_dir, &env).await else {
                 continue;
             };
             let user = flavour.users.iter().find_map(|name| os_user(name));
             found.push(InstalledEngine { version, bin_dir, user, env: env.clone() });
         }
     }
-    found.retain(|i| version_key(&i.version) >= flavour.oldest.to_vec());
+    found.retain(|installed| version_key(&installed.version) >= flavour.oldest.to_vec());
     newest_first(found)
 }
 
-/// Asks the server itself. A name says little: packages for compatibility call Valkey
-/// `redis-server`.
-async fn version_of(
+/// Runs the server with `--version`. The program's name is not enough: compatibility packages
+/// install Valkey as `redis-server`.
+async fn read_version(
     flavour: &Flavour,
     runtime: &dyn Runtime,
     bin_dir: &Path,
@@ -48,12 +48,12 @@ async fn version_of(
     if !host_files::is_file(&program) {
         return None;
     }
-    let exec = ToolCommand { env: env.clone(), ..ToolCommand::new(program, ["--version"]) };
-    let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
-    parse_version(flavour.title, &String::from_utf8_lossy(&out.stdout))
+    let command = ToolCommand { env: env.clone(), ..ToolCommand::new(program, ["--version"]) };
+    let output = runtime.exec(command).await.ok().filter(|output| output.status == 0)?;
+    parse_version(flavour.title, &String::from_utf8_lossy(&output.stdout))
 }
 
-/// `Redis server v=7.0.15 sha=00000000:0 …` -> `7.0.15`
+/// Returns `7.0.15` for `Redis server v=7.0.15 sha=00000000:0 …`, if the text starts with `title`.
 fn parse_version(title: &str, text: &str) -> Option<String> {
     let word = text.strip_prefix(title)?.split("v=").nth(1)?.split_whitespace().next()?;
     word.starts_with(|c: char| c.is_ascii_digit()).then(|| word.to_string())

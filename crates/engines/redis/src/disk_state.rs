@@ -1,8 +1,8 @@
 //! Estimates the replication offset that a node's append-only files have reached.
 //!
-//! The files have no offsets, but they grow by the same commands as the stream. So a probe notes
-//! the difference between the offset and the size of the files in an *anchor*. Pings and published
-//! messages are only in the stream, and change that difference.
+//! The files have no offsets, but they grow by the same commands as the replication stream. So a
+//! probe records the difference between the offset and the size of the files in an *anchor*. Pings
+//! and published messages are only in the stream, and change that difference.
 
 use crate::{aof_manifest, cluster, info::Info, keydb, role, zero_tail::end_of_content};
 use mainstay_drivers::{
@@ -25,75 +25,76 @@ use std::{
 
 const PING_BYTES: u64 = 14;
 const PING_SECONDS: u64 = 10;
-/// The stream repeats it for each replica that connects.
+/// The size of a `SELECT`, which the stream repeats for each replica that connects.
 const SELECT_BYTES: u64 = 23;
-/// Messages come in bursts, which may be larger than any before.
+/// The margin for published messages, whose bursts may be larger than any before.
 const BURST_FACTOR: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Anchor {
     role: NodeRole,
     history: String,
-    /// It changes when the files are rewritten.
+    /// Identifies the append-only files. It changes when they are rewritten.
     generation: String,
-    /// The offset less the size of the files.
+    /// The replication offset minus the size of the files.
     difference: i64,
-    /// The most that the difference has changed between two probes, beyond pings.
+    /// The largest change of `difference` between two probes that pings do not explain.
     burst: u64,
+    /// The Unix time of the probe.
     second: i64,
 }
-
 /// The append-only files, oldest first.
-struct Log {
+struct AppendOnlyFiles {
     generation: String,
     files: Vec<PathBuf>,
 }
 
-impl Log {
-    fn find(node: &Node) -> Option<Log> {
+impl AppendOnlyFiles {
+    fn find(node: &Node) -> Option<AppendOnlyFiles> {
         if keydb::is(node) {
-            let file = node.paths.data.join(keydb::LOG);
-            return Some(Log {
+            let file = node.paths.data.join(keydb::AOF_FILE);
+            return Some(AppendOnlyFiles {
                 generation: files::metadata(&file).ok()?.ino().to_string(),
                 files: vec![file],
             });
         }
-        let dir = node.paths.data.join(role::LOG_DIR);
+        let dir = node.paths.data.join(role::AOF_DIR);
         let parts = aof_manifest::read(&node.paths.data)?;
-        Some(Log {
+        Some(AppendOnlyFiles {
             generation: parts.first()?.name.clone(),
             files: parts.iter().map(|part| dir.join(&part.name)).collect(),
         })
     }
 
-    /// Its size, and when it last grew.
+    /// Returns the total size of the files, and the Unix time of their last change.
     fn measure(&self) -> io::Result<(u64, i64)> {
         let mut bytes = 0;
-        let mut changed = 0;
+        let mut modified_at = 0;
         for path in &self.files {
             let file = files::metadata(path)?;
             bytes += file.len();
-            changed = changed.max(file.mtime());
+            modified_at = modified_at.max(file.mtime());
         }
         let zeros = self.files.last().map_or(Ok(0), |last| zeros_at_end(last))?;
-        Ok((bytes.saturating_sub(zeros), changed))
+        Ok((bytes.saturating_sub(zeros), modified_at))
     }
 }
 
-/// A power cut can leave them. A command ends with a line break.
+/// Counts the zero bytes at the end of a file, which a power failure can leave. A command ends with
+/// a line break, so they are not data.
 fn zeros_at_end(path: &Path) -> io::Result<u64> {
     let file = files::open(path)?;
     let size = file.metadata()?.len();
     Ok(size - end_of_content(&file, size)?)
 }
 
-/// What the stream of an idle primary grows by at most.
+/// Returns the most bytes that the stream of an idle primary grows by in this time.
 fn idle_bytes(seconds: i64) -> u64 {
     (seconds.max(0).unsigned_abs() / PING_SECONDS + 1) * PING_BYTES + SELECT_BYTES
 }
 
 impl Anchor {
-    /// Beside the data, so that it is replaced with them.
+    /// The anchor is stored in the data directory, so that it is replaced together with the data.
     fn file(node: &Node) -> PathBuf {
         node.paths.data.join("mainstay-offset.json")
     }
@@ -102,23 +103,24 @@ impl Anchor {
         serde_json::from_slice(&files::read(Anchor::file(node)).ok()?).ok()
     }
 
-    /// `None` if the one before still holds.
-    fn following(self, before: Option<Anchor>) -> Option<Anchor> {
-        let Some(before) = before.filter(|before| before.history == self.history) else {
+    /// Returns the anchor to store after `previous`, or `None` if `previous` is still valid.
+    fn replacing(self, previous: Option<Anchor>) -> Option<Anchor> {
+        let Some(previous) = previous.filter(|previous| previous.history == self.history) else {
             return Some(self);
         };
-        if before.generation != self.generation {
-            return Some(Anchor { burst: before.burst, ..self });
+        if previous.generation != self.generation {
+            return Some(Anchor { burst: previous.burst, ..self });
         }
-        let change = self.difference.abs_diff(before.difference);
+        let change = self.difference.abs_diff(previous.difference);
         let burst =
-            before.burst.max(change.saturating_sub(idle_bytes(self.second - before.second)));
-        (change > 0 || before.role != self.role).then_some(Anchor { burst, ..self })
+            previous.burst.max(change.saturating_sub(idle_bytes(self.second - previous.second)));
+        (change > 0 || previous.role != self.role).then_some(Anchor { burst, ..self })
     }
 
-    fn log_end(&self, bytes: u64, changed: i64) -> WalEnd {
+    /// Estimates the offset at the end of files that have this size and time of change.
+    fn wal_end(&self, bytes: u64, modified_at: i64) -> WalEnd {
         let offset = bytes.saturating_add_signed(self.difference);
-        let slack = idle_bytes(changed - self.second) + BURST_FACTOR * self.burst;
+        let slack = idle_bytes(modified_at - self.second) + BURST_FACTOR * self.burst;
         WalEnd {
             slack,
             ..WalEnd::new(WalPosition::from_bytes(
@@ -132,7 +134,7 @@ impl Anchor {
 
 /// Updates the anchor of a node that replicates. A failure leaves the old one, which is only less
 /// exact.
-pub(super) async fn note(node: &Node, info: &Info, now: Time) {
+pub(super) async fn update_anchor(node: &Node, info: &Info, now: Time) {
     let anchor = || {
         let replicates = info.is("master_link_status", "up") || !info.replicas().is_empty();
         let is_steady = ["loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]
@@ -143,7 +145,7 @@ pub(super) async fn note(node: &Node, info: &Info, now: Time) {
             info.number::<i64>("aof_current_size")? + info.number::<i64>("aof_buffer_length")?;
         let difference = i64::try_from(position.bytes).ok()? - size;
         let second = now.micros() / 1_000_000;
-        let generation = Log::find(node)?.generation;
+        let generation = AppendOnlyFiles::find(node)?.generation;
         let anchor = Anchor {
             role: info.role()?,
             history: position.history,
@@ -152,7 +154,7 @@ pub(super) async fn note(node: &Node, info: &Info, now: Time) {
             burst: 0,
             second,
         };
-        serde_json::to_vec(&anchor.following(Anchor::read(node))?).ok()
+        serde_json::to_vec(&anchor.replacing(Anchor::read(node))?).ok()
     };
     if let Some(text) = anchor() {
         // A busy disk must not make the probe slow.
@@ -164,30 +166,31 @@ pub(super) async fn note(node: &Node, info: &Info, now: Time) {
     }
 }
 
-/// `None` if the role is unknown, or the files were rewritten after the last probe.
+/// Reads the node's role and offset from its files. `None` if the role is unknown, or the files
+/// were rewritten after the last probe.
 pub(super) async fn read(node: &Node) -> Result<Option<NodeDiskState>> {
     let node = node.clone();
-    tokio::task::spawn_blocking(move || stored(&node)).await.map_err(Error::internal)?
+    tokio::task::spawn_blocking(move || read_blocking(&node)).await.map_err(Error::internal)?
 }
 
-fn stored(node: &Node) -> Result<Option<NodeDiskState>> {
+fn read_blocking(node: &Node) -> Result<Option<NodeDiskState>> {
     let anchor = Anchor::read(node);
     let role = if cluster::is_member(node) {
         anchor.as_ref().map(|anchor| anchor.role)
     } else {
-        role::written(&node.paths.data)
+        role::stored(&node.paths.data)
     };
     let Some(role) = role else { return Ok(None) };
-    let nothing = Ok(Some(NodeDiskState { role, data: DataOnDisk::Nothing }));
-    let Some(log) = Log::find(node) else { return nothing };
-    let (bytes, changed) = match log.measure() {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return nothing,
+    let no_data = Ok(Some(NodeDiskState { role, data: DataOnDisk::Nothing }));
+    let Some(log) = AppendOnlyFiles::find(node) else { return no_data };
+    let (bytes, modified_at) = match log.measure() {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return no_data,
         measured => measured?,
     };
     let anchor = anchor.filter(|anchor| anchor.generation == log.generation);
     Ok(anchor.map(|anchor| NodeDiskState {
         role,
-        data: DataOnDisk::Wal(anchor.log_end(bytes, changed)),
+        data: DataOnDisk::Wal(anchor.wal_end(bytes, modified_at)),
     }))
 }
 
@@ -210,22 +213,22 @@ mod tests {
     #[test]
     fn a_replica_has_more_if_pings_and_messages_do_not_explain_its_offset() {
         let lacks = |anchor: &Anchor, size, offset| {
-            anchor.log_end(size, 5).missing_bytes(&WalPosition::from_bytes("h", "", offset))
+            anchor.wal_end(size, 5).missing_bytes(&WalPosition::from_bytes("h", "", offset))
         };
-        let quiet = anchor(114, 3).following(Some(anchor(100, 0))).unwrap();
+        let quiet = anchor(114, 3).replacing(Some(anchor(100, 0))).unwrap();
         assert_eq!(
             [lacks(&quiet, 5000, 5114), lacks(&quiet, 5000, 5128), lacks(&quiet, 4900, 5114)],
             [0, 0, 100]
         );
-        let publishing = anchor(1137, 3).following(Some(anchor(100, 0))).unwrap();
+        let publishing = anchor(1137, 3).replacing(Some(anchor(100, 0))).unwrap();
         assert_eq!([lacks(&publishing, 5000, 9000), lacks(&publishing, 500, 9000)], [0, 7363]);
     }
 
     #[test]
     fn an_anchor_is_written_only_when_it_changes() {
         let before = Anchor { burst: 9, ..anchor(100, 0) };
-        assert_eq!(anchor(100, 3).following(Some(before.clone())), None);
-        let burst = |next: Anchor| next.following(Some(before.clone())).map(|anchor| anchor.burst);
+        assert_eq!(anchor(100, 3).replacing(Some(before.clone())), None);
+        let burst = |next: Anchor| next.replacing(Some(before.clone())).map(|anchor| anchor.burst);
         assert_eq!(burst(Anchor { generation: "2".into(), ..anchor(90_000, 3) }), Some(9));
         assert_eq!(burst(Anchor { history: "other".into(), ..anchor(100, 3) }), Some(0));
     }

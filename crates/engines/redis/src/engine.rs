@@ -2,7 +2,7 @@
 //! the other modules.
 
 use crate::{
-    RedisFamily, WIRE, cluster, config, connect::admin, discover, flavour::VALKEY, keydb,
+    RedisFamily, WIRE, cluster, config, connect::admin_session, discover, flavour::VALKEY, keydb,
     keydb_members, parameters, probe, replicate, sizing, zero_tail,
 };
 use async_trait::async_trait;
@@ -45,15 +45,15 @@ impl Engine for RedisFamily {
             },
             install_hint: self.flavour.install_hint,
             packages: self.flavour.packages,
-            // A snapshot is written in the order of a hash table: little of it stays where it was,
-            // so that small chunks would cost their index and find nothing.
+            // A snapshot is written in the order of a hash table, so little of it stays in place
+            // between backups. Small chunks would enlarge the index without finding duplicates.
             chunking: Chunking::Fixed(1024 * 1024),
             url_scheme: "redis",
             tls_url: "rediss://{}",
             download_extension: "rdb",
             experimental: self.is_keydb().then_some(keydb::TESTED),
             reads_backups_of: if self.flavour.name == VALKEY.name { &[keydb::NAME] } else { &[] },
-            // Each reads the files of all that came before it.
+            // Each version reads the files of all earlier versions.
             series_numbers: 0,
             patch_numbers: (!self.is_keydb()).then_some(2),
             end_of_life: if self.flavour.name == VALKEY.name { VALKEY_END_OF_LIFE } else { &[] },
@@ -104,8 +104,8 @@ impl Engine for RedisFamily {
 #[async_trait]
 impl SettingsManager for RedisFamily {
     fn parameters(&self, version: &str) -> Vec<Parameter> {
-        let all = parameters::all(self.flavour.frees_lazily(version)).into_iter();
-        all.filter(|parameter| !self.is_keydb() || keydb::knows(&parameter.name)).collect()
+        let all = parameters::all(self.flavour.lazyfree_default(version)).into_iter();
+        all.filter(|parameter| !self.is_keydb() || keydb::has_setting(&parameter.name)).collect()
     }
 
     fn resource_needs(
@@ -125,7 +125,7 @@ impl SettingsManager for RedisFamily {
     }
 
     async fn settings_warning(&self, node: &Node) -> Result<Option<String>> {
-        let info = admin(node).await?.info().await?;
+        let info = admin_session(node).await?.info().await?;
         let evicts =
             node.plan.settings.get("maxmemory-policy").is_some_and(|policy| policy != "noeviction");
         Ok(sizing::lowered_limit(&info, &node.plan.settings, evicts))
@@ -144,10 +144,10 @@ impl SettingsManager for RedisFamily {
 impl ManagedServer for RedisFamily {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         if cluster::is_member(node) {
-            cluster::membership::refuse_without_log(node).await?;
+            cluster::membership::refuse_without_aof(node).await?;
         }
         zero_tail::repair(node).await?;
-        keydb_members::drop_half_copy(node).await.map(|()| node.clone())
+        keydb_members::remove_partial_copy(node).await.map(|()| node.clone())
     }
 
     fn service(&self, node: &Node) -> ServiceSpec {

@@ -7,7 +7,7 @@
 use crate::{
     RedisFamily,
     comparison::Comparison,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     values::{Key, Server},
 };
 use async_trait::async_trait;
@@ -26,28 +26,33 @@ use mainstay_model::{
 use redis::{Pipeline, cmd, pipe};
 use std::fs::File;
 
-/// Keys at a time.
-const BATCH: usize = 200;
-/// All of them are renamed in one transaction, and nobody else is served meanwhile.
-const MOST: usize = 100_000;
+/// The number of keys in one pipeline.
+const BATCH_KEYS: usize = 200;
+/// The most keys of one extract. They are all renamed in one transaction, which blocks all other
+/// clients.
+const MAX_KEYS: usize = 100_000;
 
-/// The names that a copy uses.
+/// Builds the names of the temporary keys of one extract from its prefix.
 struct Stage<'a>(&'a str);
 
 impl Stage<'_> {
-    fn copy(&self, key: &[u8]) -> Key {
+    /// The name under which the value from the backup is staged.
+    fn staged_name(&self, key: &[u8]) -> Key {
         [self.0.as_bytes(), b":new:", key].concat()
     }
-    fn copies(&self, keys: &[Key]) -> Vec<Key> {
-        keys.iter().map(|key| self.copy(key)).collect()
+    fn staged_names(&self, keys: &[Key]) -> Vec<Key> {
+        keys.iter().map(|key| self.staged_name(key)).collect()
     }
-    fn replaced(&self, key: &[u8]) -> Key {
+    /// The name under which a replaced value is kept, so that the extract can be undone.
+    fn replaced_name(&self, key: &[u8]) -> Key {
         [self.0.as_bytes(), b":old:", key].concat()
     }
-    fn keys(&self) -> String {
+    /// The name of the set that lists the staged keys.
+    fn list_name(&self) -> String {
         format!("{}:keys", self.0)
     }
-    fn published(&self) -> String {
+    /// The name of the marker key that shows that the keys were published.
+    fn marker_name(&self) -> String {
         format!("{}:published", self.0)
     }
 }
@@ -58,42 +63,42 @@ impl Extractor for RedisFamily {
         &self,
         target: &Node,
         _: &BackupMetadata,
-        part: &ExtractSpec,
+        spec: &ExtractSpec,
     ) -> Result<Option<u64>> {
-        if part.rename.is_some() {
+        if spec.rename.is_some() {
             return Err(Error::invalid("rename", "keys keep their names"));
         }
-        let mut session = session(target, part).await?;
-        let pattern = pattern(part)?;
+        let mut session = open_session(target, spec).await?;
+        let pattern = pattern(spec)?;
         let is_key = !pattern.contains(['*', '?', '[', '\\']);
-        if !part.replace
+        if !spec.replace
             && is_key
-            && session.ask::<u64>("looking for the key", cmd("EXISTS").arg(pattern)).await? > 0
+            && session.query::<u64>("looking for the key", cmd("EXISTS").arg(pattern)).await? > 0
         {
-            return Err(exists(pattern.as_bytes()));
+            return Err(key_exists_error(pattern.as_bytes()));
         }
         Ok(None)
     }
 
     async fn copy(
         &self,
-        source: &Node,
-        target: &Node,
-        part: &ExtractSpec,
+        source_node: &Node,
+        target_node: &Node,
+        spec: &ExtractSpec,
         progress: &Progress,
     ) -> Result<CopiedItem> {
-        let mut there = Server::new(session(source, part).await?).await?;
-        let mut here = Server::new(session(target, part).await?).await?;
-        let stage = Stage(&part.stage);
-        drop_stage(&mut here.session, &stage).await?;
-        let keys = matching(&mut there.session, pattern(part)?).await?;
+        let mut source = Server::new(open_session(source_node, spec).await?).await?;
+        let mut target = Server::new(open_session(target_node, spec).await?).await?;
+        let stage = Stage(&spec.stage);
+        drop_stage(&mut target.session, &stage).await?;
+        let keys = matching_keys(&mut source.session, pattern(spec)?).await?;
         progress.start_phase("copying the keys");
         let mut copied = 0;
-        for batch in keys.chunks(BATCH) {
-            copied += copy_batch(&mut there, &mut here, &stage, batch).await?;
+        for batch in keys.chunks(BATCH_KEYS) {
+            copied += copy_batch(&mut source, &mut target, &stage, batch).await?;
         }
         let listed: u64 =
-            here.session.ask("counting the keys", cmd("SCARD").arg(stage.keys())).await?;
+            target.session.query("counting the keys", cmd("SCARD").arg(stage.list_name())).await?;
         if listed != copied {
             return Err(Error::integrity(format!(
                 "{copied} keys were read, but {listed} were copied"
@@ -101,38 +106,38 @@ impl Extractor for RedisFamily {
         }
         progress.start_phase("comparing the keys");
         let mut comparison = Comparison::default();
-        for batch in keys.chunks(BATCH) {
+        for batch in keys.chunks(BATCH_KEYS) {
             if let Some(first) = comparison
-                .differences(&mut there, &mut here, batch, &stage.copies(batch))
+                .differences(&mut source, &mut target, batch, &stage.staged_names(batch))
                 .await?
                 .first()
             {
-                let way_out = "if the cluster evicts keys, raise its setting maxmemory; or restore the backup to a new cluster";
+                let hint = "if the cluster evicts keys, raise its setting maxmemory; or restore the backup to a new cluster";
                 return Err(Error::integrity(format!("the copy differs from the backup: {first}"))
-                    .with_hint(way_out));
+                    .with_hint(hint));
             }
         }
-        Ok(CopiedItem { name: pattern(part)?.into(), rows: copied, left_out: comparison.notes() })
+        Ok(CopiedItem { name: pattern(spec)?.into(), rows: copied, left_out: comparison.notes() })
     }
 
     async fn apply_action(
         &self,
         target: &Node,
-        part: &ExtractSpec,
-        placing: ExtractAction,
+        spec: &ExtractSpec,
+        action: ExtractAction,
     ) -> Result<()> {
-        let mut session = session(target, part).await?;
-        let stage = Stage(&part.stage);
-        match placing {
-            ExtractAction::Publish => publish(&mut session, &stage, part.replace).await,
+        let mut session = open_session(target, spec).await?;
+        let stage = Stage(&spec.stage);
+        match action {
+            ExtractAction::Publish => publish(&mut session, &stage, spec.replace).await,
             ExtractAction::Withdraw => withdraw(&mut session, &stage).await,
             ExtractAction::Finish => drop_stage(&mut session, &stage).await,
         }
     }
 
     async fn list_contents(&self, source: &Node) -> Result<BackupContents> {
-        // Queries are about the first database, so the others are not shown.
-        let all = admin(source).await?.info().await?.keyspace();
+        // Queries run in database 0, so the other databases are not shown.
+        let keyspace = admin_session(source).await?.info().await?.keyspace();
         let item = |keys: u64| BackupItem {
             name: "*".into(),
             rows: Some(keys),
@@ -142,7 +147,7 @@ impl Extractor for RedisFamily {
         Ok(BackupContents {
             partial: false,
             databases: vec![],
-            items: all.get(&0).map(|first| item(first.keys)).into_iter().collect(),
+            items: keyspace.get(&0).map(|first| item(first.keys)).into_iter().collect(),
         })
     }
 
@@ -154,166 +159,178 @@ impl Extractor for RedisFamily {
     }
 }
 
-fn pattern(part: &ExtractSpec) -> Result<&str> {
-    part.name
+fn pattern(spec: &ExtractSpec) -> Result<&str> {
+    spec.name
         .as_deref()
         .filter(|name| !name.is_empty())
         .ok_or_else(|| Error::invalid("name", "choose the keys, such as session:*"))
 }
 
-/// In the database with the number that the part names.
-async fn session(node: &Node, part: &ExtractSpec) -> Result<Session> {
-    let mut session = admin(node).await?;
-    if let Some(database) = &part.database {
+/// Opens a session in the database that the extract names.
+async fn open_session(node: &Node, spec: &ExtractSpec) -> Result<Session> {
+    let mut session = admin_session(node).await?;
+    if let Some(database) = &spec.database {
         let number: u32 = database
             .parse()
             .map_err(|_| Error::invalid("database", "databases have numbers, such as 0"))?;
-        session.ask::<()>("selecting the database", cmd("SELECT").arg(number)).await?;
+        session.query::<()>("selecting the database", cmd("SELECT").arg(number)).await?;
     }
     Ok(session)
 }
 
-async fn matching(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
+/// Lists the keys that match the pattern. Fails if there are none, or too many.
+async fn matching_keys(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
     let mut cursor = "0".to_string();
-    let mut all = vec![];
+    let mut matches = vec![];
     loop {
         let scan =
             cmd("SCAN").arg(&cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(1000).to_owned();
-        let (next, keys): (String, Vec<Key>) = session.ask("listing the keys", &scan).await?;
-        all.extend(keys);
-        if all.len() > MOST {
-            let why = format!(
-                "more than {MOST} keys match {}; restore the backup to a new cluster instead",
+        let (next, keys): (String, Vec<Key>) = session.query("listing the keys", &scan).await?;
+        matches.extend(keys);
+        if matches.len() > MAX_KEYS {
+            let message = format!(
+                "more than {MAX_KEYS} keys match {}; restore the backup to a new cluster instead",
                 sanitize(pattern)
             );
-            return Err(Error::invalid("name", why).with_code(ErrorCode::TooManyKeys));
+            return Err(Error::invalid("name", message).with_code(ErrorCode::TooManyKeys));
         }
         if next == "0" {
             break;
         }
         cursor = next;
     }
-    // A scan may come to a key twice.
-    all.sort();
-    all.dedup();
-    if all.is_empty() {
+    // `SCAN` can return a key twice.
+    matches.sort();
+    matches.dedup();
+    if matches.is_empty() {
         Err(Error::not_found("key", pattern).with_hint("the backup has no key that matches"))
     } else {
-        Ok(all)
+        Ok(matches)
     }
 }
 
-/// How many of them were there: some may expire meanwhile.
+/// Copies the keys to their staged names, and returns how many existed. Some may have expired
+/// meanwhile.
 async fn copy_batch(
-    there: &mut Server,
-    here: &mut Server,
+    source: &mut Server,
+    target: &mut Server,
     stage: &Stage<'_>,
     keys: &[Key],
 ) -> Result<u64> {
-    let values = there.read(keys).await?;
-    // Listed first: what is not on the list is never deleted.
+    let values = source.read(keys).await?;
+    // List the keys before writing them, because the cleanup deletes only listed keys.
     let found: Vec<&Key> =
         keys.iter().zip(&values).filter(|(_, value)| value.is_some()).map(|(key, _)| key).collect();
     if !found.is_empty() {
-        here.session
-            .ask::<()>("listing the copied keys", cmd("SADD").arg(stage.keys()).arg(&found))
+        target
+            .session
+            .query::<()>("listing the copied keys", cmd("SADD").arg(stage.list_name()).arg(&found))
             .await?;
     }
-    here.write(&stage.copies(keys), &values).await?;
+    target.write(&stage.staged_names(keys), &values).await?;
     Ok(found.len() as u64)
 }
 
-async fn listed(session: &mut Session, stage: &Stage<'_>) -> Result<Vec<Key>> {
-    session.ask("listing the copied keys", cmd("SMEMBERS").arg(stage.keys())).await
+async fn staged_keys(session: &mut Session, stage: &Stage<'_>) -> Result<Vec<Key>> {
+    session.query("listing the copied keys", cmd("SMEMBERS").arg(stage.list_name())).await
 }
 
 async fn is_published(session: &mut Session, stage: &Stage<'_>) -> Result<bool> {
     Ok(session
-        .ask::<u64>("reading the state of the copy", cmd("EXISTS").arg(stage.published()))
+        .query::<u64>("reading the state of the copy", cmd("EXISTS").arg(stage.marker_name()))
         .await?
         > 0)
 }
 
-/// Which of these keys there are.
-async fn there(session: &mut Session, keys: &[Key]) -> Result<Vec<bool>> {
+/// Returns for each key whether it exists.
+async fn keys_exist(session: &mut Session, keys: &[Key]) -> Result<Vec<bool>> {
     let mut found = vec![];
-    for batch in keys.chunks(BATCH) {
-        let mut ask = pipe();
+    for batch in keys.chunks(BATCH_KEYS) {
+        let mut pipeline = pipe();
         for key in batch {
-            ask.cmd("EXISTS").arg(key);
+            pipeline.cmd("EXISTS").arg(key);
         }
-        let answers: Vec<u64> = session.ask_all("looking for the keys", &ask).await?;
-        found.extend(answers.into_iter().map(|n| n > 0));
+        let replies: Vec<u64> = session.query_pipeline("looking for the keys", &pipeline).await?;
+        found.extend(replies.into_iter().map(|n| n > 0));
     }
     Ok(found)
 }
 
+/// Renames all staged keys to their real names, in one transaction.
 async fn publish(session: &mut Session, stage: &Stage<'_>, replace: bool) -> Result<()> {
     if is_published(session, stage).await? {
         return Ok(());
     }
-    let keys = listed(session, stage).await?;
-    let taken = there(session, &keys).await?;
+    let keys = staged_keys(session, stage).await?;
+    let taken = keys_exist(session, &keys).await?;
     if let Some((key, _)) = keys.iter().zip(&taken).find(|(_, taken)| **taken && !replace) {
-        return Err(exists(key));
+        return Err(key_exists_error(key));
     }
-    let mut all = transaction();
+    let mut commands = transaction();
     for (key, taken) in keys.iter().zip(taken) {
         if taken {
-            all.cmd("RENAME").arg(key).arg(stage.replaced(key)).ignore();
+            commands.cmd("RENAME").arg(key).arg(stage.replaced_name(key)).ignore();
         }
-        all.cmd("RENAME").arg(stage.copy(key)).arg(key).ignore();
+        commands.cmd("RENAME").arg(stage.staged_name(key)).arg(key).ignore();
     }
-    all.cmd("SET").arg(stage.published()).arg(1);
-    // A RENAME fails if its key has expired by now, and the transaction goes on.
-    session.ask_all::<((),)>("publishing the keys", all.ignore_errors()).await.map(drop)
+    commands.cmd("SET").arg(stage.marker_name()).arg(1);
+    // A `RENAME` fails if its key has expired by now, and the transaction continues.
+    session.query_pipeline::<((),)>("publishing the keys", commands.ignore_errors()).await.map(drop)
 }
 
+/// Undoes [`publish`], and deletes the temporary keys.
 async fn withdraw(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
     if is_published(session, stage).await? {
-        let keys = listed(session, stage).await?;
-        let replaced: Vec<Key> = keys.iter().map(|key| stage.replaced(key)).collect();
-        let kept = there(session, &replaced).await?;
-        let mut all = transaction();
-        for (key, kept) in keys.iter().zip(kept) {
-            match kept {
-                true => all.cmd("RENAME").arg(stage.replaced(key)).arg(key).ignore(),
-                false => all.cmd("UNLINK").arg(key).ignore(),
+        let keys = staged_keys(session, stage).await?;
+        let replaced: Vec<Key> = keys.iter().map(|key| stage.replaced_name(key)).collect();
+        let was_replaced = keys_exist(session, &replaced).await?;
+        let mut commands = transaction();
+        for (key, was_replaced) in keys.iter().zip(was_replaced) {
+            match was_replaced {
+                true => commands.cmd("RENAME").arg(stage.replaced_name(key)).arg(key).ignore(),
+                false => commands.cmd("UNLINK").arg(key).ignore(),
             };
         }
-        all.cmd("DEL").arg(stage.published()).ignore();
-        session.ask_all::<()>("removing the copied keys", &all).await?;
+        commands.cmd("DEL").arg(stage.marker_name()).ignore();
+        session.query_pipeline::<()>("removing the copied keys", &commands).await?;
     }
     drop_stage(session, stage).await
 }
 
-/// Deletes whatever is left under the names of the copy. The list goes last, as it leads to the
+/// Deletes all temporary keys of the extract. The list is deleted last, because it names the
 /// others.
 async fn drop_stage(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
-    for batch in listed(session, stage).await?.chunks(BATCH) {
-        let mut all = pipe();
+    for batch in staged_keys(session, stage).await?.chunks(BATCH_KEYS) {
+        let mut pipeline = pipe();
         for key in batch {
-            all.cmd("UNLINK").arg(stage.copy(key)).arg(stage.replaced(key)).ignore();
+            pipeline
+                .cmd("UNLINK")
+                .arg(stage.staged_name(key))
+                .arg(stage.replaced_name(key))
+                .ignore();
         }
-        session.ask_all::<()>("deleting temporary keys", &all).await?;
+        session.query_pipeline::<()>("deleting temporary keys", &pipeline).await?;
     }
     session
-        .ask("deleting temporary keys", cmd("UNLINK").arg(stage.published()).arg(stage.keys()))
+        .query(
+            "deleting temporary keys",
+            cmd("UNLINK").arg(stage.marker_name()).arg(stage.list_name()),
+        )
         .await
 }
 
 fn transaction() -> Pipeline {
-    let mut all = pipe();
-    all.atomic();
-    all
+    let mut pipeline = pipe();
+    pipeline.atomic();
+    pipeline
 }
 
-fn exists(key: &[u8]) -> Error {
-    let why = format!(
+fn key_exists_error(key: &[u8]) -> Error {
+    let message = format!(
         "the cluster has a key {} already; replace it, or choose other keys",
         sanitize(&String::from_utf8_lossy(key))
     );
-    Error::conflict(ErrorCode::KeyExists, why).with_field("name")
+    Error::conflict(ErrorCode::KeyExists, message).with_field("name")
 }
 
 #[cfg(test)]
@@ -324,13 +341,13 @@ mod tests {
     fn a_copy_keeps_to_its_own_names() {
         let stage = Stage("mainstay_nd_1");
         let all = [
-            stage.copy(b"keys"),
-            stage.replaced(b"keys"),
-            stage.keys().into_bytes(),
-            stage.published().into_bytes(),
+            stage.staged_name(b"keys"),
+            stage.replaced_name(b"keys"),
+            stage.list_name().into_bytes(),
+            stage.marker_name().into_bytes(),
         ];
         assert!(all.iter().all(|name| name.starts_with(b"mainstay_nd_1:")));
         assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), all.len());
-        assert_eq!(stage.copy(&[0xff]), b"mainstay_nd_1:new:\xff");
+        assert_eq!(stage.staged_name(&[0xff]), b"mainstay_nd_1:new:\xff");
     }
 }

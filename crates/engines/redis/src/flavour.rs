@@ -1,23 +1,23 @@
-//! What tells Redis, Valkey and KeyDB apart.
+//! The names and versions in which Redis, Valkey and KeyDB differ.
 
 use mainstay_drivers::install::{Distribution, DistroPackages};
 use mainstay_engine_support::version_key;
 
-/// What tells the members of the family apart.
+/// Describes one of the three engines.
 pub(crate) struct Flavour {
-    /// The engine's name, and what its programs' names begin with.
+    /// The engine's name, which is also the prefix of its programs' names.
     pub name: &'static str,
-    /// As `--version` says it first.
+    /// The first word that `--version` prints.
     pub title: &'static str,
     pub purpose: &'static str,
     pub install_hint: &'static str,
     pub packages: DistroPackages,
-    /// The field of `INFO` that holds the member's own version.
+    /// The field of `INFO` that holds the engine's own version.
     pub version_field: &'static str,
-    /// OS users to run as, the first that exists.
+    /// The OS users to run as. The first one that exists is used.
     pub users: &'static [&'static str],
-    /// The first version with snapshots for replicas that want nothing else, and except in KeyDB
-    /// with a log in several files.
+    /// The oldest supported version: the first with `REPLCONF rdb-only` and, except in KeyDB, with
+    /// a multi-part append-only file.
     pub oldest: [u32; 2],
 }
 
@@ -47,9 +47,9 @@ pub(super) const VALKEY: Flavour = Flavour {
 };
 
 impl Flavour {
-    /// The default of the `lazyfree` settings, which Valkey 8 turned around.
-    pub(crate) fn frees_lazily(&self, version: &str) -> &'static str {
-        let turned = self.name == VALKEY.name && version_key(version) >= vec![8];
-        if turned { "yes" } else { "no" }
+    /// Returns the default of the `lazyfree` settings, which Valkey 8 changed to `yes`.
+    pub(crate) fn lazyfree_default(&self, version: &str) -> &'static str {
+        let is_lazy = self.name == VALKEY.name && version_key(version) >= vec![8];
+        if is_lazy { "yes" } else { "no" }
     }
 }

@@ -1,4 +1,4 @@
-//! The answer to `INFO`, read by its keys.
+//! Parses the reply of `INFO`.
 
 use mainstay_model::node::{NodeRole, WalPosition};
 use std::collections::{BTreeMap, HashMap};
@@ -8,13 +8,13 @@ pub(super) struct Info {
     modules: Vec<String>,
 }
 
-/// One logical database.
+/// The key counts of one logical database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Keys {
+pub(super) struct KeyCounts {
     pub keys: u64,
-    /// Those of them that will expire.
+    /// The number of keys with an expiry time.
     pub expires: u64,
-    /// Hashes with fields that will expire. A hash is gone with its last field.
+    /// The number of hashes with fields that expire. A hash is deleted with its last field.
     pub expiring_hashes: u64,
 }
 
@@ -22,29 +22,32 @@ impl Info {
     pub fn parse(text: &str) -> Info {
         let pairs = text
             .lines()
-            .filter(|l| !l.starts_with('#'))
-            .filter_map(|l| l.trim_end().split_once(':'));
+            .filter(|line| !line.starts_with('#'))
+            .filter_map(|line| line.trim_end().split_once(':'));
         let modules = pairs
             .clone()
-            .filter(|(k, _)| *k == "module")
-            .filter_map(|(_, v)| field(v, "name"))
+            .filter(|(key, _)| *key == "module")
+            .filter_map(|(_, value)| field(value, "name"))
             .map(String::from)
             .collect();
-        Info { fields: pairs.map(|(k, v)| (k.to_string(), v.to_string())).collect(), modules }
+        Info {
+            fields: pairs.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            modules,
+        }
     }
 
     pub fn modules(&self) -> impl Iterator<Item = &str> {
         self.modules.iter().map(String::as_str)
     }
 
-    /// Of the section `commandstats`.
+    /// Returns how often a command was called, from the section `commandstats`.
     pub fn calls(&self, command: &str) -> u64 {
         self.text(&format!("cmdstat_{command}"))
             .and_then(|stats| field(stats, "calls")?.parse().ok())
             .unwrap_or(0)
     }
 
-    /// Of the same section: each command with its calls and its microseconds.
+    /// Returns each command of the section `commandstats`, with its calls and total microseconds.
     pub fn commands(&self) -> impl Iterator<Item = (&str, u64, u64)> {
         self.fields.iter().filter_map(|(key, stats)| {
             Some((
@@ -55,7 +58,7 @@ impl Info {
         })
     }
 
-    /// In all databases.
+    /// Returns the number of keys in all databases.
     pub fn keys(&self) -> u64 {
         self.keyspace().values().map(|database| database.keys).sum()
     }
@@ -84,7 +87,7 @@ impl Info {
         }
     }
 
-    /// What the node holds: written on a primary, applied on a replica.
+    /// Returns the replication offset: written on a primary, applied on a replica.
     pub fn position(&self) -> Option<WalPosition> {
         let offset = match self.role()? {
             NodeRole::Primary => "master_repl_offset",
@@ -93,7 +96,7 @@ impl Info {
         self.position_of("master_replid", self.number(offset)?)
     }
 
-    /// Where the history that a promoted node had followed ended for it.
+    /// Returns the offset that a promoted node had reached under its former replication ID.
     pub fn position_before_promotion(&self) -> Option<WalPosition> {
         self.position_of(
             "master_replid2",
@@ -105,20 +108,24 @@ impl Info {
         Some(WalPosition::from_bytes(self.text(history)?, bytes.to_string(), bytes))
     }
 
-    /// `db0:keys=2,expires=1,avg_ttl=0` -> 0: 2 keys, 1 of them expires
-    pub fn keyspace(&self) -> BTreeMap<u32, Keys> {
+    /// Returns the key counts by database, from lines like `db0:keys=2,expires=1,avg_ttl=0`.
+    pub fn keyspace(&self) -> BTreeMap<u32, KeyCounts> {
         let row = |(key, value): (&String, &String)| {
             let db = key.strip_prefix("db")?.parse().ok()?;
             let number = |name| field(value, name)?.parse::<u64>().ok();
             let expiring_hashes =
                 number("subexpiry").or(number("keys_with_volatile_items")).unwrap_or(0);
-            Some((db, Keys { keys: number("keys")?, expires: number("expires")?, expiring_hashes }))
+            Some((
+                db,
+                KeyCounts { keys: number("keys")?, expires: number("expires")?, expiring_hashes },
+            ))
         };
         self.fields.iter().filter_map(row).collect()
     }
 
-    /// `slave0:ip=10.0.0.2,port=6379,state=online,…` -> `10.0.0.2:6379`, those that are online.
-    /// A backup is attached like a replica, but never gets there.
+    /// Returns `ip:port` of each online replica, from lines like
+    /// `slave0:ip=10.0.0.2,port=6379,state=online,…`. A backup connects like a replica, but never
+    /// becomes online.
     pub fn replicas(&self) -> Vec<String> {
         let online = |(key, value): (&String, &String)| {
             key.strip_prefix("slave")?.parse::<u32>().ok()?;
@@ -127,12 +134,13 @@ impl Info {
                 .then(|| Some(format!("{}:{}", field(value, "ip")?, field(value, "port")?)))
                 .flatten()
         };
-        let mut all: Vec<_> = self.fields.iter().filter_map(online).collect();
-        all.sort();
-        all
+        let mut addresses: Vec<_> = self.fields.iter().filter_map(online).collect();
+        addresses.sort();
+        addresses
     }
 }
 
+/// Returns one value of a list like `keys=2,expires=1`.
 fn field<'a>(list: &'a str, name: &str) -> Option<&'a str> {
     list.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
@@ -156,7 +164,7 @@ mod tests {
             Some(("old".into(), 7))
         );
         assert_eq!(info.replicas(), ["10.0.0.2:6379"]);
-        let keys = |keys, expires, expiring_hashes| Keys { keys, expires, expiring_hashes };
+        let keys = |keys, expires, expiring_hashes| KeyCounts { keys, expires, expiring_hashes };
         assert_eq!(info.keyspace(), BTreeMap::from([(0, keys(3, 1, 2)), (11, keys(1, 0, 0))]));
     }
 

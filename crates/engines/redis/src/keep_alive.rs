@@ -12,10 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// More than a socket holds: it takes new bytes only when most of what it held is gone.
-const LITTLE: usize = 256 << 10;
-/// So much read ahead is some hours of a reader that never comes back.
-const MOST: usize = 128 << 20;
+/// How much is read ahead at a time. It is more than the socket's buffer, which accepts new bytes
+/// only when it is mostly empty.
+const READ_AHEAD_BYTES: usize = 256 << 10;
+/// The limit of the buffer, which lasts for some hours of a stalled reader.
+const MAX_BUFFERED_BYTES: usize = 128 << 20;
 
 pub(super) struct KeepAliveReader(Arc<KeepAliveShared>);
 
@@ -26,23 +27,24 @@ struct KeepAliveShared {
 
 struct State {
     stream: UnixStream,
-    /// What was read ahead, from `given` on.
+    /// The bytes that were read ahead. Those before `consumed` were passed to the reader already.
     ahead: Vec<u8>,
-    given: usize,
-    last: Instant,
+    consumed: usize,
+    last_read: Instant,
     is_closed: bool,
 }
 
 impl KeepAliveShared {
-    /// Ends with the connection.
-    fn keep(&self, every: Duration) {
+    /// Reads ahead whenever the reader has been idle for `interval`, until the connection is
+    /// closed.
+    fn read_ahead_while_idle(&self, interval: Duration) {
         let mut state = self.state.lock();
         while !state.is_closed {
-            let wait = every.saturating_sub(state.last.elapsed());
+            let wait = interval.saturating_sub(state.last_read.elapsed());
             if wait.is_zero() {
-                // Whatever is wrong with the connection its reader finds by itself.
+                // The reader will get any error of the connection itself.
                 let _ = state.read_ahead();
-                state.last = Instant::now();
+                state.last_read = Instant::now();
                 continue;
             }
             self.closed.wait_for(&mut state, wait);
@@ -53,12 +55,12 @@ impl KeepAliveShared {
 impl State {
     fn read_ahead(&mut self) -> io::Result<()> {
         self.stream.set_nonblocking(true)?;
-        let mut room = vec![0; 64 << 10];
+        let mut buffer = vec![0; 64 << 10];
         let mut read = 0;
-        while read < LITTLE && self.ahead.len() < MOST {
-            match self.stream.read(&mut room) {
+        while read < READ_AHEAD_BYTES && self.ahead.len() < MAX_BUFFERED_BYTES {
+            match self.stream.read(&mut buffer) {
                 Ok(n @ 1..) => {
-                    self.ahead.extend_from_slice(&room[..n]);
+                    self.ahead.extend_from_slice(&buffer[..n]);
                     read += n;
                 }
                 Ok(0) => break,
@@ -71,15 +73,20 @@ impl State {
 }
 
 impl KeepAliveReader {
-    /// `every` is well below what the server allows.
-    pub fn new(stream: UnixStream, every: Duration) -> io::Result<KeepAliveReader> {
-        let state =
-            State { stream, ahead: vec![], given: 0, last: Instant::now(), is_closed: false };
+    /// `interval` must be well below the server's `repl-timeout`.
+    pub fn new(stream: UnixStream, interval: Duration) -> io::Result<KeepAliveReader> {
+        let state = State {
+            stream,
+            ahead: vec![],
+            consumed: 0,
+            last_read: Instant::now(),
+            is_closed: false,
+        };
         let shared = Arc::new(KeepAliveShared { state: Mutex::new(state), closed: Condvar::new() });
-        let keeper = shared.clone();
+        let thread_shared = shared.clone();
         std::thread::Builder::new()
             .name("snapshot-keeper".into())
-            .spawn(move || keeper.keep(every))?;
+            .spawn(move || thread_shared.read_ahead_while_idle(interval))?;
         Ok(KeepAliveReader(shared))
     }
 }
@@ -87,15 +94,16 @@ impl KeepAliveReader {
 impl Read for KeepAliveReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let mut state = self.0.state.lock();
-        let n = if state.given < state.ahead.len() {
-            let n = (&state.ahead[state.given..]).read(buf)?;
-            state.given += n;
+        let n = if state.consumed < state.ahead.len() {
+            let n = (&state.ahead[state.consumed..]).read(buf)?;
+            state.consumed += n;
             n
         } else {
-            (state.ahead, state.given) = (vec![], 0);
+            state.ahead = vec![];
+            state.consumed = 0;
             state.stream.read(buf)?
         };
-        state.last = Instant::now();
+        state.last_read = Instant::now();
         Ok(n)
     }
 }
@@ -111,7 +119,8 @@ impl Write for KeepAliveReader {
 }
 
 impl Drop for KeepAliveReader {
-    /// The server hears of it at once, whatever the keeper does.
+    /// Shuts the socket down, so that the server notices at once, even if the thread still holds
+    /// it.
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.is_closed = true;
@@ -125,12 +134,12 @@ impl Drop for KeepAliveReader {
 mod tests {
     use super::*;
 
-    /// The other side counts for how long it could not write anything.
+    /// The writer fails if it cannot write anything for 400 ms.
     #[test]
     fn the_other_side_goes_on_writing_while_nobody_reads() {
         let (mut server, client) = UnixStream::pair().unwrap();
-        let all: Vec<u8> = (0..3_000_000u32).map(|n| (n % 251) as u8).collect();
-        let sent = all.clone();
+        let expected: Vec<u8> = (0..3_000_000u32).map(|n| (n % 251) as u8).collect();
+        let sent = expected.clone();
         let writing = std::thread::spawn(move || {
             server.set_write_timeout(Some(Duration::from_millis(400))).unwrap();
             server.write_all(&sent)
@@ -141,6 +150,6 @@ mod tests {
         std::thread::sleep(Duration::from_millis(1000));
         client.read_to_end(&mut read).unwrap();
         writing.join().unwrap().expect("it was never kept waiting for long");
-        assert!(read == all, "in its order, and nothing twice");
+        assert!(read == expected, "in its order, and nothing twice");
     }
 }

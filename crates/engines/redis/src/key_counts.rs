@@ -8,8 +8,8 @@
 use crate::info::Info;
 use mainstay_model::backup::{BackupMetadata, Check};
 
-/// How many hashes a server left out of its snapshot because all their fields had expired. Only its
-/// log has that number.
+/// Returns how many hashes a server skipped when it loaded its snapshot, because all their fields
+/// had expired. Only its log has that number.
 pub(super) fn hashes_not_loaded(log: &str) -> u64 {
     let Some(line) = log.lines().rev().find(|line| line.contains("keys loaded: ")) else {
         return 0;
@@ -19,56 +19,70 @@ pub(super) fn hashes_not_loaded(log: &str) -> u64 {
     ["empty keys skipped: ", "all fields expired hashes: "].into_iter().filter_map(number).sum()
 }
 
-/// Database by database: as many keys as in the source, less those that have expired.
-pub(super) fn counted(info: &Info, facts: &BackupMetadata, hashes_not_loaded: u64) -> Check {
-    let now = info.keyspace();
-    let mut wrong = vec![];
+/// Checks that each database has as many keys as the source had, minus those that have expired.
+pub(super) fn check_key_counts(
+    info: &Info,
+    metadata: &BackupMetadata,
+    hashes_not_loaded: u64,
+) -> Check {
+    let keyspace = info.keyspace();
+    let mut problems = vec![];
     let number = |name| info.number::<u64>(name).unwrap_or(0);
     let not_loaded = number("rdb_last_load_keys_expired") + hashes_not_loaded;
-    // Fields are counted, not hashes. Each hash that is gone had at least one.
+    // The server counts expired fields, not hashes. Each hash that has expired had at least one.
     let expired =
         not_loaded + number("expired_keys") + number("expired_subkeys") + number("expired_fields");
-    let database = |(name, source): (&String, &u64)| {
+    let database = |(name, source_keys): (&String, &u64)| {
         let db: u32 = name.strip_prefix("keys.db")?.parse().ok()?;
-        Some((db, now.get(&db).map_or(0, |k| k.keys), *source))
+        Some((db, keyspace.get(&db).map_or(0, |k| k.keys), *source_keys))
     };
-    let databases: Vec<_> = facts.exact.iter().filter_map(database).collect();
-    let known: u64 = databases.iter().map(|(_, _, source)| source).sum();
-    let missing: u64 = databases.iter().map(|(_, keys, source)| source.saturating_sub(*keys)).sum();
-    for (db, keys, source) in &databases {
-        let may_expire = facts.estimates.get(&format!("expires.db{db}")).copied().unwrap_or(0);
-        if keys > source || keys + may_expire < *source && missing > expired {
-            wrong.push(format!("db{db} has {keys} keys, but the source had {source}, {may_expire} of them with an expiry"));
+    let databases: Vec<_> = metadata.exact.iter().filter_map(database).collect();
+    let source_total: u64 = databases.iter().map(|(_, _, source_keys)| source_keys).sum();
+    let missing: u64 =
+        databases.iter().map(|(_, keys, source_keys)| source_keys.saturating_sub(*keys)).sum();
+    for (db, keys, source_keys) in &databases {
+        let may_expire = metadata.estimates.get(&format!("expires.db{db}")).copied().unwrap_or(0);
+        if keys > source_keys || keys + may_expire < *source_keys && missing > expired {
+            problems.push(format!("db{db} has {keys} keys, but the source had {source_keys}, {may_expire} of them with an expiry"));
         }
     }
-    if let Some(loaded) =
-        info.number::<u64>("rdb_last_load_keys_loaded").filter(|loaded| loaded + not_loaded < known)
+    if let Some(loaded) = info
+        .number::<u64>("rdb_last_load_keys_loaded")
+        .filter(|loaded| loaded + not_loaded < source_total)
     {
-        wrong.push(format!(
-            "{loaded} keys were loaded and {not_loaded} had expired, but the source had {known}"
+        problems.push(format!(
+            "{loaded} keys were loaded and {not_loaded} had expired, but the source had {source_total}"
         ));
     }
     let total = info.keys();
-    let estimate = |of: &str| {
-        facts.estimates.iter().filter(|(name, _)| name.starts_with(of)).map(|(_, n)| n).sum::<u64>()
+    let estimate = |prefix: &str| {
+        metadata
+            .estimates
+            .iter()
+            .filter(|(name, _)| name.starts_with(prefix))
+            .map(|(_, n)| n)
+            .sum::<u64>()
     };
     if total == 0
         && databases.is_empty()
         && expired == 0
         && estimate("keys.") > estimate("expires.")
     {
-        wrong.push(format!(
+        problems.push(format!(
             "nothing was restored, but the source had about {} keys",
             estimate("keys.")
         ));
     }
-    match wrong.is_empty() {
+    match problems.is_empty() {
         true => Check::new(
             "key_counts",
             true,
-            format!("{total} keys in {} databases; {missing} expired since the backup", now.len()),
+            format!(
+                "{total} keys in {} databases; {missing} expired since the backup",
+                keyspace.len()
+            ),
         ),
-        false => Check::new("key_counts", false, wrong.join("; ")),
+        false => Check::new("key_counts", false, problems.join("; ")),
     }
 }
 
@@ -77,7 +91,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    fn facts(keys: u64, expires: u64) -> BackupMetadata {
+    fn backup_with(keys: u64, expires: u64) -> BackupMetadata {
         let estimates =
             BTreeMap::from([("keys.db0".to_string(), keys), ("expires.db0".to_string(), expires)]);
         BackupMetadata {
@@ -103,7 +117,7 @@ mod tests {
             (8, "at_load_loaded:8 at_load_expired:1", 0, 2, false),
             (7, "at_load_loaded:8 at_load_expired:2", 0, 2, false),
             (11, "at_load_loaded:11", 0, 2, false),
-            // They expired at the source while the snapshot was sent.
+            // The keys expired at the source while the snapshot was sent.
             (8, "at_load_loaded:8 at_load_expired:2", 0, 0, true),
             (9, "at_load_loaded:10 expired_subkeys:3", 0, 0, true),
             (8, "at_load_loaded:9 expired_subkeys:3", 0, 0, false),
@@ -112,19 +126,20 @@ mod tests {
             (8, "", 0, 2, true),
             (7, "", 0, 2, false),
         ] {
-            let check = counted(&info(keys, counters), &facts(10, expires), hashes);
+            let check = check_key_counts(&info(keys, counters), &backup_with(10, expires), hashes);
             assert_eq!(check.ok, ok, "{keys} {counters} {hashes} {expires}: {}", check.detail);
         }
     }
 
     #[test]
     fn nothing_where_something_was_is_wrong() {
-        let vague = BackupMetadata { exact: BTreeMap::new(), ..facts(10, 2) };
-        assert!(!counted(&info(0, ""), &vague, 0).ok);
-        assert!(counted(&info(9, ""), &vague, 0).ok);
-        assert!(counted(&info(0, ""), &facts(2, 2), 0).ok);
-        let written_afterwards = BackupMetadata { exact: facts(0, 0).exact, ..facts(10, 0) };
-        assert!(counted(&info(0, "at_load_loaded:0"), &written_afterwards, 0).ok);
+        let vague = BackupMetadata { exact: BTreeMap::new(), ..backup_with(10, 2) };
+        assert!(!check_key_counts(&info(0, ""), &vague, 0).ok);
+        assert!(check_key_counts(&info(9, ""), &vague, 0).ok);
+        assert!(check_key_counts(&info(0, ""), &backup_with(2, 2), 0).ok);
+        let written_afterwards =
+            BackupMetadata { exact: backup_with(0, 0).exact, ..backup_with(10, 0) };
+        assert!(check_key_counts(&info(0, "at_load_loaded:0"), &written_afterwards, 0).ok);
     }
 
     #[test]

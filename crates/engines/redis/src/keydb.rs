@@ -1,13 +1,14 @@
-//! Where KeyDB differs from Redis 7: it is a Redis 6.2, and all of its nodes can accept writes.
+//! How KeyDB differs from Redis 7: it is based on Redis 6.2, and all of its nodes can accept
+//! writes.
 //!
-//! Such nodes **merge** what they get from each other, so one that comes back with old data brings
-//! back what was deleted meanwhile. Therefore only the node that begins a cluster reads its
-//! snapshot. Every other one starts empty and without a port, copies the data, and only then
-//! replaces its snapshot and listens. They keep no append-only file: KeyDB cannot read back the
-//! writes of other nodes from it.
+//! Such nodes **merge** what they get from each other, so one that restarts with old data brings
+//! back keys that were deleted meanwhile. Therefore only the node that bootstraps a cluster loads
+//! its snapshot. Every other node starts empty and without a port, copies the data, and only then
+//! replaces its snapshot and listens. The nodes have no append-only file, because KeyDB cannot load
+//! the writes of other nodes from it.
 //!
-//! A node is told only of others that listen: if its first connection to one fails, KeyDB 6.3.4
-//! closes file descriptor 0, which by the second time belongs to a client or a replica.
+//! A node replicates only from nodes that listen already. If its first connection to one fails,
+//! KeyDB 6.3.4 closes file descriptor 0, which by the second time belongs to a client or a replica.
 
 use crate::{flavour::Flavour, names::DUMP, parameters::Line};
 use mainstay_drivers::{
@@ -42,15 +43,16 @@ pub(super) const TESTED: &str = "All three modes were tested by hand with 6.3.4 
     place, without the mode multi-primary. KeyDB is no longer maintained: to move to Valkey, restore a backup to a Valkey cluster.";
 
 /// The append-only file, in the data directory.
-pub(super) const LOG: &str = "appendonly.aof";
+pub(super) const AOF_FILE: &str = "appendonly.aof";
 /// The snapshot of a node that has not copied all data yet.
-pub(super) const HALF_COPY: &str = "joining.rdb";
-/// A setting by which `bootstrap_service` says that the node reads its snapshot.
-pub(super) const BEGINS: &str = "begins";
+pub(super) const PARTIAL_COPY: &str = "joining.rdb";
+/// A pseudo-setting with which `bootstrap_service` marks the node that loads its snapshot.
+pub(super) const BOOTSTRAP_SETTING: &str = "begins";
 const COPYING: &str = "it is copying the data of the other nodes";
 
-/// Scripts of `KEYDB.CRON` run without the rights of a user.
-pub(super) const USER_RIGHTS: &str = "~* &* +@all -@admin -migrate -restore-asking -rreplay -keydb.mvccrestore -keydb.cron +role \
+/// The ACL rules of the cluster's user. `KEYDB.CRON` is denied, because its scripts bypass the
+/// user's rules.
+pub(super) const USER_RULES: &str = "~* &* +@all -@admin -migrate -restore-asking -rreplay -keydb.mvccrestore -keydb.cron +role \
     +lastsave +slowlog +latency +client|id +client|info +client|list +client|getname +client|setname +client|reply +client|tracking \
     +client|unblock";
 
@@ -58,8 +60,9 @@ pub(super) fn is(node: &Node) -> bool {
     node.plan.engine == NAME
 }
 
-pub(super) fn knows(setting: &str) -> bool {
-    const LATER: [&str; 7] = [
+/// Whether KeyDB has this setting of Redis 7.
+pub(super) fn has_setting(setting: &str) -> bool {
+    const REDIS_7_SETTINGS: [&str; 7] = [
         "appenddirname",
         "busy-reply-threshold",
         "enable-debug-command",
@@ -68,77 +71,80 @@ pub(super) fn knows(setting: &str) -> bool {
         "shutdown-on-sigterm",
         "shutdown-timeout",
     ];
-    !LATER.contains(&setting) && !setting.contains("listpack")
+    !REDIS_7_SETTINGS.contains(&setting) && !setting.contains("listpack")
 }
 
-/// Later lines win.
+/// Adapts the configuration of Redis to KeyDB. Later lines override earlier ones.
 pub(super) fn adapt(node: &Node, lines: &mut Vec<Line>) {
-    lines.retain(|(name, _)| knows(name));
-    // The default that Mainstay lists; KeyDB's own is 16.
+    lines.retain(|(name, _)| has_setting(name));
+    // Mainstay lists 5 as the default, whereas KeyDB's own is 16.
     lines.insert(0, ("maxmemory-samples", "5".into()));
     lines.push(("enable-motd", "no".into()));
     if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
         return;
     }
-    let own = [
+    let multi_primary = [
         ("appendonly", "no"),
         ("save", "60 1"),
         ("multi-master", "yes"),
         ("active-replica", "yes"),
     ];
-    lines.extend(own.map(|(name, value)| (name, value.into())));
-    if !node.plan.settings.contains_key(BEGINS) {
-        lines.extend([("dbfilename", HALF_COPY.into()), ("port", "0".into())]);
+    lines.extend(multi_primary.map(|(name, value)| (name, value.into())));
+    if !node.plan.settings.contains_key(BOOTSTRAP_SETTING) {
+        lines.extend([("dbfilename", PARTIAL_COPY.into()), ("port", "0".into())]);
     }
 }
 
-/// Says how many members of a snapshot have a time of `EXPIREMEMBER`, if any do. KeyDB writes each
-/// as a field of its own between the keys, which other servers skip.
+/// Returns a warning if members in the snapshot have an expiry time from `EXPIREMEMBER`. KeyDB
+/// writes each time as an AUX field between the keys, which other servers skip.
 pub(super) async fn lost_member_expiries(snapshot: PathBuf) -> Result<Option<String>> {
-    let found = tokio::task::spawn_blocking(move || {
-        member_expiries(BufReader::with_capacity(1 << 20, files::open(snapshot)?))
+    let counting = tokio::task::spawn_blocking(move || {
+        count_member_expiries(BufReader::with_capacity(1 << 20, files::open(snapshot)?))
     });
-    let found = found.await.map_err(Error::internal)??;
+    let count = counting.await.map_err(Error::internal)??;
     let lost = "set with KeyDB's EXPIREMEMBER cannot be kept, so these members would stay for ever";
-    Ok((found > 0).then(|| format!("{} {lost}", pluralize(found, "expiry time"))))
+    Ok((count > 0).then(|| format!("{} {lost}", pluralize(count, "expiry time"))))
 }
 
-fn member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
-    const FIELD: u8 = 0xfa;
-    // With its length. It is too short to be compressed.
+fn count_member_expiries(mut snapshot: impl BufRead) -> std::io::Result<u64> {
+    const AUX_OPCODE: u8 = 0xfa;
+    // The name with its length byte. It is too short to be compressed.
     const FIELD_NAME: &[u8] = b"\x13keydb-subexpire-key";
-    let mut found = 0;
+    let mut count = 0;
     let mut name = vec![];
-    while snapshot.skip_until(FIELD)? > 0 {
+    while snapshot.skip_until(AUX_OPCODE)? > 0 {
         loop {
             name.clear();
-            snapshot.by_ref().take(FIELD_NAME.len() as u64).read_until(FIELD, &mut name)?;
-            if name.last() != Some(&FIELD) {
+            snapshot.by_ref().take(FIELD_NAME.len() as u64).read_until(AUX_OPCODE, &mut name)?;
+            if name.last() != Some(&AUX_OPCODE) {
                 break;
             }
         }
-        found += u64::from(name == FIELD_NAME);
+        count += u64::from(name == FIELD_NAME);
     }
-    Ok(found)
+    Ok(count)
 }
 
-/// A node has joined when its snapshot has the usual name, which it gets last.
+/// Reports a multi-primary node as starting until it has joined. The last step of joining sets
+/// `dbfilename` to the usual name.
 pub(super) async fn observe(
-    seen: NodeObservation,
-    link: &mut MultiplexedConnection,
+    observation: NodeObservation,
+    connection: &mut MultiplexedConnection,
 ) -> NodeObservation {
-    let name = cmd("CONFIG").arg("GET").arg("dbfilename").query_async::<Vec<String>>(link).await;
-    match name.map(|answer| answer.iter().any(|word| word == DUMP)) {
-        Ok(true) => seen,
+    let name =
+        cmd("CONFIG").arg("GET").arg("dbfilename").query_async::<Vec<String>>(connection).await;
+    match name.map(|reply| reply.iter().any(|word| word == DUMP)) {
+        Ok(true) => observation,
         Ok(false) => NodeObservation {
             state: EngineState::Starting,
             detail: Some(COPYING.into()),
             post_start_problem: Some(format!("a node is not ready: {COPYING}")),
-            ..seen
+            ..observation
         },
-        Err(e) => {
-            NodeObservation::unknown(seen.at, format!("the server did not answer a command: {e}"))
-        }
+        Err(e) => NodeObservation::unknown(
+            observation.at,
+            format!("the server did not answer a command: {e}"),
+        ),
     }
 }
 
@@ -163,7 +169,10 @@ mod tests {
                 file.extend(b"\xfa\x13keydb-subexpire-key\x01m\xfa\x14keydb-subexpire-when\x011");
             }
             file.extend(b"\x13keydb-subexpire-key\xfa\x13keydb");
-            assert_eq!(member_expiries(BufReader::with_capacity(7, &file[..])).unwrap(), members);
+            assert_eq!(
+                count_member_expiries(BufReader::with_capacity(7, &file[..])).unwrap(),
+                members
+            );
         }
     }
 

@@ -1,10 +1,10 @@
-//! KeyDB nodes that all accept writes, and follow each other.
+//! Multi-primary clusters of KeyDB, whose nodes all accept writes and replicate from each other.
 
 use crate::{
     RedisFamily, config,
-    connect::{Session, admin, admin_at, admin_within},
+    connect::{Session, admin_session, admin_session_with_timeout, peer_admin_session},
     info::Info,
-    keydb::{BEGINS, HALF_COPY},
+    keydb::{BOOTSTRAP_SETTING, PARTIAL_COPY},
     names::DUMP,
     replicate,
 };
@@ -22,33 +22,36 @@ use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use redis::cmd;
 use std::{collections::BTreeMap, net::IpAddr, time::UNIX_EPOCH};
 
-pub(super) async fn drop_half_copy(node: &Node) -> Result<()> {
+/// Deletes the snapshot that a stopped node has left from an unfinished join.
+pub(super) async fn remove_partial_copy(node: &Node) -> Result<()> {
     match node.plan.peers.is_some()
         && node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running
     {
-        true => remove_file(&node.paths.data.join(HALF_COPY)).await,
+        true => remove_file(&node.paths.data.join(PARTIAL_COPY)).await,
         false => Ok(()),
     }
 }
 
-/// A node without a snapshot counts as an unfinished copy.
+/// Saves a snapshot if a multi-primary node has none, as it would otherwise count as an unfinished
+/// copy.
 pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
     match node.plan.peers.is_some() && !files::is_file(node.paths.data.join(DUMP)) {
-        true => admin_within(node, STILL).await?.ask("writing a snapshot", &cmd("SAVE")).await,
+        true => {
+            admin_session_with_timeout(node, STILL)
+                .await?
+                .query("writing a snapshot", &cmd("SAVE"))
+                .await
+        }
         false => Ok(()),
     }
 }
 
-/// The addresses that a node replicates from, each with whether all of that node's data has
+/// Returns the addresses that a node replicates from, each with whether all of that node's data has
 /// arrived.
 pub(super) fn links(info: &Info) -> BTreeMap<String, bool> {
-    let link = |at: usize| {
+    let link = |i: usize| {
         let field = |name: &str| {
-            info.text(&if at == 0 {
-                format!("master_{name}")
-            } else {
-                format!("master_{at}_{name}")
-            })
+            info.text(&if i == 0 { format!("master_{name}") } else { format!("master_{i}_{name}") })
         };
         Some((format!("{}:{}", field("host")?, field("port")?), field("link_status") == Some("up")))
     };
@@ -59,48 +62,54 @@ fn address(node: &ClusterPeer) -> String {
     format!("{}:{}", node.address, node.port)
 }
 
-/// Those that listen.
-async fn running(node: &Node) -> Result<Vec<(&ClusterPeer, Session)>> {
-    let mut all = vec![];
+/// Opens a session with each peer that accepts connections.
+async fn running_peers(node: &Node) -> Result<Vec<(&ClusterPeer, Session)>> {
+    let mut sessions = vec![];
     for peer in node.plan.peers.iter().flatten() {
-        match admin_at(node, peer).await {
-            Ok(session) => all.push((peer, session)),
+        match peer_admin_session(node, peer).await {
+            Ok(session) => sessions.push((peer, session)),
             Err(e) if e.code == ErrorCode::NoServer => {}
             Err(e) => return Err(e),
         }
     }
-    Ok(all)
+    Ok(sessions)
 }
 
-/// Following already is done.
+/// Adds a primary to replicate from. Succeeds if the node replicates from it already.
 async fn follow(session: &mut Session, address: IpAddr, port: u16) -> Result<()> {
-    session.ask("following another node", cmd("REPLICAOF").arg(address.to_string()).arg(port)).await
+    session
+        .query("following another node", cmd("REPLICAOF").arg(address.to_string()).arg(port))
+        .await
 }
 
+/// Takes a joining node one step further: it copies the data of all running peers, saves it, and
+/// then opens its port. Call this again until the node is ready.
 async fn admit(node: &Node) -> Result<()> {
-    let mut own = admin_within(node, STILL).await?;
-    let others = running(node).await?;
+    let mut session = admin_session_with_timeout(node, STILL).await?;
+    let others = running_peers(node).await?;
     for (peer, _) in &others {
-        follow(&mut own, peer.address, peer.port).await?;
+        follow(&mut session, peer.address, peer.port).await?;
     }
-    let links = links(&own.info().await?);
-    let has_all = !others.is_empty()
+    let links = links(&session.info().await?);
+    let has_all_data = !others.is_empty()
         && others.iter().all(|(peer, _)| links.get(&address(peer)) == Some(&true));
-    // Refused while another snapshot is being written; this is called again.
-    if !has_all || own.ask::<()>("writing a snapshot", &cmd("SAVE")).await.is_err() {
+    // `SAVE` is refused while another snapshot is being written. The next call tries again.
+    if !has_all_data || session.query::<()>("writing a snapshot", &cmd("SAVE")).await.is_err() {
         return Ok(());
     }
-    own.ask::<()>("opening its port", cmd("CONFIG").arg("SET").arg("port").arg(node.plan.port))
+    session
+        .query::<()>("opening its port", cmd("CONFIG").arg("SET").arg("port").arg(node.plan.port))
         .await?;
-    // Of two nodes that join at once, the later one finds the other now.
-    for (peer, mut other) in running(node).await? {
-        follow(&mut own, peer.address, peer.port).await?;
-        follow(&mut other, node.plan.address, node.plan.port).await?;
+    // List the peers again, so that of two nodes that join at once, the later one finds the other.
+    for (peer, mut peer_session) in running_peers(node).await? {
+        follow(&mut session, peer.address, peer.port).await?;
+        follow(&mut peer_session, node.plan.address, node.plan.port).await?;
     }
-    match unblocked::rename(node.paths.data.join(HALF_COPY), node.paths.data.join(DUMP)).await {
+    match unblocked::rename(node.paths.data.join(PARTIAL_COPY), node.paths.data.join(DUMP)).await {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.into()),
         _ => {
-            own.ask("naming its snapshot", cmd("CONFIG").arg("SET").arg("dbfilename").arg(DUMP))
+            session
+                .query("naming its snapshot", cmd("CONFIG").arg("SET").arg("dbfilename").arg(DUMP))
                 .await
         }
     }
@@ -129,13 +138,13 @@ impl MultiPrimary for RedisFamily {
     }
 
     async fn remove_member(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
-        let others = running(node).await?.into_iter().map(|(_, session)| session);
+        let others = running_peers(node).await?.into_iter().map(|(_, session)| session);
         for mut session in
-            others.chain(crate::connect::admin_if_running(node).await?).collect::<Vec<_>>()
+            others.chain(crate::connect::admin_session_if_running(node).await?).collect::<Vec<_>>()
         {
             if links(&session.info().await?).contains_key(&address(leaving)) {
                 session
-                    .ask::<()>(
+                    .query::<()>(
                         "forgetting a node",
                         cmd("REPLICAOF")
                             .arg("REMOVE")
@@ -150,7 +159,7 @@ impl MultiPrimary for RedisFamily {
 
     async fn sole_copies(&self, node: &Node, absent: &ClusterPeer) -> Result<Option<String>> {
         if absent.name == node.plan.name {
-            // A node that serves passes each write on at once.
+            // A running node forwards each write at once.
             return Ok(None);
         }
         Err(Error::conflict(
@@ -160,7 +169,7 @@ impl MultiPrimary for RedisFamily {
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
-        let links = links(&admin(node).await?.info().await?);
+        let links = links(&admin_session(node).await?.info().await?);
         let linked = node
             .plan
             .peers
@@ -180,11 +189,12 @@ impl MultiPrimary for RedisFamily {
 impl ClusterBootstrap for RedisFamily {
     fn bootstrap_service(&self, node: &Node) -> ServiceSpec {
         let mut first = node.clone();
-        first.plan.settings.insert(BEGINS.into(), String::new());
+        first.plan.settings.insert(BOOTSTRAP_SETTING.into(), String::new());
         config::service(self.flavour, &first)
     }
 
-    /// The nodes have no common count of writes, but share a host and its clock.
+    /// Uses the time of the snapshot. The nodes have no common replication offset, but they share a
+    /// host and its clock.
     async fn last_position(&self, node: &Node) -> Result<WalPosition> {
         let written = match files::metadata(node.paths.data.join(DUMP)) {
             Err(e)

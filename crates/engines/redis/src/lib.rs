@@ -58,6 +58,7 @@ use crate::flavour::{Flavour, REDIS, VALKEY};
 pub use dragonfly::Dragonfly;
 use mainstay_drivers::engine::WireProtocol;
 
+/// The engine for Redis, Valkey or KeyDB.
 pub struct RedisFamily {
     flavour: &'static Flavour,
 }
@@ -75,6 +76,7 @@ impl RedisFamily {
 const WIRE: WireProtocol =
     WireProtocol { refusal, plain_text_refusal: refusal, ..WireProtocol::PLAIN };
 
-fn refusal(why: &str) -> Vec<u8> {
-    format!("-ERR {why}\r\n").into()
+/// Encodes the error with which the gateway refuses a client.
+fn refusal(reason: &str) -> Vec<u8> {
+    format!("-ERR {reason}\r\n").into()
 }

@@ -7,15 +7,14 @@ use mainstay_model::{
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 
-/// The use of memory is rounded down to this, so that an idle server reports no change.
+/// Memory use is rounded down to a multiple of this, so that an idle server reports no change.
 const MEMORY_STEP: u64 = 256 << 10;
 /// The buffers of the client that writes count too, so writes are refused a little below the limit:
 /// by this much, or by 2 %.
 const WRITE_MARGIN: u64 = 1 << 20;
 
 pub(super) fn all(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
-    // Without the connection that asks. The connections between the nodes of a sharded cluster
-    // count too.
+    // Mainstay's own connection is not counted, but those of the cluster bus are.
     let clients = info
         .number::<u64>("connected_clients")
         .map(|n| n.saturating_sub(1) + info.number::<u64>("cluster_connections").unwrap_or(0));
@@ -33,7 +32,7 @@ pub(super) fn connections(used: u64, max: u64, cluster: &ClusterName) -> NodeLim
     NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice)
 }
 
-/// A replica ignores `maxmemory`.
+/// Returns the memory limit of a primary. A replica ignores `maxmemory`.
 pub(super) fn memory(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
     let max = info
         .number::<u64>("maxmemory")

@@ -1,9 +1,10 @@
-//! The server's log, `17:M 29 Dec 2026 08:31:50.123 * text`, and `SLOWLOG`.
+//! Parses the server's log, with lines like `17:M 29 Dec 2026 08:31:50.123 * text`, and reads
+//! `SLOWLOG`.
 
 use crate::{
     RedisFamily,
-    browse::{beginning, readable},
-    connect::admin_if_running,
+    browse::{preview, readable},
+    connect::admin_session_if_running,
 };
 use async_trait::async_trait;
 use jiff::{civil::DateTime, tz::TimeZone};
@@ -18,10 +19,11 @@ use mainstay_model::{
 };
 use redis::{FromRedisValue, Value, cmd};
 
-/// Between the duration and the command, in an entry of the slow log.
-const COMMAND: &str = " ms  command: ";
+/// The text between the duration and the command in an entry of the slow log.
+const COMMAND_LABEL: &str = " ms  command: ";
 
-fn begins(line: &str) -> Option<LogLine> {
+/// Parses a line that starts a log entry.
+fn parse_entry_start(line: &str) -> Option<LogLine> {
     let (time, rest) = line.split_once(' ')?.1.split_at_checked(24)?;
     let at = DateTime::strptime("%d %b %Y %H:%M:%S%.f", time)
         .ok()?
@@ -36,27 +38,28 @@ fn begins(line: &str) -> Option<LogLine> {
 #[async_trait]
 impl LogFormat for RedisFamily {
     fn parse_line(&self, line: &str) -> LogLine {
-        begins(line).unwrap_or(LogLine::Continues(None))
+        parse_entry_start(line).unwrap_or(LogLine::Continues(None))
     }
 
-    /// A crash report has the arguments of the last command.
+    /// Also redacts lines that start no entry, because a crash report has the arguments of the last
+    /// command.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
-        match (line.split_once(COMMAND), line.find(['\'', '"'])) {
+        match (line.split_once(COMMAND_LABEL), line.find(['\'', '"'])) {
             (Some((head, command)), _) => format!(
-                "{head}{COMMAND}{} {REDACTED}",
+                "{head}{COMMAND_LABEL}{} {REDACTED}",
                 command.split(' ').next().unwrap_or_default()
             ),
-            _ if begins(line).is_none() => REDACTED.into(),
-            (None, Some(kept)) => format!("{}{REDACTED}", &line[..kept]),
+            _ if parse_entry_start(line).is_none() => REDACTED.into(),
+            (None, Some(first_quote)) => format!("{}{REDACTED}", &line[..first_quote]),
             (None, None) => line.into(),
         }
     }
 
     async fn slow_entries(&self, node: &Node) -> Result<Vec<(u64, LogEntry)>> {
-        let Some(mut session) = admin_if_running(node).await? else { return Ok(vec![]) };
+        let Some(mut session) = admin_session_if_running(node).await? else { return Ok(vec![]) };
         let entries: Vec<Vec<Value>> =
-            session.ask("reading the slow log", cmd("SLOWLOG").arg("GET").arg(10_000)).await?;
+            session.query("reading the slow log", cmd("SLOWLOG").arg("GET").arg(10_000)).await?;
         let entry = |fields: Vec<Value>| {
             let [Value::Int(id), Value::Int(seconds), Value::Int(micros), words, ..] = &fields[..]
             else {
@@ -64,9 +67,9 @@ impl LogFormat for RedisFamily {
             };
             let words = Vec::<Vec<u8>>::from_redis_value_ref(words).ok()?;
             let at = Time::default().plus_seconds(*seconds);
-            let command = beginning(&words.join(&b" "[..]), readable);
+            let command = preview(&words.join(&b" "[..]), readable);
             let text = format!(
-                "{} duration: {:.1}{COMMAND}{command}",
+                "{} duration: {:.1}{COMMAND_LABEL}{command}",
                 at.format_utc(),
                 *micros as f64 / 1000.0
             );

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 /// Mainstay's own user.
 pub(super) const ADMIN: &str = "mainstay";
 
-/// What replicas log in as, and backups.
+/// The user that replicas and backups log in as.
 pub(super) const REPLICATION: &str = "mainstay-replication";
 
-/// The customer's. Clients that send a password alone mean this one.
+/// The cluster's user. Clients that send only a password log in as this user.
 pub(super) const USER: &str = "default";
 
 pub(super) const DUMP: &str = "dump.rdb";

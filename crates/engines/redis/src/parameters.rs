@@ -34,16 +34,19 @@ const POLICIES: [&str; 8] = [
     "volatile-random",
     "volatile-ttl",
 ];
-/// Any subset of eleven letters would do; these are the ones documentation of clients asks for.
+/// The server accepts any subset of eleven letters. These are the values that the documentation of
+/// client libraries asks for.
 const EVENTS: [&str; 7] = ["none", "KEA", "Ex", "Kx", "KEx", "Egx", "Kgx"];
 
-/// `lazy` is what values that are freed in the background are by default: the one default that
-/// differs within the family.
-fn rows(lazy: &'static str) -> Vec<Row> {
-    [memory(lazy), connections(), watching(), encodings()].into_iter().flatten().collect()
+/// Returns all parameters. `lazyfree_default` is the only default that differs between the engines.
+fn rows(lazyfree_default: &'static str) -> Vec<Row> {
+    [memory(lazyfree_default), connections(), monitoring(), encodings()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
-fn memory(lazy: &'static str) -> Vec<Row> {
+fn memory(lazyfree_default: &'static str) -> Vec<Row> {
     vec![
         Row(
             "maxmemory",
@@ -69,14 +72,14 @@ fn memory(lazy: &'static str) -> Vec<Row> {
         Row(
             "lazyfree-lazy-eviction",
             ParameterKind::Boolean,
-            lazy,
+            lazyfree_default,
             false,
             "Free evicted values in the background",
         ),
         Row(
             "lazyfree-lazy-expire",
             ParameterKind::Boolean,
-            lazy,
+            lazyfree_default,
             false,
             "Free expired values in the background",
         ),
@@ -105,14 +108,14 @@ fn memory(lazy: &'static str) -> Vec<Row> {
         Row(
             "lazyfree-lazy-server-del",
             ParameterKind::Boolean,
-            lazy,
+            lazyfree_default,
             false,
             "Free overwritten values in the background",
         ),
         Row(
             "lazyfree-lazy-user-del",
             ParameterKind::Boolean,
-            lazy,
+            lazyfree_default,
             false,
             "Let DEL free values in the background, like UNLINK",
         ),
@@ -195,7 +198,7 @@ fn connections() -> Vec<Row> {
     ]
 }
 
-fn watching() -> Vec<Row> {
+fn monitoring() -> Vec<Row> {
     vec![
         Row(
             "notify-keyspace-events",
@@ -310,28 +313,29 @@ fn encodings() -> Vec<Row> {
     ]
 }
 
-pub(super) fn all(lazy: &'static str) -> Vec<Parameter> {
-    rows(lazy).into_iter().map(Parameter::from).collect()
+pub(super) fn all(lazyfree_default: &'static str) -> Vec<Parameter> {
+    rows(lazyfree_default).into_iter().map(Parameter::from).collect()
 }
 
-/// One parameter as the server reads and shows it.
+/// One parameter, with its value in the server's notation.
 pub(super) struct RedisSetting {
     pub name: &'static str,
     kind: ParameterKind,
-    /// What was chosen, or else the default.
+    /// The value that the user chose, or else the default.
     pub value: String,
     pub is_chosen: bool,
     pub needs_restart: bool,
 }
 
+/// Returns every parameter with the value that it should have. Fails if a chosen value is invalid.
 pub(super) fn wanted(
-    lazy: &'static str,
+    lazyfree_default: &'static str,
     settings: &BTreeMap<String, String>,
 ) -> Result<Vec<RedisSetting>> {
-    let one = |Row(name, kind, default, needs_restart, _)| {
+    let setting = |Row(name, kind, default, needs_restart, _)| {
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
-        let value = as_server_reads(&kind, text).ok_or_else(|| {
+        let value = to_server_notation(&kind, text).ok_or_else(|| {
             Error::invalid(
                 name,
                 format!(
@@ -342,22 +346,22 @@ pub(super) fn wanted(
         })?;
         Ok(RedisSetting { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
     };
-    rows(lazy).into_iter().map(one).collect()
+    rows(lazyfree_default).into_iter().map(setting).collect()
 }
 
-/// The chosen values, as lines for the configuration file. What is not in the list, or is no value
-/// of its kind, never reaches the file, whoever let it into the plan.
+/// Returns the chosen values as lines for the configuration file. An unknown name or an invalid
+/// value never reaches the file, even if it is in the plan.
 pub(super) fn chosen(settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
     // Defaults do not matter here.
     rows("no")
         .into_iter()
-        .filter_map(|row| Some((row.0, as_server_reads(&row.1, settings.get(row.0)?)?)))
+        .filter_map(|row| Some((row.0, to_server_notation(&row.1, settings.get(row.0)?)?)))
         .collect()
 }
 
 impl RedisSetting {
-    /// What the server reports, as people write it.
-    pub fn in_words(&self, reported: &str) -> String {
+    /// Converts a value from the server's notation to the one that users type.
+    pub fn to_user_notation(&self, reported: &str) -> String {
         match self.kind {
             ParameterKind::Size { .. } => {
                 reported.parse().map_or_else(|_| reported.into(), format_size)
@@ -367,22 +371,23 @@ impl RedisSetting {
         }
     }
 
-    /// Where it is not what `now` says: that it waits.
-    pub fn waiting(&self, now: &BTreeMap<String, String>) -> Option<PendingSetting> {
-        let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
+    /// Returns the pending change if the server's `current` value differs from this one.
+    pub fn pending_change(&self, current: &BTreeMap<String, String>) -> Option<PendingSetting> {
+        let reported = current.get(self.name).filter(|reported| **reported != self.value)?;
         Some(PendingSetting {
             name: self.name.into(),
-            value: self.in_words(&self.value),
-            in_force: self.in_words(reported),
+            value: self.to_user_notation(&self.value),
+            in_force: self.to_user_notation(reported),
             primary_first: false,
             replicas_first: false,
         })
     }
 }
 
-fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
+/// Converts a value to the server's notation. `None` if it is invalid.
+fn to_server_notation(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
-        // The server's own reading of units changes with their case, so it gets bytes.
+        // In the server's notation `1m` and `1mb` differ, so sizes are passed in bytes.
         ParameterKind::Size { .. } => Some(parse_size(value)?.to_string()),
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
         ParameterKind::Boolean => parse_bool(value).map(|on| if on { "yes" } else { "no" }.into()),
@@ -396,6 +401,7 @@ fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
     }
 }
 
+/// A line of the configuration file: a name and its value.
 pub(super) type Line = (&'static str, String);
 
 #[cfg(test)]

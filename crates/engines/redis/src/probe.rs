@@ -7,8 +7,8 @@
 
 use crate::{
     cluster,
-    config::question,
-    connect::{FULL, try_admin},
+    config::config_get_command,
+    connect::{MAX_CLIENTS_CODE, connect_for_probe},
     disk_state,
     info::Info,
     keydb, limits, parameters, role, zero_tail,
@@ -25,13 +25,13 @@ use mainstay_model::{
 };
 use redis::{ErrorKind, RedisError, aio::MultiplexedConnection};
 
-/// A replica whose primary runs has found it by then.
+/// A replica has connected this long after its start, if its primary is running.
 const CONNECTS_WITHIN_SECONDS: u64 = 4;
 const DEFAULT_MAX_CLIENTS: u64 = 10_000;
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
-        Ok(observed) => observed,
+    match tokio::time::timeout(PROBE_TIMEOUT, query_server(node, now)).await {
+        Ok(observation) => observation,
         Err(_) => NodeObservation::unknown(
             now,
             format!("the server did not answer within {PROBE_TIMEOUT:?}"),
@@ -39,16 +39,16 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
-async fn look(node: &Node, now: Time) -> NodeObservation {
-    let mut link = match try_admin(node).await {
-        Ok(link) => link,
-        // Somebody listens and does not answer: it hangs, and what it is nobody knows.
+async fn query_server(node: &Node, now: Time) -> NodeObservation {
+    let mut connection = match connect_for_probe(node).await {
+        Ok(connection) => connection,
+        // The server listens but does not reply. It hangs, and its role is unknown.
         Err(e) if e.is_timeout() || is_backlog_full(&e) => {
             return NodeObservation::unknown(now, "the server does not answer");
         }
-        Err(e) if e.kind() == ErrorKind::Io => return without_server(node, now, &e).await,
-        Err(e) if e.code() == Some(FULL) => {
-            return without_free_connection(node, now, e.detail().unwrap_or(FULL));
+        Err(e) if e.kind() == ErrorKind::Io => return observe_unreachable(node, now, &e).await,
+        Err(e) if e.code() == Some(MAX_CLIENTS_CODE) => {
+            return without_free_connection(node, now, e.detail().unwrap_or(MAX_CLIENTS_CODE));
         }
         Err(e) => {
             return NodeObservation::unknown(
@@ -57,28 +57,28 @@ async fn look(node: &Node, now: Time) -> NodeObservation {
             );
         }
     };
-    match redis::cmd("INFO").query_async::<String>(&mut link).await {
+    match redis::cmd("INFO").query_async::<String>(&mut connection).await {
         Ok(text) => {
             let info = Info::parse(&text);
-            let unfinished = role::writes_first_log(node, &info);
-            let mut seen = NodeObservation {
-                pending_settings: waiting(node, &mut link).await,
-                ..observe(&info, unfinished, now)
+            let is_writing_first_aof = role::is_writing_first_aof(node, &info);
+            let mut observation = NodeObservation {
+                pending_settings: pending_restart_settings(node, &mut connection).await,
+                ..observe(&info, is_writing_first_aof, now)
             };
-            seen.health.limits = limits::all(&info, &node.plan.cluster_name);
-            seen.detail = seen.detail.or_else(|| zero_tail::note(node));
-            let seen = if node.plan.peers.is_none() && node.exposure == Exposure::Served {
-                with_files(node, seen, &info).await
+            observation.health.limits = limits::all(&info, &node.plan.cluster_name);
+            observation.detail = observation.detail.or_else(|| zero_tail::repair_notice(node));
+            let observation = if node.plan.peers.is_none() && node.exposure == Exposure::Served {
+                add_disk_state(node, observation, &info).await
             } else {
-                seen
+                observation
             };
             if cluster::is_member(node) {
-                return as_shard(node, seen, &info, &mut link).await;
+                return add_shard_state(node, observation, &info, &mut connection).await;
             }
             if node.plan.peers.is_some() && node.exposure == Exposure::Served {
-                keydb::observe(seen, &mut link).await
+                keydb::observe(observation, &mut connection).await
             } else {
-                seen
+                observation
             }
         }
         Err(e) => NodeObservation::unknown(
@@ -88,77 +88,84 @@ async fn look(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
-/// A replica that does not find its primary after a start knows no offset. Its files do, and it may
-/// have to take over with them.
-async fn with_files(node: &Node, seen: NodeObservation, info: &Info) -> NodeObservation {
-    disk_state::note(node, info, seen.at).await;
-    let is_alone = info.is("master_link_down_since_seconds", "-1")
+/// Updates the anchor, and completes the observation from the node's files. A replica that cannot
+/// reach its primary after a start reports no offset, but may have to take over with the data in
+/// its files.
+async fn add_disk_state(node: &Node, observation: NodeObservation, info: &Info) -> NodeObservation {
+    disk_state::update_anchor(node, info, observation.at).await;
+    let never_connected = info.is("master_link_down_since_seconds", "-1")
         && info.is("loading", "0")
         && info.is("master_sync_in_progress", "0");
-    if !is_alone
+    if !never_connected
         || info.number::<u64>("uptime_in_seconds") < Some(CONNECTS_WITHIN_SECONDS)
-        || role::writes_first_log(node, info)
+        || role::is_writing_first_aof(node, info)
     {
-        return seen;
+        return observation;
     }
-    match disk_state::read(node).await.ok().flatten().map(|stored| stored.data) {
-        Some(DataOnDisk::Wal(end)) => {
-            NodeObservation { state: EngineState::Ready, position: Some(end.position), ..seen }
-        }
-        _ => seen,
+    match disk_state::read(node).await.ok().flatten().map(|state| state.data) {
+        Some(DataOnDisk::Wal(end)) => NodeObservation {
+            state: EngineState::Ready,
+            position: Some(end.position),
+            ..observation
+        },
+        _ => observation,
     }
 }
 
-/// A replica that has not found its primary since its start has its data from its log, and may have
-/// to take over.
-async fn as_shard(
+/// Adds the state of the node's shard. A replica that has not reached its primary since its start
+/// counts as ready: it has loaded its append-only file, and may have to take over.
+async fn add_shard_state(
     node: &Node,
-    mut seen: NodeObservation,
+    mut observation: NodeObservation,
     info: &Info,
-    link: &mut MultiplexedConnection,
+    connection: &mut MultiplexedConnection,
 ) -> NodeObservation {
-    let is_waiting = seen.link_up == Some(false)
+    let is_waiting = observation.link_up == Some(false)
         && info.is("loading", "0")
         && !info.is("master_sync_in_progress", "1");
-    if is_waiting && !role::writes_first_log(node, info) {
-        seen.state = EngineState::Ready;
+    if is_waiting && !role::is_writing_first_aof(node, info) {
+        observation.state = EngineState::Ready;
     }
-    if seen.state != EngineState::Ready {
-        return seen;
+    if observation.state != EngineState::Ready {
+        return observation;
     }
-    match cluster::observe(node, info, link).await {
-        Some(shard) => NodeObservation { shard: Some(Box::new(shard)), ..seen },
-        None => NodeObservation::unknown(seen.at, "the server does not report its slots"),
+    match cluster::observe(node, info, connection).await {
+        Some(shard) => NodeObservation { shard: Some(Box::new(shard)), ..observation },
+        None => NodeObservation::unknown(observation.at, "the server does not report its slots"),
     }
 }
 
-/// Settings that the server reads when it starts and has otherwise now. The defaults that differ
-/// within the family are none of them.
-async fn waiting(node: &Node, link: &mut MultiplexedConnection) -> Vec<PendingSetting> {
+/// Lists the settings that wait for a restart. The `lazyfree` defaults do not matter, as those
+/// settings need no restart.
+async fn pending_restart_settings(
+    node: &Node,
+    connection: &mut MultiplexedConnection,
+) -> Vec<PendingSetting> {
     let mut wanted = parameters::wanted("no", &node.plan.settings).unwrap_or_default();
-    wanted.retain(|w| w.needs_restart);
-    let now = question(&wanted).query_async(link).await.unwrap_or_default();
+    wanted.retain(|setting| setting.needs_restart);
+    let current = config_get_command(&wanted).query_async(connection).await.unwrap_or_default();
     if node.exposure == Exposure::Isolated {
         vec![]
     } else {
-        wanted.iter().filter_map(|w| w.waiting(&now)).collect()
+        wanted.iter().filter_map(|setting| setting.pending_change(&current)).collect()
     }
 }
 
-/// The server has no connection in reserve for Mainstay, so nothing else is known of it.
-fn without_free_connection(node: &Node, now: Time, why: &str) -> NodeObservation {
+/// Reports that `maxclients` is reached. The server reserves no connection for Mainstay, so nothing
+/// else is known.
+fn without_free_connection(node: &Node, now: Time, reason: &str) -> NodeObservation {
     let max = node
         .plan
         .settings
         .get("maxclients")
         .and_then(|max| max.parse().ok())
         .unwrap_or(DEFAULT_MAX_CLIENTS);
-    let mut seen = NodeObservation::unknown(now, why);
-    seen.health.limits.push(limits::connections(max, max, &node.plan.cluster_name));
-    seen
+    let mut observation = NodeObservation::unknown(now, reason);
+    observation.health.limits.push(limits::connections(max, max, &node.plan.cluster_name));
+    observation
 }
 
-async fn without_server(node: &Node, now: Time, e: &RedisError) -> NodeObservation {
+async fn observe_unreachable(node: &Node, now: Time, e: &RedisError) -> NodeObservation {
     by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {e}")),
@@ -167,43 +174,45 @@ async fn without_server(node: &Node, now: Time, e: &RedisError) -> NodeObservati
     .await
 }
 
-fn observe(info: &Info, unfinished: bool, now: Time) -> NodeObservation {
+fn observe(info: &Info, is_writing_first_aof: bool, now: Time) -> NodeObservation {
     let role = info.role();
-    let mut seen = NodeObservation {
+    let mut observation = NodeObservation {
         state: EngineState::Ready,
         role,
         position: info.position(),
-        // Without this look itself.
+        // The probe's own connection is not counted.
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
-        detail: trouble(info),
-        blocked: trouble(info)
+        detail: persistence_problem(info),
+        blocked: persistence_problem(info)
             .filter(|_| role == Some(NodeRole::Primary) && info.is("aof_last_write_status", "err")),
         ..NodeObservation::unknown(now, "")
     };
     if !info.is("loading", "0") {
-        seen.state = EngineState::Starting;
-        seen.detail = Some(format!(
+        observation.state = EngineState::Starting;
+        observation.detail = Some(format!(
             "loading data into memory, {} % done",
             info.text("loading_loaded_perc").unwrap_or("0")
         ));
     }
     if role == Some(NodeRole::Replica) {
-        observe_link(info, &mut seen);
-        if unfinished && seen.state == EngineState::Ready {
-            seen.state = EngineState::Starting;
-            seen.detail = Some("all data is loaded; writing the first append-only file".into());
+        observe_link(info, &mut observation);
+        if is_writing_first_aof && observation.state == EngineState::Ready {
+            observation.state = EngineState::Starting;
+            observation.detail =
+                Some("all data is loaded; writing the first append-only file".into());
         }
     }
-    seen
+    observation
 }
 
-/// A replica that never was in step since it started, or is being filled anew, does not serve yet.
-/// One that lost its primary still does: it may have to become one.
-fn observe_link(info: &Info, seen: &mut NodeObservation) {
+/// Adds the state of a replica's link. A replica is not ready before its first synchronization
+/// since the start, or during a full one. One that has lost its primary stays ready, as it may have
+/// to be promoted.
+fn observe_link(info: &Info, observation: &mut NodeObservation) {
     let up = info.is("master_link_status", "up");
-    seen.link_up = Some(up);
-    if up || seen.state == EngineState::Starting {
+    observation.link_up = Some(up);
+    if up || observation.state == EngineState::Starting {
         return;
     }
     let upstream = format!(
@@ -212,7 +221,7 @@ fn observe_link(info: &Info, seen: &mut NodeObservation) {
         info.text("master_port").unwrap_or("?")
     );
     let down_since = info.number::<u64>("master_link_down_since_seconds");
-    seen.lag_seconds = down_since.map(|s| s as f64);
+    observation.lag_seconds = down_since.map(|s| s as f64);
     let (state, detail) = if info.is("master_sync_in_progress", "1") {
         (EngineState::Starting, format!("receiving all data from the primary {upstream}"))
     } else if let Some(seconds) = down_since {
@@ -220,11 +229,12 @@ fn observe_link(info: &Info, seen: &mut NodeObservation) {
     } else {
         (EngineState::Starting, format!("not connected to the primary {upstream} yet"))
     };
-    seen.state = state;
-    seen.detail = Some(detail);
+    observation.state = state;
+    observation.detail = Some(detail);
 }
 
-fn trouble(info: &Info) -> Option<String> {
+/// Describes a failure to write the append-only file or a snapshot.
+fn persistence_problem(info: &Info) -> Option<String> {
     let failed = |key| info.text(key).is_some_and(|status| status != "ok");
     if failed("aof_last_write_status") {
         return Some("the last write to the append-only file failed, so the server refuses writes; check the disk".into());
@@ -253,14 +263,14 @@ mod tests {
         Info::parse(&usual.iter().chain(lines).fold(String::new(), |all, line| all + line + "\r\n"))
     }
 
-    fn seen(lines: &[&str]) -> NodeObservation {
+    fn observed(lines: &[&str]) -> NodeObservation {
         observe(&info(lines), false, Time(0))
     }
 
     #[test]
     fn a_replica_is_ready_once_it_was_in_step() {
         let replica = ["role:slave", "master_host:10.0.0.1", "master_port:6379"];
-        let with = |more: &[&'static str]| seen(&[&replica[..], more].concat());
+        let with = |more: &[&'static str]| observed(&[&replica[..], more].concat());
         let up = with(&["master_link_status:up"]);
         assert_eq!(
             (up.state, up.link_up, up.detail, up.connections),
@@ -294,10 +304,13 @@ mod tests {
 
     #[test]
     fn loading_is_not_ready_and_a_full_disk_is_told() {
-        assert_eq!(seen(&["role:master", "loading:1"]).state, EngineState::Starting);
+        assert_eq!(observed(&["role:master", "loading:1"]).state, EngineState::Starting);
         assert!(
-            seen(&["role:master", "aof_last_write_status:err"]).detail.unwrap().contains("disk")
+            observed(&["role:master", "aof_last_write_status:err"])
+                .detail
+                .unwrap()
+                .contains("disk")
         );
-        assert_eq!(seen(&["role:master", "aof_last_write_status:ok"]).detail, None);
+        assert_eq!(observed(&["role:master", "aof_last_write_status:ok"]).detail, None);
     }
 }

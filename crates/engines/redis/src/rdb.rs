@@ -4,7 +4,7 @@
 use mainstay_checksums::crc64;
 use std::collections::BTreeMap;
 
-/// A judge of a whole file, fed in order.
+/// Verifies an RDB file whose bytes are fed to it in order.
 #[derive(Default)]
 pub(super) struct RdbVerifier {
     crc: u64,
@@ -13,92 +13,94 @@ pub(super) struct RdbVerifier {
     tail: Vec<u8>,
 }
 
-/// Enough for the fields in front of the first key, unless somebody keeps many functions.
-const HEAD: usize = 64 * 1024;
-/// The end mark and the checksum.
-const TAIL: usize = 9;
-/// What ends the stream of a snapshot to a replica.
-const MARK: usize = 40;
-const END: u8 = 0xff;
-/// Servers can be told to write none, and formats before version 5 have none.
+/// How much of the beginning is kept. It holds the fields before the first key, unless the file has
+/// many functions.
+const HEAD_BYTES: usize = 64 * 1024;
+/// The size of the EOF opcode and the checksum.
+const TRAILER_BYTES: usize = 9;
+/// The size of the marker that ends a diskless transfer to a replica.
+const MARKER_BYTES: usize = 40;
+const EOF_OPCODE: u8 = 0xff;
+/// The verdict for a file that was written with `rdbchecksum no`, or in a format before version 5.
 pub(super) const NO_CHECKSUM: &str = "it has no checksum";
 
 impl RdbVerifier {
     pub fn feed(&mut self, bytes: &[u8]) {
         self.crc = crc64(self.crc, bytes);
         self.bytes += bytes.len() as u64;
-        let room = HEAD - self.head.len();
+        let room = HEAD_BYTES - self.head.len();
         self.head.extend_from_slice(&bytes[..room.min(bytes.len())]);
-        self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL + MARK)..]);
-        self.tail.drain(..self.tail.len().saturating_sub(TAIL + MARK));
+        self.tail
+            .extend_from_slice(&bytes[bytes.len().saturating_sub(TRAILER_BYTES + MARKER_BYTES)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(TRAILER_BYTES + MARKER_BYTES));
     }
 
-    /// `redis-cli --rdb -` leaves the end of the stream in its output. A server reads such a file,
-    /// and checks its checksum.
-    pub fn ends_with_mark(&self) -> bool {
+    /// Whether the file ends with the marker of a diskless transfer, which `redis-cli --rdb -`
+    /// leaves in its output. A server loads such a file, and verifies its checksum.
+    pub fn ends_with_marker(&self) -> bool {
         is_magic(&self.head)
-            && self.tail.len() == TAIL + MARK
-            && self.tail[0] == END
-            && self.tail[TAIL..].iter().all(u8::is_ascii_hexdigit)
+            && self.tail.len() == TRAILER_BYTES + MARKER_BYTES
+            && self.tail[0] == EOF_OPCODE
+            && self.tail[TRAILER_BYTES..].iter().all(u8::is_ascii_hexdigit)
     }
 
-    /// Whether such a file has a checksum that is wrong. Over data and checksum the sum is 0, so
-    /// only the mark counts.
-    pub fn is_damaged_before_mark(&self) -> bool {
-        self.ends_with_mark()
-            && self.tail[1..TAIL].iter().any(|byte| *byte != 0)
-            && self.crc != crc64(0, &self.tail[TAIL..])
+    /// Whether a file with a marker has a wrong checksum. The CRC over intact data and its checksum
+    /// is 0, so the CRC of the whole file must equal that of the marker alone.
+    pub fn is_damaged_before_marker(&self) -> bool {
+        self.ends_with_marker()
+            && self.tail[1..TRAILER_BYTES].iter().any(|byte| *byte != 0)
+            && self.crc != crc64(0, &self.tail[TRAILER_BYTES..])
     }
 
     pub fn has_field(&self, name: &str) -> bool {
         header_fields(&self.head).contains_key(name)
     }
 
-    /// Whether the snapshot was written as the beginning of an append-only file.
-    pub fn begins_log(&self) -> bool {
+    /// Whether the snapshot was written as the base of an append-only file.
+    pub fn is_aof_base(&self) -> bool {
         let fields = header_fields(&self.head);
         ["aof-base", "aof-preamble"]
             .into_iter()
             .any(|name| fields.get(name).is_some_and(|value| value == "1"))
     }
 
-    /// The header of a file that is whole, or why it is not one.
+    /// Returns the header of an intact file, or else the reason why it is not intact.
     pub fn verdict(&self) -> Result<Header, &'static str> {
         if !is_magic(&self.head) {
             return Err("it does not start like a snapshot");
         }
-        if self.head[..9] < b"REDIS0005"[..] && self.tail.last() == Some(&END) {
+        if self.head[..9] < b"REDIS0005"[..] && self.tail.last() == Some(&EOF_OPCODE) {
             return Err(NO_CHECKSUM);
         }
-        let Some([END, checksum @ ..]) = self.tail.last_chunk::<TAIL>() else {
+        let Some([EOF_OPCODE, checksum @ ..]) = self.tail.last_chunk::<TRAILER_BYTES>() else {
             return Err("its end is missing");
         };
         if *checksum == [0; 8] {
             return Err(NO_CHECKSUM);
         }
-        // Over data and its own checksum together this checksum is 0.
+        // The CRC over the data and its own checksum is 0.
         if self.crc != 0 { Err("its checksum is wrong") } else { Ok(Header::parse(&self.head)) }
     }
 }
 
-/// The fields in front of the first key of a file that begins with `head`. A file that is no
-/// snapshot has none.
+/// Returns the AUX fields of a file that begins with `head`. A file that is not a snapshot has
+/// none.
 pub(super) fn header_fields(head: &[u8]) -> BTreeMap<String, String> {
     if is_magic(head) { Header::parse(head).fields } else { BTreeMap::new() }
 }
 
-/// `REDIS0010` of Redis and of Valkey up to 8, `VALKEY080` later.
+/// Whether the file starts like `REDIS0010` (Redis, and Valkey up to 8) or `VALKEY080`.
 fn is_magic(head: &[u8]) -> bool {
     let digits = |rest: &[u8], n| rest.len() >= n && rest[..n].iter().all(u8::is_ascii_digit);
     head.strip_prefix(b"REDIS").is_some_and(|rest| digits(rest, 4))
         || head.strip_prefix(b"VALKEY").is_some_and(|rest| digits(rest, 3))
 }
 
-/// What stands in front of the first key.
+/// The part of an RDB file before the first key.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Header {
     pub fields: BTreeMap<String, String>,
-    /// Number and keys of the first logical database that has any; 0 keys where none has.
+    /// The number and key count of the first database that has keys, or `(0, 0)` for an empty file.
     pub first: Option<(u32, u64)>,
 }
 
@@ -106,7 +108,7 @@ impl Header {
     fn parse(head: &[u8]) -> Header {
         let mut header = Header::default();
         let mut reader = Reader(&head[9..]);
-        // Where the bytes end or something unexpected stands, what was read so far is all there is.
+        // At the end of the bytes or at an unknown opcode, the header keeps what was read so far.
         let _ = header.read(&mut reader);
         header
     }
@@ -115,20 +117,23 @@ impl Header {
         let mut db = 0;
         loop {
             match reader.byte()? {
+                // An AUX field.
                 0xfa => {
                     let name = reader.string()?;
                     self.fields.insert(name, reader.string()?);
                 }
-                // A function's text.
+                // The code of a function library.
                 0xf5 => drop(reader.string()?),
+                // SELECTDB.
                 0xfe => db = reader.length()?,
-                // Sizes of one slot of a cluster.
+                // The sizes of one hash slot.
                 0xf4 => (0..3).try_for_each(|_| reader.length().map(drop))?,
+                // RESIZEDB, which has the number of keys.
                 0xfb => {
                     self.first = Some((u32::try_from(db).ok()?, reader.length()?));
                     return Some(());
                 }
-                END => {
+                EOF_OPCODE => {
                     self.first = Some((0, 0));
                     return Some(());
                 }
@@ -162,7 +167,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Strings may be numbers in disguise, or compressed; the latter are of no interest here.
+    /// Reads a string, which may be encoded as an integer. A compressed one is skipped, and
+    /// returned as empty.
     fn string(&mut self) -> Option<String> {
         match *self.0.first()? {
             0xc0 => self.take(2).map(|b| i8::from_le_bytes([b[1]]).to_string()),
@@ -187,7 +193,8 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
-    /// A snapshot of two keys in database 3, one of a hundred left out: nobody here reads that far.
+    /// A snapshot that announces 100 keys in database 3. It has only one, as the verifier does not
+    /// read keys.
     fn snapshot() -> Vec<u8> {
         let mut file = b"REDIS0010\xfa\x09redis-ver\x067.0.15\xfa\x0aredis-bits\xc0\x40\xfa\x0brepl-offset\xc2\x15\xcd\x5b\x07".to_vec();
         file.extend(b"\xf5\xc3\x03\x05abc\xfe\x03\xfb\x40\x64\x00\x00\x01a\x01b\xff");
@@ -196,16 +203,16 @@ mod tests {
         file
     }
 
-    fn judged(file: &[u8], step: usize) -> Result<Header, &'static str> {
-        let mut judge = RdbVerifier::default();
-        file.chunks(step).for_each(|chunk| judge.feed(chunk));
-        judge.verdict()
+    fn verify(file: &[u8], step: usize) -> Result<Header, &'static str> {
+        let mut verifier = RdbVerifier::default();
+        file.chunks(step).for_each(|chunk| verifier.feed(chunk));
+        verifier.verdict()
     }
 
     #[test]
     fn a_whole_file_tells_its_moment_however_it_is_cut() {
         for step in [1, 2, 7, 8, 9, 1000] {
-            let header = judged(&snapshot(), step).unwrap();
+            let header = verify(&snapshot(), step).unwrap();
             assert_eq!(header.first, Some((3, 100)));
             assert_eq!(header.fields["redis-ver"], "7.0.15");
             assert_eq!(
@@ -218,11 +225,11 @@ mod tests {
     #[test]
     fn damage_is_found_before_the_mark_of_a_stream() {
         for (flip, is_damaged) in [(0, false), (4, true)] {
-            let mut file = [snapshot(), vec![b'a'; MARK]].concat();
+            let mut file = [snapshot(), vec![b'a'; MARKER_BYTES]].concat();
             file[20] ^= flip;
-            let mut judge = RdbVerifier::default();
-            judge.feed(&file);
-            assert_eq!(judge.is_damaged_before_mark(), is_damaged);
+            let mut verifier = RdbVerifier::default();
+            verifier.feed(&file);
+            assert_eq!(verifier.is_damaged_before_marker(), is_damaged);
         }
     }
 
@@ -230,28 +237,28 @@ mod tests {
     fn an_empty_file_has_no_keys() {
         let mut file = b"REDIS0011\xff".to_vec();
         file.extend(crc64(0, &file).to_le_bytes());
-        assert_eq!(judged(&file, 5).unwrap().first, Some((0, 0)));
+        assert_eq!(verify(&file, 5).unwrap().first, Some((0, 0)));
     }
 
     #[test]
     fn what_is_cut_or_changed_is_found() {
         let good = snapshot();
         for cut in [0, 5, 9, 17, good.len() - 9, good.len() - 1] {
-            assert!(judged(&good[..cut], 4).is_err(), "{cut}");
+            assert!(verify(&good[..cut], 4).is_err(), "{cut}");
         }
         for at in 9..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 4;
-            assert!(judged(&bad, 16).is_err(), "{at}");
+            assert!(verify(&bad, 16).is_err(), "{at}");
         }
-        // The mark that ends the stream is no part of the file.
-        assert!(judged(&[&good[..], &[b'm'; 40]].concat(), 16).is_err());
+        // The marker of a diskless transfer is not part of the file.
+        assert!(verify(&[&good[..], &[b'm'; 40]].concat(), 16).is_err());
         let mut unsummed = good.clone();
         let n = unsummed.len();
         unsummed[n - 8..].fill(0);
-        assert_eq!(judged(&unsummed, 16), Err("it has no checksum"));
-        assert_eq!(judged(b"REDIS0004\xfe\x00\x00\x01a\x01b\xff", 3), Err(NO_CHECKSUM));
-        assert_eq!(judged(b"REDIS0004\xfe\x00\x00\x01a\x01b", 3), Err("its end is missing"));
-        assert_eq!(judged(b"REDIS0005\xfe\x00\x00\x01a\x01b\xff", 3), Err("its end is missing"));
+        assert_eq!(verify(&unsummed, 16), Err("it has no checksum"));
+        assert_eq!(verify(b"REDIS0004\xfe\x00\x00\x01a\x01b\xff", 3), Err(NO_CHECKSUM));
+        assert_eq!(verify(b"REDIS0004\xfe\x00\x00\x01a\x01b", 3), Err("its end is missing"));
+        assert_eq!(verify(b"REDIS0005\xfe\x00\x00\x01a\x01b\xff", 3), Err("its end is missing"));
     }
 }

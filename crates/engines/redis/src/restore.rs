@@ -9,12 +9,12 @@ use crate::{
     RedisFamily, aof_manifest,
     capture::capture,
     config::{isolated_files, service, text},
-    connect::{Session, admin},
-    key_counts::{counted, hashes_not_loaded},
+    connect::{Session, admin_session},
+    key_counts::{check_key_counts, hashes_not_loaded},
     keydb,
     names::DUMP,
     replicate::make_directories,
-    role::{self, LOG_DIR, Role},
+    role::{self, AOF_DIR, Role},
     walk::read_all,
 };
 use async_trait::async_trait;
@@ -25,6 +25,7 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::ToolCommand,
     storage::SnapshotSource,
+    wait::Wait,
 };
 use mainstay_engine_support::{environment, give_to, not_newer, remove_dir, remove_file};
 use mainstay_model::{
@@ -36,22 +37,22 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
 
-/// Who has done nothing for so long hangs. What moves is waited for, however long all of it takes.
-const STILL: Duration = Duration::from_secs(15 * 60);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// A server or tool that makes no progress for this long counts as hung. A rewrite that makes
+/// progress may take any time.
+const STALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[async_trait]
 impl Backups for RedisFamily {
     fn check_restore_target(
         &self,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         target: &TargetCluster<'_>,
     ) -> Result<Vec<String>> {
-        Ok(facts
+        Ok(metadata
             .memory_bytes
-            .and_then(|bytes| super::sizing::becomes(bytes, target.settings))
+            .and_then(|bytes| super::sizing::restore_warning(bytes, target.settings))
             .into_iter()
             .collect())
     }
@@ -60,8 +61,8 @@ impl Backups for RedisFamily {
         capture(self.flavour, node, None, progress).await
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        not_newer(node, metadata)?;
         let data = &node.paths.data;
         if !files::is_file(data.join(DUMP)) {
             return Err(Error::integrity(format!(
@@ -69,28 +70,31 @@ impl Backups for RedisFamily {
                 data.display()
             )));
         }
-        // A log of other data beside it would be believed rather than the file.
-        remove_dir(&data.join(LOG_DIR)).await?;
+        // The server would load a leftover append-only file instead of the snapshot.
+        remove_dir(&data.join(AOF_DIR)).await?;
         make_directories(node).await?;
         give_to(node, data).await?;
-        Ok(vec![read_through(self.flavour.name, node).await?])
+        Ok(vec![run_check_rdb(self.flavour.name, node).await?])
     }
 
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let mut session = admin(node).await?;
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        let mut session = admin_session(node).await?;
         let info = session.info().await?;
         if !info.is("loading", "0") {
-            let sentence = format!(
+            let message = format!(
                 "{} is still loading the backup; check it when it is ready",
                 node.plan.name
             );
-            return Err(Error::unavailable(ErrorCode::EngineStarting, sentence));
+            return Err(Error::unavailable(ErrorCode::EngineStarting, message));
         }
         let log =
             unblocked::read(service(self.flavour, node).spec.log_file).await.unwrap_or_default();
-        let mut checks =
-            vec![counted(&info, facts, hashes_not_loaded(&String::from_utf8_lossy(&log)))];
-        if facts.engine == keydb::NAME && !self.is_keydb() {
+        let mut checks = vec![check_key_counts(
+            &info,
+            metadata,
+            hashes_not_loaded(&String::from_utf8_lossy(&log)),
+        )];
+        if metadata.engine == keydb::NAME && !self.is_keydb() {
             let lost = keydb::lost_member_expiries(node.paths.data.join(DUMP)).await?;
             checks.push(Check::new(
                 "member_expiry_counts",
@@ -98,16 +102,16 @@ impl Backups for RedisFamily {
                 lost.unwrap_or("no member has an expiry time".into()),
             ));
         }
-        checks.push(write_log(&mut session, node).await?);
+        checks.push(enable_aof(&mut session, node).await?);
         Ok(checks)
     }
 
-    async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
+    async fn run_test_checks(&self, node: &Node, _metadata: &BackupMetadata) -> Result<Vec<Check>> {
         Ok(vec![read_all(node).await?])
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
-        const DAMAGE: [&str; 6] = [
+        const DAMAGE_MESSAGES: [&str; 6] = [
             "crashed by signal",
             "ASSERTION FAILED",
             "Bad file format",
@@ -115,26 +119,26 @@ impl Backups for RedisFamily {
             "Internal error in RDB",
             "Guru Meditation",
         ];
-        // Out of memory it ends in the same way as over damaged data.
-        DAMAGE.iter().any(|words| line.contains(words)) && !line.contains("OUT OF MEMORY")
+        // A server that runs out of memory logs the same crash report as for damaged data.
+        DAMAGE_MESSAGES.iter().any(|words| line.contains(words)) && !line.contains("OUT OF MEMORY")
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
-        if !has_log(&node.paths.data) {
-            let sentence = format!(
+        if !has_aof(&node.paths.data) {
+            let message = format!(
                 "{} has no append-only file, so a server would start without any data",
                 node.paths.data.display()
             );
             return Err(Error::integrity(format!(
-                "{sentence}; check the backup again before you use it"
+                "{message}; check the backup again before you use it"
             )));
         }
         for file in isolated_files(node) {
             remove_file(&file).await?;
         }
         if node.plan.peers.is_some() {
-            // Several primaries start from the snapshot.
-            remove_file(&node.paths.data.join(keydb::LOG)).await?;
+            // Multi-primary nodes start from the snapshot.
+            remove_file(&node.paths.data.join(keydb::AOF_FILE)).await?;
         }
         role::write(node, Role::Primary).await
     }
@@ -165,58 +169,55 @@ impl Backups for RedisFamily {
     }
 }
 
-/// The server's own tool reads every value of the file, without a server.
-pub(super) async fn read_through(name: &str, node: &Node) -> Result<Check> {
+/// Runs the engine's `check-rdb` tool, which reads every value of the file without a server.
+pub(super) async fn run_check_rdb(name: &str, node: &Node) -> Result<Check> {
     let tool = format!("{name}-check-rdb");
-    let exec = ToolCommand {
+    let command = ToolCommand {
         env: environment(node),
-        timeout: STILL,
+        timeout: STALL_TIMEOUT,
         ..node.tool_command(&tool, vec![text(&node.paths.data.join(DUMP))])
     };
-    let out = node.runtime.exec(exec).await.map_err(|e| e.context(format!("running {tool}")))?;
-    let said = String::from_utf8_lossy(&out.stdout).into_owned();
+    let output =
+        node.runtime.exec(command).await.map_err(|e| e.context(format!("running {tool}")))?;
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let keys =
-        said.lines().find_map(|line| line.strip_prefix("[info] ")?.strip_suffix(" keys read"));
-    Ok(match (out.status, keys) {
+        stdout.lines().find_map(|line| line.strip_prefix("[info] ")?.strip_suffix(" keys read"));
+    Ok(match (output.status, keys) {
         (0, Some(keys)) => Check::new("snapshot_file", true, format!("{tool} read {keys} keys")),
         (status, _) => {
-            let last =
-                said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
-            let told = format!(
+            let last_line =
+                stdout.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
+            let failure = format!(
                 "{tool} failed (exit status {status}): {}",
-                mainstay_model::error::sanitize(last)
+                mainstay_model::error::sanitize(last_line)
             );
-            if !matches!(status, 0 | 1) || last.contains("Cannot open file") {
+            if !matches!(status, 0 | 1) || last_line.contains("Cannot open file") {
                 return Err(Error::failed(
                     ErrorCode::ToolFailed,
-                    format!("the file could not be read through: {told}"),
+                    format!("the file could not be read through: {failure}"),
                 ));
             }
-            Check::new("snapshot_file", false, told)
+            Check::new("snapshot_file", false, failure)
         }
     })
 }
 
-/// Has the server write all it holds into a log, and waits until that is on disk.
-async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
-    let mut keep = cmd("CONFIG");
-    keep.arg("SET").arg("appendonly").arg("yes");
-    session.ask::<()>("turning on the append-only file", &keep).await?;
-    log_written(session, node)
+/// Turns on the append-only file, and waits until all data is written to it.
+async fn enable_aof(session: &mut Session, node: &Node) -> Result<Check> {
+    let mut enable = cmd("CONFIG");
+    enable.arg("SET").arg("appendonly").arg("yes");
+    session.query::<()>("turning on the append-only file", &enable).await?;
+    wait_for_aof_rewrite(session, node)
         .await
         .map(|()| Check::new("log_written", true, "all data is in the append-only file"))
 }
 
-/// Waits until no rewrite of the log runs or is due.
-pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()> {
-    let mut written = None;
-    let mut since = Instant::now();
+/// Waits until no rewrite of the append-only file is running or scheduled.
+pub(super) async fn wait_for_aof_rewrite(session: &mut Session, node: &Node) -> Result<()> {
+    let mut wait = Wait::new(STALL_TIMEOUT, POLL_INTERVAL);
     loop {
         let info = session.info().await?;
-        let now = info.text("current_save_keys_processed").map(String::from);
-        if now != written {
-            (written, since) = (now, Instant::now());
-        }
+        wait.reset_on_change(info.number("current_save_keys_processed").unwrap_or(0));
         let is = |key, value| info.is(key, value);
         if is("aof_enabled", "1")
             && is("aof_rewrite_in_progress", "0")
@@ -224,7 +225,7 @@ pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()
         {
             let ok = is("aof_last_bgrewrite_status", "ok")
                 && is("aof_last_write_status", "ok")
-                && has_log(&node.paths.data);
+                && has_aof(&node.paths.data);
             if !ok {
                 return Err(Error::failed(
                     ErrorCode::LogNotWritten,
@@ -236,18 +237,17 @@ pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()
             }
             return Ok(());
         }
-        if since.elapsed() >= STILL {
+        if !wait.tick().await {
             return Err(Error::timed_out(format!(
-                "{} has not written to its append-only file for {STILL:?}",
+                "{} has not written to its append-only file for {STALL_TIMEOUT:?}",
                 node.plan.name
             )));
         }
-        sleep(LOOK_EVERY).await;
     }
 }
 
-/// The list of the log's parts is written when all of them are.
-pub(super) fn has_log(data: &Path) -> bool {
+/// Whether the append-only file is complete. The server writes the manifest after all parts.
+pub(super) fn has_aof(data: &Path) -> bool {
     files::is_file(aof_manifest::path(data))
-        || files::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
+        || files::metadata(data.join(keydb::AOF_FILE)).is_ok_and(|log| log.len() > 0)
 }

@@ -15,8 +15,8 @@ use mainstay_engine_support::private_file;
 use mainstay_model::node::NodeRole;
 use std::path::{Path, PathBuf};
 
-/// The directory of the append-only log, inside the data directory.
-pub(super) const LOG_DIR: &str = "appendonlydir";
+/// The directory of the append-only file, inside the data directory.
+pub(super) const AOF_DIR: &str = "appendonlydir";
 
 pub(super) enum Role<'a> {
     Primary,
@@ -35,44 +35,44 @@ impl Role<'_> {
 }
 
 pub(super) fn file(data: &Path) -> PathBuf {
-    data.join(LOG_DIR).join("role.conf")
+    data.join(AOF_DIR).join("role.conf")
 }
 
-/// `None` where the file is not there.
-pub(super) fn written(data: &Path) -> Option<NodeRole> {
+/// Returns the role in the file, or `None` if the file is missing.
+pub(super) fn stored(data: &Path) -> Option<NodeRole> {
     let text = files::read_to_string(file(data)).ok()?;
     Some(if text.starts_with("replicaof") { NodeRole::Replica } else { NodeRole::Primary })
 }
 
-/// Whether a server that has just been filled still writes its first log. Until that is done its
-/// data is in memory only: were it a primary by then, a restart would bring it up empty. The part
-/// that grows meanwhile has a name of its own, which the usual rewriting of a log never uses.
-pub(super) fn writes_first_log(node: &Node, info: &Info) -> bool {
+/// Whether a replica is still writing its first append-only file after a full synchronization.
+/// Until then its data is only in memory, so as a primary it would be empty after a restart. The
+/// incremental part has a temporary name during that time, which an ordinary rewrite never uses.
+pub(super) fn is_writing_first_aof(node: &Node, info: &Info) -> bool {
     if super::keydb::is(node) {
-        let is_empty = files::metadata(node.paths.data.join(super::keydb::LOG))
+        let is_empty = files::metadata(node.paths.data.join(super::keydb::AOF_FILE))
             .is_ok_and(|log| log.len() == 0);
         return is_empty
             && (info.is("aof_rewrite_scheduled", "1") || info.is("aof_rewrite_in_progress", "1"));
     }
-    let part = node.paths.data.join(LOG_DIR).join("temp-appendonly.aof.incr");
+    let part = node.paths.data.join(AOF_DIR).join("temp-appendonly.aof.incr");
     info.is("aof_rewrite_scheduled", "1")
         || (info.is("aof_rewrite_in_progress", "1") && files::exists(&part))
 }
 
-/// Written before the running server is told, so that a crash in between comes back in the role
-/// that was decided.
+/// Stores the role. Call this before changing the role of the running server, so that after a crash
+/// in between the node starts in the new role.
 pub(super) async fn write(node: &Node, role: Role<'_>) -> Result<()> {
-    put(node, role.text()).await
+    write_text(node, role.text()).await
 }
 
-/// What the file says now; given to [`put`] it undoes a [`write`].
-pub(super) async fn read(node: &Node) -> Result<String> {
+/// Returns the content of the file. Passing it to [`write_text`] undoes a [`write`].
+pub(super) async fn read_text(node: &Node) -> Result<String> {
     let path = file(&node.paths.data);
     unblocked::read_to_string(&path)
         .await
         .map_err(|e| mainstay_model::Error::from(e).context(format!("reading {}", path.display())))
 }
 
-pub(super) async fn put(node: &Node, text: String) -> Result<()> {
+pub(super) async fn write_text(node: &Node, text: String) -> Result<()> {
     node.put_files(vec![private_file(file(&node.paths.data), text)]).await
 }

@@ -1,6 +1,8 @@
-//! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands
-//! that set it up (`AUTH`, `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent,
-//! and sent to the new primary again, and so are its [`scripts`]. Its [`cursors`] cannot move.
+//! Tracks client sessions, to move them to the new primary in a switchover.
+//!
+//! A session is idle when every command has its reply, outside `MULTI` and `WATCH`. The commands
+//! that set it up (`AUTH`, `HELLO`, `SELECT`, some of `CLIENT`) are recorded as they were sent, and
+//! replayed on the new primary, as are its [`scripts`]. Its [`cursors`] cannot move.
 
 mod cursors;
 mod frames;
@@ -19,25 +21,25 @@ use scripts::{ScriptCache, Scripts};
 use std::collections::VecDeque;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// So much of each command is looked at.
+/// How many bytes of each command are inspected.
 const HEAD_BYTES: usize = 1024;
-const MOST_SETUP_COMMANDS: usize = 32;
+const MAX_SETUP_COMMANDS: usize = 32;
 const TOO_MUCH_SETUP: PinReason = "session settings";
 
 #[async_trait]
 impl SessionHandover for RedisFamily {
     fn tracker_factory(&self) -> TrackerFactory {
-        let known = ScriptCache::default();
-        let issued = IssuedCursors::default();
-        Box::new(move || Box::new(Session::new(&known, &issued)))
+        let script_cache = ScriptCache::default();
+        let issued_cursors = IssuedCursors::default();
+        Box::new(move || Box::new(Session::new(&script_cache, &issued_cursors)))
     }
 }
 
-/// What a command does to its session.
+/// The effect of a command on the state of its session.
 #[derive(Debug, PartialEq)]
 enum Effect {
     Nothing,
-    /// A later one with the same name takes its place.
+    /// Sets the named property. A later command for the same property replaces this one.
     Sets(&'static str),
     LogsIn,
     Resets,
@@ -45,27 +47,30 @@ enum Effect {
     EndsMulti,
     Watches(bool),
     Blocks,
-    /// The word at this place is a script.
+    /// The argument at this index is a script.
     SendsScript(usize),
-    /// These words are SHAs of scripts.
+    /// The arguments at these indexes are SHA-1 digests of scripts.
     NamesScripts(std::ops::Range<usize>),
-    /// The word at this place is a cursor.
+    /// The argument at this index is a cursor.
     Scans(usize),
-    /// The session cannot move, and has one reply for each command as before.
-    Tracks,
-    Binds(PinReason),
+    /// `CLIENT TRACKING`. The session cannot move, but each command still has one reply.
+    EnablesCaching,
+    /// The session cannot move, and its replies can no longer be matched to its commands.
+    EndsTracking(PinReason),
 }
 
+/// Classifies a command. `None` if not even its name is in `command`.
 fn effect(command: &[u8]) -> Option<Effect> {
     let mut words = words(command);
-    let mut buffers = ([0; 12], [0; 12]);
-    Some(match lowered(words.next()?, &mut buffers.0) {
+    let mut name_buffer = [0; 12];
+    let mut subcommand_buffer = [0; 12];
+    Some(match to_lowercase(words.next()?, &mut name_buffer) {
         b"auth" => Effect::LogsIn,
         b"hello" if words.next().is_some() => Effect::LogsIn,
         b"select" => Effect::Sets("database"),
         b"eval" | b"eval_ro" => Effect::SendsScript(1),
         b"evalsha" | b"evalsha_ro" => Effect::NamesScripts(1..2),
-        b"script" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
+        b"script" => match to_lowercase(words.next().unwrap_or_default(), &mut subcommand_buffer) {
             b"load" => Effect::SendsScript(2),
             b"exists" => Effect::NamesScripts(2..usize::MAX),
             _ => Effect::Nothing,
@@ -82,13 +87,15 @@ fn effect(command: &[u8]) -> Option<Effect> {
         b"xread" | b"xreadgroup" if words.any(|word| word.eq_ignore_ascii_case(b"block")) => {
             Effect::Blocks
         }
-        b"subscribe" | b"psubscribe" | b"ssubscribe" => Effect::Binds("subscriptions"),
-        // They have a reply for each channel.
+        b"subscribe" | b"psubscribe" | b"ssubscribe" => Effect::EndsTracking("subscriptions"),
+        // These commands have one reply for each channel.
         b"unsubscribe" | b"punsubscribe" | b"sunsubscribe" if words.nth(1).is_some() => {
-            Effect::Binds("subscriptions")
+            Effect::EndsTracking("subscriptions")
         }
-        b"monitor" | b"sync" | b"psync" | b"replconf" => Effect::Binds("MONITOR or replication"),
-        b"client" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
+        b"monitor" | b"sync" | b"psync" | b"replconf" => {
+            Effect::EndsTracking("MONITOR or replication")
+        }
+        b"client" => match to_lowercase(words.next().unwrap_or_default(), &mut subcommand_buffer) {
             b"setname" => Effect::Sets("name"),
             b"setinfo"
                 if words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"lib-name")) =>
@@ -99,55 +106,58 @@ fn effect(command: &[u8]) -> Option<Effect> {
             b"no-evict" => Effect::Sets("no-evict"),
             b"no-touch" => Effect::Sets("no-touch"),
             b"capa" => Effect::Sets("capabilities"),
-            b"tracking" => Effect::Tracks,
-            b"reply" => Effect::Binds("CLIENT REPLY"),
+            b"tracking" => Effect::EnablesCaching,
+            b"reply" => Effect::EndsTracking("CLIENT REPLY"),
             _ => Effect::Nothing,
         },
         _ => Effect::Nothing,
     })
 }
 
-/// Empty if it is longer than any word that is looked for.
-fn lowered<'a>(word: &[u8], buffer: &'a mut [u8; 12]) -> &'a [u8] {
-    let Some(room) = buffer.get_mut(..word.len()) else { return &[] };
-    room.copy_from_slice(word);
-    room.make_ascii_lowercase();
-    room
+/// Copies the word into `buffer` in lower case. The result is empty if the word is longer than any
+/// name that matters here.
+fn to_lowercase<'a>(word: &[u8], buffer: &'a mut [u8; 12]) -> &'a [u8] {
+    let Some(lowercase) = buffer.get_mut(..word.len()) else { return &[] };
+    lowercase.copy_from_slice(word);
+    lowercase.make_ascii_lowercase();
+    lowercase
 }
 
 #[derive(Default)]
 struct Session {
     commands: Frames,
     replies: Frames,
-    /// The beginning of the command under way.
+    /// The beginning of the current command.
     head: Vec<u8>,
-    /// The first byte of the reply under way.
+    /// The first byte of the current reply.
     reply_kind: u8,
     sent: u64,
     answered: u64,
-    /// Commands that count once they have succeeded, by their number.
+    /// Setup commands that wait for their reply, with their sequence numbers. They count only if
+    /// they succeed.
     unconfirmed: VecDeque<(u64, Effect, Vec<u8>)>,
+    /// The commands to replay on the new primary.
     setup: Vec<(Effect, Vec<u8>)>,
     scripts: Scripts,
     cursors: Cursors,
-    /// The commands that load them, during a move.
-    loads: Vec<Vec<u8>>,
+    /// The `SCRIPT LOAD` commands for the new primary, during a move.
+    script_loads: Vec<Vec<u8>>,
     is_in_multi: bool,
     is_watching: bool,
-    /// The number of the last command that may wait without end.
-    blocking: u64,
-    /// An obstacle with which the session is still followed, for its cursors.
-    bound: Option<PinReason>,
-    /// Once set, nothing more is looked at.
-    obstacle: Option<PinReason>,
+    /// The sequence number of the last blocking command.
+    last_blocking: u64,
+    /// A reason why the session cannot move. It is still parsed, to track its cursors.
+    pinned_by: Option<PinReason>,
+    /// A reason why the session can neither move nor be parsed any further.
+    untracked_by: Option<PinReason>,
 }
 
 impl Session {
-    fn new(known: &ScriptCache, issued: &IssuedCursors) -> Session {
+    fn new(script_cache: &ScriptCache, issued_cursors: &IssuedCursors) -> Session {
         Session {
-            commands: Frames::of_client(),
-            scripts: Scripts::new(known),
-            cursors: Cursors::new(issued),
+            commands: Frames::for_client(),
+            scripts: Scripts::new(script_cache),
+            cursors: Cursors::new(issued_cursors),
             ..Session::default()
         }
     }
@@ -157,10 +167,11 @@ impl Session {
     }
 
     fn is_between_transactions(&self) -> bool {
-        self.commands.is_between() && !self.is_in_multi && !self.is_watching
+        self.commands.is_between_values() && !self.is_in_multi && !self.is_watching
     }
 
-    fn keep_head(&mut self, bytes: &[u8]) {
+    /// Appends the bytes to `head`, up to its limit. That is higher for scripts and scans.
+    fn extend_head(&mut self, bytes: &[u8]) {
         let (first, rest) =
             bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
         self.head.extend_from_slice(first);
@@ -173,19 +184,20 @@ impl Session {
         }
     }
 
-    /// `bytes` have just been added to the head, at `from`. Redis answers "invalid cursor" to one
-    /// that ends with a letter.
-    fn check_cursor(&mut self, bytes: &mut [u8], from: usize) {
-        let Some(Effect::Scans(place)) = effect(&self.head) else { return };
-        let Some((scan, cursor, end)) = cursors::find(&self.head, place) else { return };
-        if let Some(last_digit) = (end - 1).checked_sub(from).and_then(|at| bytes.get_mut(at))
+    /// Invalidates a cursor that an earlier process issued, by replacing its last digit with a
+    /// letter. The server then replies "invalid cursor". `bytes` have just been appended to `head`,
+    /// at `offset`.
+    fn check_cursor(&mut self, bytes: &mut [u8], offset: usize) {
+        let Some(Effect::Scans(index)) = effect(&self.head) else { return };
+        let Some((scan, cursor, end)) = cursors::find(&self.head, index) else { return };
+        if let Some(last_digit) = (end - 1).checked_sub(offset).and_then(|at| bytes.get_mut(at))
             && !self.cursors.admit(scan, cursor)
         {
             *last_digit = b'x';
         }
     }
 
-    fn note_command(&mut self) {
+    fn record_command(&mut self) {
         // An empty line has no reply.
         let Some(effect) =
             effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing))
@@ -193,8 +205,8 @@ impl Session {
             return;
         };
         self.sent += 1;
-        let scan = if let Effect::Scans(place) = effect {
-            cursors::find(&self.head, place).map(|(scan, ..)| scan)
+        let scan = if let Effect::Scans(index) = effect {
+            cursors::find(&self.head, index).map(|(scan, ..)| scan)
         } else {
             None
         };
@@ -205,48 +217,50 @@ impl Session {
             _ => self.cursors.queued(scan),
         }
         match effect {
-            Effect::SendsScript(at) => {
-                let body = words(&self.head).nth(at).filter(|_| self.is_logged_in());
+            Effect::SendsScript(index) => {
+                let body = words(&self.head).nth(index).filter(|_| self.is_logged_in());
                 self.scripts.sent(body);
             }
-            Effect::NamesScripts(at) => words(&self.head)
-                .take(at.end)
-                .skip(at.start)
+            Effect::NamesScripts(range) => words(&self.head)
+                .take(range.end)
+                .skip(range.start)
                 .for_each(|sha| self.scripts.named(sha)),
             Effect::Multi => self.is_in_multi = true,
             Effect::EndsMulti if self.is_in_multi => {
-                (self.is_in_multi, self.is_watching) = (false, false)
+                self.is_in_multi = false;
+                self.is_watching = false;
             }
             Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
-            Effect::Blocks if !self.is_in_multi => self.blocking = self.sent,
-            Effect::Tracks => self.bound = Some("client-side caching"),
-            Effect::Binds(obstacle) => self.obstacle = Some(obstacle),
+            Effect::Blocks if !self.is_in_multi => self.last_blocking = self.sent,
+            Effect::EnablesCaching => self.pinned_by = Some("client-side caching"),
+            Effect::EndsTracking(reason) => self.untracked_by = Some(reason),
             Effect::Sets(_) | Effect::LogsIn
                 if self.is_in_multi || self.head.len() == HEAD_BYTES =>
             {
-                self.bound = Some(TOO_MUCH_SETUP)
+                self.pinned_by = Some(TOO_MUCH_SETUP)
             }
             Effect::Sets(_) | Effect::LogsIn | Effect::Resets
-                if self.unconfirmed.len() >= 32 * MOST_SETUP_COMMANDS =>
+                if self.unconfirmed.len() >= 32 * MAX_SETUP_COMMANDS =>
             {
-                self.bound = Some(TOO_MUCH_SETUP);
+                self.pinned_by = Some(TOO_MUCH_SETUP);
             }
             Effect::Sets(_) | Effect::LogsIn => {
                 self.unconfirmed.push_back((self.sent, effect, self.head.clone()))
             }
             Effect::Resets => {
-                (self.is_in_multi, self.is_watching) = (false, false);
+                self.is_in_multi = false;
+                self.is_watching = false;
                 self.unconfirmed.push_back((self.sent, effect, vec![]));
             }
             _ => {}
         }
     }
 
-    fn note_reply(&mut self) {
+    fn record_reply(&mut self) {
         self.answered += 1;
         self.cursors.answered(self.answered);
         if self.answered > self.sent {
-            self.obstacle = Some(UNKNOWN_PROTOCOL);
+            self.untracked_by = Some(UNKNOWN_PROTOCOL);
         }
         let Some((_, effect, command)) =
             self.unconfirmed.pop_front_if(|(number, ..)| *number == self.answered)
@@ -258,7 +272,7 @@ impl Session {
             _ if is_error(self.reply_kind)
                 || last_login.is_some_and(|(_, last)| *last == command) => {}
             Effect::Resets => self.setup.clear(),
-            _ if self.setup.len() == MOST_SETUP_COMMANDS => self.bound = Some(TOO_MUCH_SETUP),
+            _ if self.setup.len() == MAX_SETUP_COMMANDS => self.pinned_by = Some(TOO_MUCH_SETUP),
             _ => {
                 self.setup.retain(|(earlier, _)| *earlier != effect || effect == Effect::LogsIn);
                 self.setup.push((effect, command));
@@ -278,21 +292,21 @@ impl SessionTracker for Session {
     }
 
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
-        let mut at = 0;
-        while at < bytes.len() && self.obstacle.is_none() {
-            if is_pausing && self.bound.is_none() && self.is_between_transactions() {
-                return at;
+        let mut position = 0;
+        while position < bytes.len() && self.untracked_by.is_none() {
+            if is_pausing && self.pinned_by.is_none() && self.is_between_transactions() {
+                return position;
             }
-            let Ok(taken) = self.commands.take(&bytes[at..]) else {
-                self.obstacle = Some(UNKNOWN_PROTOCOL);
+            let Ok(taken) = self.commands.take(&bytes[position..]) else {
+                self.untracked_by = Some(UNKNOWN_PROTOCOL);
                 break;
             };
-            let from = self.head.len();
-            self.keep_head(&bytes[at..at + taken]);
-            self.check_cursor(&mut bytes[at..at + taken], from);
-            at += taken;
-            if self.commands.is_between() {
-                self.note_command();
+            let head_length = self.head.len();
+            self.extend_head(&bytes[position..position + taken]);
+            self.check_cursor(&mut bytes[position..position + taken], head_length);
+            position += taken;
+            if self.commands.is_between_values() {
+                self.record_command();
                 self.head.clear();
                 self.head.shrink_to(HEAD_BYTES);
             }
@@ -301,18 +315,18 @@ impl SessionTracker for Session {
     }
 
     fn node_sent(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() && self.obstacle.is_none() {
-            if self.replies.is_between() {
+        while !bytes.is_empty() && self.untracked_by.is_none() {
+            if self.replies.is_between_values() {
                 self.reply_kind = bytes[0];
             }
             let Ok(taken) = self.replies.take(bytes) else {
-                return self.obstacle = Some(UNKNOWN_PROTOCOL);
+                return self.untracked_by = Some(UNKNOWN_PROTOCOL);
             };
-            // A push of client-side caching answers no command.
-            if self.reply_kind != b'>' || self.bound.is_none() {
-                self.cursors.hear(self.answered + 1, &bytes[..taken]);
-                if self.replies.is_between() {
-                    self.note_reply();
+            // A push message of client-side caching is not the reply to a command.
+            if self.reply_kind != b'>' || self.pinned_by.is_none() {
+                self.cursors.read_reply(self.answered + 1, &bytes[..taken]);
+                if self.replies.is_between_values() {
+                    self.record_reply();
                 }
             }
             bytes = &bytes[taken..];
@@ -320,11 +334,13 @@ impl SessionTracker for Session {
     }
 
     fn mobility(&self) -> SessionMobility {
-        match self.bound.or(self.obstacle) {
-            Some(obstacle) => SessionMobility::Pinned(obstacle),
-            None if self.answered < self.blocking => SessionMobility::Pinned("blocking commands"),
+        match self.pinned_by.or(self.untracked_by) {
+            Some(reason) => SessionMobility::Pinned(reason),
+            None if self.answered < self.last_blocking => {
+                SessionMobility::Pinned("blocking commands")
+            }
             None if self.answered == self.sent
-                && self.replies.is_between()
+                && self.replies.is_between_values()
                 && self.is_between_transactions() =>
             {
                 SessionMobility::Idle
@@ -338,32 +354,36 @@ impl SessionTracker for Session {
         _: &mut dyn Duplex,
         _: &PasswordVerifiers,
     ) -> Result<(), PinReason> {
-        self.scripts.commands().map(|loads| self.loads = loads)
+        self.scripts.commands().map(|loads| self.script_loads = loads)
     }
 
     async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason> {
-        let loads = std::mem::take(&mut self.loads);
-        let all = self
+        let loads = std::mem::take(&mut self.script_loads);
+        let commands = self
             .setup
             .iter()
             .map(|(_, command)| &command[..])
             .chain(loads.iter().map(Vec::as_slice))
             .collect::<Vec<_>>()
             .concat();
-        node.write_all(&all).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
+        node.write_all(&commands).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
         let mut replies = Frames::default();
-        let mut missing = self.setup.len() + loads.len();
+        let mut missing_replies = self.setup.len() + loads.len();
         let mut buffer = [0; 512];
-        while missing > 0 {
+        while missing_replies > 0 {
             let read =
                 node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
             let mut bytes = &buffer[..read];
             while !bytes.is_empty() {
-                if replies.is_between() && (is_error(bytes[0]) || missing == 0) {
-                    return Err(if missing > loads.len() { LOGIN_REFUSED } else { "Lua scripts" });
+                if replies.is_between_values() && (is_error(bytes[0]) || missing_replies == 0) {
+                    return Err(if missing_replies > loads.len() {
+                        LOGIN_REFUSED
+                    } else {
+                        "Lua scripts"
+                    });
                 }
                 bytes = &bytes[replies.take(bytes).map_err(|_| UNKNOWN_PROTOCOL)?..];
-                missing -= usize::from(replies.is_between());
+                missing_replies -= usize::from(replies.is_between_values());
             }
         }
         Ok(())
@@ -381,14 +401,18 @@ mod tests {
         format!("*{}\r\n{}", words.len(), words.concat())
     }
 
-    /// Commands and their replies, in pieces of this size.
-    fn after(talk: &[(&str, &str)], piece: usize) -> Session {
-        after_in(&ScriptCache::default(), talk, piece)
+    /// Returns a session after these commands and replies, which are passed in pieces of this size.
+    fn session_after(exchanges: &[(&str, &str)], piece: usize) -> Session {
+        session_with_cache(&ScriptCache::default(), exchanges, piece)
     }
 
-    fn after_in(cluster: &ScriptCache, talk: &[(&str, &str)], piece: usize) -> Session {
+    fn session_with_cache(
+        cluster: &ScriptCache,
+        exchanges: &[(&str, &str)],
+        piece: usize,
+    ) -> Session {
         let mut session = Session::new(cluster, &IssuedCursors::default());
-        for (command, reply) in talk {
+        for (command, reply) in exchanges {
             let mut sent =
                 if command.ends_with('\n') { command.to_string() } else { array(command) }
                     .into_bytes();
@@ -439,9 +463,14 @@ mod tests {
             (&[("multi", ok), ("select 1", "+QUEUED\r\n")], Pinned(TOO_MUCH_SETUP)),
             (&[("ping", "+PONG\r\n+PONG\r\n")], Pinned(UNKNOWN_PROTOCOL)),
         ];
-        for (talk, standing) in rows {
+        for (exchanges, mobility) in rows {
             for piece in [1, 3, 10_000] {
-                assert_eq!(after(talk, piece).mobility(), *standing, "{:?}", talk.last());
+                assert_eq!(
+                    session_after(exchanges, piece).mobility(),
+                    *mobility,
+                    "{:?}",
+                    exchanges.last()
+                );
             }
         }
     }
@@ -449,7 +478,7 @@ mod tests {
     #[test]
     fn only_setup_that_succeeded_and_still_holds_is_repeated() {
         let ok = "+OK\r\n";
-        let talk = [
+        let exchanges = [
             ("auth old", ok),
             ("reset", ok),
             ("auth a b", ok),
@@ -457,7 +486,7 @@ mod tests {
             ("auth x", "-WRONGPASS\r\n"),
             ("select 2", ok),
         ];
-        let kept: Vec<_> = after(&[&talk[..], &[("auth a b", ok)]].concat(), 2)
+        let kept: Vec<_> = session_after(&[&exchanges[..], &[("auth a b", ok)]].concat(), 2)
             .setup
             .into_iter()
             .map(|(_, command)| command)
@@ -473,12 +502,16 @@ mod tests {
         let cluster = ScriptCache::default();
         let load = format!("script load {body}");
         let logged_in = [("auth secret", "+OK\r\n"), (load.as_str(), "+sha\r\n")];
-        let caller = after_in(&cluster, &[(&call, ":1\r\n")], 7);
-        after(&logged_in, 700);
+        let caller = session_with_cache(&cluster, &[(&call, ":1\r\n")], 7);
+        session_after(&logged_in, 700);
         assert!(caller.scripts.commands().is_err(), "the script is another cluster's");
-        after_in(&cluster, &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")], 700);
+        session_with_cache(
+            &cluster,
+            &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")],
+            700,
+        );
         assert!(caller.scripts.commands().is_err(), "its client had not logged in");
-        assert_eq!(after_in(&cluster, &logged_in, 700).mobility(), SessionMobility::Idle);
+        assert_eq!(session_with_cache(&cluster, &logged_in, 700).mobility(), SessionMobility::Idle);
         assert_eq!(
             caller.scripts.commands(),
             Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()])
@@ -492,12 +525,12 @@ mod tests {
         let long = format!("sscan {}", "k".repeat(2 * HEAD_BYTES));
         for piece in [1, 3, 10_000] {
             let issued = IssuedCursors::default();
-            // Each talk has a connection of its own. Returns whether the commands reached the node
+            // Each call has its own connection. It returns whether the commands reached the node
             // unchanged.
-            let passes = |epoch, talk: &[(&str, &str)]| {
+            let passes = |epoch, exchanges: &[(&str, &str)]| {
                 let mut session = Session::new(&ScriptCache::default(), &issued);
                 session.connected(epoch);
-                talk.iter().all(|(command, reply)| {
+                exchanges.iter().all(|(command, reply)| {
                     let mut sent = array(command).into_bytes();
                     sent.chunks_mut(piece).for_each(|bytes| _ = session.client_sent(bytes, false));
                     reply.as_bytes().chunks(piece).for_each(|bytes| session.node_sent(bytes));
@@ -555,7 +588,7 @@ mod tests {
 
     #[test]
     fn a_pause_lets_only_the_transaction_under_way_pass() {
-        let mut session = after(&[("multi", "+OK\r\n")], 100);
+        let mut session = session_after(&[("multi", "+OK\r\n")], 100);
         let mut bytes = ["incr n", "exec", "incr n"].map(array).concat().into_bytes();
         assert_eq!(session.client_sent(&mut bytes, true), bytes.len() - array("incr n").len());
     }
@@ -582,7 +615,7 @@ mod tests {
         ];
         for seed in 0..3000 {
             let mut rng = StdRng::seed_from_u64(seed);
-            let mut session = after(&[], 1);
+            let mut session = session_after(&[], 1);
             for _ in 0..20 {
                 let mut bytes: Vec<u8> =
                     (0..6).flat_map(|_| PARTS[rng.random_range(0..PARTS.len())].bytes()).collect();

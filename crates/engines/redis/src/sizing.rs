@@ -20,25 +20,27 @@ pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
         .collect()
 }
 
-/// What becomes of data that took this much where it came from.
-pub(super) fn becomes(memory_bytes: u64, settings: &BTreeMap<String, String>) -> Option<String> {
-    let most = settings
+/// Warns if restored data that used `memory_bytes` at its source exceeds `maxmemory`.
+pub(super) fn restore_warning(
+    memory_bytes: u64,
+    settings: &BTreeMap<String, String>,
+) -> Option<String> {
+    let limit = settings
         .get(MAX_MEMORY)
         .and_then(|value| parse_size(value))
-        .filter(|most| (1..memory_bytes).contains(most))?;
-    let what = match settings.get("maxmemory-policy").map(String::as_str) {
+        .filter(|limit| (1..memory_bytes).contains(limit))?;
+    let effect = match settings.get("maxmemory-policy").map(String::as_str) {
         None | Some("noeviction") => "no writes are possible until some data is deleted",
         Some(_) => "keys are evicted until they fit",
     };
     Some(format!(
-        "the data used {} of memory, but {MAX_MEMORY} here is {}: {what}",
+        "the data used {} of memory, but {MAX_MEMORY} here is {}: {effect}",
         approximate_size(memory_bytes),
-        approximate_size(most)
+        approximate_size(limit)
     ))
 }
 
-/// What happens on a server with this `INFO` if it gets these settings. `None` unless they lower
-/// the limit to near its data.
+/// Warns if these settings lower `maxmemory` to near or below the memory use in `info`.
 pub(super) fn lowered_limit(
     info: &Info,
     settings: &BTreeMap<String, String>,
@@ -51,25 +53,26 @@ pub(super) fn lowered_limit(
     let used = info
         .number::<u64>("used_memory")?
         .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
-    let is_lowered = info.number::<u64>(MAX_MEMORY).is_none_or(|now| now == 0 || wanted < now);
+    let is_lowered =
+        info.number::<u64>(MAX_MEMORY).is_none_or(|current| current == 0 || wanted < current);
     if !is_lowered || used <= wanted / 10 * 9 {
         return None;
     }
-    let what = match (used > wanted, evicts) {
+    let effect = match (used > wanted, evicts) {
         (true, true) => "keys are evicted at once until the rest fits",
         (true, false) => "writes are refused until some data is deleted",
         (false, true) => "keys will soon be evicted",
         (false, false) => "writes will soon be refused",
     };
     Some(format!(
-        "the data takes {} of memory; with a {MAX_MEMORY} of {}, {what}",
+        "the data takes {} of memory; with a {MAX_MEMORY} of {}, {effect}",
         approximate_size(used),
         approximate_size(wanted)
     ))
 }
 
-/// Without a limit a server that grows takes the memory of everything else on the machine. A part
-/// stays free for the copy that a snapshot makes of what changes meanwhile.
+/// Recommends a limit, because a server without one can take the memory of the whole host. A
+/// quarter stays free for the pages that are copied on write during a snapshot.
 pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
     let value = format_size((share.memory_bytes / 4 * 3 / MB * MB).max(64 * MB));
     let reason = format!(
@@ -89,13 +92,18 @@ mod tests {
             all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect::<BTreeMap<_, _>>()
         };
         assert!(
-            becomes(20 * MB, &set(&[("maxmemory", "10MB"), ("maxmemory-policy", "allkeys-lru")]))
-                .unwrap()
-                .contains("evicted")
+            restore_warning(
+                20 * MB,
+                &set(&[("maxmemory", "10MB"), ("maxmemory-policy", "allkeys-lru")])
+            )
+            .unwrap()
+            .contains("evicted")
         );
-        assert!(becomes(20 * MB, &set(&[("maxmemory", "10MB")])).unwrap().contains("no writes"));
+        assert!(
+            restore_warning(20 * MB, &set(&[("maxmemory", "10MB")])).unwrap().contains("no writes")
+        );
         for fits in [&[][..], &[("maxmemory", "0MB")], &[("maxmemory", "20MB")]] {
-            assert_eq!(becomes(20 * MB, &set(fits)), None);
+            assert_eq!(restore_warning(20 * MB, &set(fits)), None);
         }
     }
 

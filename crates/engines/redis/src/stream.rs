@@ -19,93 +19,97 @@ use std::{
     time::Duration,
 };
 
-/// While the server prepares, it sends a newline a second; a silence this long is the end.
-const SILENCE: Duration = Duration::from_secs(30);
-const MARK: usize = 40;
-const ROOM: usize = 256 * 1024;
-/// Nothing the server says before the snapshot is longer.
-const LINE: usize = 1024;
+/// While the server prepares the snapshot, it sends a newline every second. It has failed if it is
+/// silent for this long.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+const MARKER_BYTES: usize = 40;
+const BUFFER_BYTES: usize = 256 * 1024;
+/// No line that the server sends before the snapshot is longer.
+const MAX_LINE_BYTES: usize = 1024;
 
-/// Filled when the snapshot was read to its end and found whole.
+/// Receives the header when the snapshot has been read to its end and is intact.
 pub(super) type Outcome = Arc<OnceLock<Header>>;
 
+/// How the end of the snapshot is recognized.
 enum Framing {
-    Mark([u8; MARK]),
-    /// Bytes the server has still to send.
+    Marker([u8; MARKER_BYTES]),
+    /// The number of bytes that the server has still to send.
     Length(u64),
 }
 
 pub(super) struct SnapshotStream {
-    link: KeepAliveReader,
+    connection: KeepAliveReader,
     buffer: Box<[u8]>,
     start: usize,
     end: usize,
     framing: Framing,
-    /// All of the file is in the buffer.
-    complete: bool,
-    judge: RdbVerifier,
+    /// Whether the last byte of the file has been received.
+    is_complete: bool,
+    verifier: RdbVerifier,
     outcome: Outcome,
     progress: Progress,
 }
 
 impl SnapshotStream {
-    /// Logged in; nothing was asked for yet. However slowly it is read, the server can send
-    /// something `every` so often.
+    /// Connects and logs in, without requesting the snapshot yet. If the reader stalls, the
+    /// connection is read ahead at `keep_alive_interval`.
     pub fn connect(
         socket: &Path,
         (user, password): (&str, &Secret),
-        every: Duration,
+        keep_alive_interval: Duration,
         progress: Progress,
         outcome: Outcome,
     ) -> io::Result<SnapshotStream> {
-        let link = UnixStream::connect(socket)?;
-        link.set_read_timeout(Some(SILENCE))?;
-        link.set_write_timeout(Some(SILENCE))?;
+        let connection = UnixStream::connect(socket)?;
+        connection.set_read_timeout(Some(SILENCE_TIMEOUT))?;
+        connection.set_write_timeout(Some(SILENCE_TIMEOUT))?;
         let mut stream = SnapshotStream {
-            link: KeepAliveReader::new(link, every)?,
-            buffer: vec![0; ROOM].into(),
+            connection: KeepAliveReader::new(connection, keep_alive_interval)?,
+            buffer: vec![0; BUFFER_BYTES].into(),
             start: 0,
             end: 0,
             framing: Framing::Length(0),
-            complete: false,
-            judge: RdbVerifier::default(),
+            is_complete: false,
+            verifier: RdbVerifier::default(),
             outcome,
             progress,
         };
-        stream.tell(&["AUTH", user, password.reveal()])?;
-        stream.tell(&["REPLCONF", "capa", "eof"])?;
-        stream.tell(&["REPLCONF", "rdb-only", "1"])?;
+        stream.run_command(&["AUTH", user, password.reveal()])?;
+        stream.run_command(&["REPLCONF", "capa", "eof"])?;
+        stream.run_command(&["REPLCONF", "rdb-only", "1"])?;
         Ok(stream)
     }
 
-    /// Valkey writes a snapshot in the format of the version that asks for it, and fails at a value
-    /// which that cannot hold.
-    pub fn name_version(&mut self, version: &str) -> io::Result<()> {
-        self.tell(&["REPLCONF", "version", version])
+    /// Announces the replica's version. Valkey writes the snapshot in that version's format, and
+    /// fails at a value that the format cannot hold.
+    pub fn announce_version(&mut self, version: &str) -> io::Result<()> {
+        self.run_command(&["REPLCONF", "version", version])
     }
 
-    /// Returns when the snapshot has begun: what is written from now on is not in it.
+    /// Requests the snapshot, and returns when it has begun. Later writes are not in it.
     pub fn begin(mut self) -> io::Result<SnapshotStream> {
         self.send(&["SYNC"])?;
-        self.framing = self.announcement()?;
+        self.framing = self.read_announcement()?;
         self.take_early_bytes();
         Ok(self)
     }
 
     fn send(&mut self, words: &[&str]) -> io::Result<()> {
         let head = format!("*{}\r\n", words.len());
-        let text =
-            words.iter().fold(head, |all, word| format!("{all}${}\r\n{word}\r\n", word.len()));
-        self.link.write_all(text.as_bytes())
+        let text = words
+            .iter()
+            .fold(head, |request, word| format!("{request}${}\r\n{word}\r\n", word.len()));
+        self.connection.write_all(text.as_bytes())
     }
 
-    fn tell(&mut self, words: &[&str]) -> io::Result<()> {
+    /// Sends a command that must get a status reply.
+    fn run_command(&mut self, words: &[&str]) -> io::Result<()> {
         self.send(words)?;
-        let answer = self.line()?;
-        if answer.starts_with('+') { Ok(()) } else { Err(refused(words[0], &answer)) }
+        let reply = self.read_line()?;
+        if reply.starts_with('+') { Ok(()) } else { Err(refused(words[0], &reply)) }
     }
 
-    fn line(&mut self) -> io::Result<String> {
+    fn read_line(&mut self) -> io::Result<String> {
         loop {
             if let Some(n) = self.buffer[self.start..self.end].iter().position(|b| *b == b'\n') {
                 let line = String::from_utf8_lossy(&self.buffer[self.start..self.start + n])
@@ -114,51 +118,54 @@ impl SnapshotStream {
                 self.start += n + 1;
                 return Ok(line);
             }
-            if self.end - self.start > LINE {
+            if self.end - self.start > MAX_LINE_BYTES {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
                     "the answer of the server is too long",
                 ));
             }
-            self.fill(ROOM)?;
+            self.fill(BUFFER_BYTES)?;
         }
     }
 
-    fn announcement(&mut self) -> io::Result<Framing> {
+    /// Reads the line that precedes the snapshot: its length, or its end marker.
+    fn read_announcement(&mut self) -> io::Result<Framing> {
         let line = loop {
-            let line = self.line()?;
+            let line = self.read_line()?;
             if !line.is_empty() {
                 break line;
             }
         };
         let framing = match line.strip_prefix("$EOF:") {
-            Some(mark) => mark.as_bytes().try_into().ok().map(Framing::Mark),
+            Some(marker) => marker.as_bytes().try_into().ok().map(Framing::Marker),
             None => line.strip_prefix('$').and_then(|n| n.parse().ok()).map(Framing::Length),
         };
         framing.ok_or_else(|| refused("SYNC", &line))
     }
 
-    /// What was read beyond the announcement is the file already, and may be all of it.
+    /// Accounts for the bytes after the announcement that are in the buffer already. They may be
+    /// the whole file.
     fn take_early_bytes(&mut self) {
         let early = (self.end - self.start) as u64;
         if let Framing::Length(announced) = &mut self.framing {
             self.end -= early.saturating_sub(*announced) as usize;
             *announced = announced.saturating_sub(early);
-            self.complete = *announced == 0;
+            self.is_complete = *announced == 0;
         } else {
-            self.look_for_mark();
+            self.strip_marker();
         }
     }
 
-    /// Reads more, at most `limit` bytes. An end of the connection is an error.
+    /// Reads at most `limit` more bytes into the buffer. The end of the connection is an error.
     fn fill(&mut self, limit: usize) -> io::Result<usize> {
         if self.progress.is_cancelled() {
             return Err(io::Error::other("the backup was cancelled"));
         }
         self.buffer.copy_within(self.start..self.end, 0);
-        (self.start, self.end) = (0, self.end - self.start);
-        let room = self.end..ROOM.min(self.end.saturating_add(limit));
-        match self.link.read(&mut self.buffer[room]) {
+        self.end -= self.start;
+        self.start = 0;
+        let room = self.end..BUFFER_BYTES.min(self.end.saturating_add(limit));
+        match self.connection.read(&mut self.buffer[room]) {
             Ok(0) => Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
                 "the server closed the connection before the end of the snapshot",
@@ -167,83 +174,85 @@ impl SnapshotStream {
                 self.end += n;
                 Ok(n)
             }
-            // A read with a timeout is not continued after the process was suspended.
+            // A read with a timeout is interrupted when the process is suspended.
             Err(e) if e.kind() == io::ErrorKind::Interrupted => self.fill(limit),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("the server sent nothing for {SILENCE:?}"),
+                format!("the server sent nothing for {SILENCE_TIMEOUT:?}"),
             )),
             Err(e) => Err(e),
         }
     }
 
-    /// Bytes that are certainly the file's: the last 40 may be the mark.
-    fn ready(&self) -> usize {
-        let held = match self.framing {
-            Framing::Mark(_) if !self.complete => MARK,
+    /// Returns how many buffered bytes certainly belong to the file. The last 40 may be the marker.
+    fn available_bytes(&self) -> usize {
+        let withheld = match self.framing {
+            Framing::Marker(_) if !self.is_complete => MARKER_BYTES,
             _ => 0,
         };
-        (self.end - self.start).saturating_sub(held)
+        (self.end - self.start).saturating_sub(withheld)
     }
 
-    /// The mark is the last that is sent: it stands at the end of what came, or not yet.
-    fn look_for_mark(&mut self) {
-        if let Framing::Mark(mark) = &self.framing
-            && self.buffer[self.start..self.end].ends_with(mark)
+    /// Removes the marker if it has arrived. The server sends it last, so it can only be at the end
+    /// of the buffer.
+    fn strip_marker(&mut self) {
+        if let Framing::Marker(marker) = &self.framing
+            && self.buffer[self.start..self.end].ends_with(marker)
         {
-            self.end -= MARK;
-            self.complete = true;
+            self.end -= MARKER_BYTES;
+            self.is_complete = true;
         }
     }
 
     fn advance(&mut self) -> io::Result<()> {
         match self.framing {
-            Framing::Mark(_) => {
-                self.fill(ROOM)?;
-                self.look_for_mark();
+            Framing::Marker(_) => {
+                self.fill(BUFFER_BYTES)?;
+                self.strip_marker();
             }
             Framing::Length(left) => {
-                let left = left - self.fill(usize::try_from(left).unwrap_or(ROOM))? as u64;
+                let left = left - self.fill(usize::try_from(left).unwrap_or(BUFFER_BYTES))? as u64;
                 self.framing = Framing::Length(left);
-                self.complete = left == 0;
+                self.is_complete = left == 0;
             }
         }
         Ok(())
     }
 
-    fn close(&mut self) -> io::Result<usize> {
-        let broken = |why| {
+    /// Verifies the complete file, and publishes its header.
+    fn finish(&mut self) -> io::Result<usize> {
+        let damaged = |reason| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("the snapshot from the server is damaged: {why}"),
+                format!("the snapshot from the server is damaged: {reason}"),
             )
         };
-        let header = self.judge.verdict().map_err(broken)?;
-        // A second look at the end finds the same.
+        let header = self.verifier.verdict().map_err(damaged)?;
+        // A repeated read at the end would set the same header.
         let _ = self.outcome.set(header);
         Ok(0)
     }
 }
 
-fn refused(command: &str, answer: &str) -> io::Error {
+fn refused(command: &str, reply: &str) -> io::Error {
     io::Error::other(format!(
         "the server rejected {command}: {}",
-        mainstay_model::error::sanitize(answer)
+        mainstay_model::error::sanitize(reply)
     ))
 }
 
 impl Read for SnapshotStream {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.ready() == 0 {
-            if self.complete {
-                return self.close();
+        while self.available_bytes() == 0 {
+            if self.is_complete {
+                return self.finish();
             }
             self.advance()?;
         }
-        let n = self.ready().min(out.len());
+        let n = self.available_bytes().min(out.len());
         let chunk = &self.buffer[self.start..self.start + n];
         out[..n].copy_from_slice(chunk);
-        self.judge.feed(chunk);
+        self.verifier.feed(chunk);
         self.start += n;
         Ok(n)
     }
@@ -264,20 +273,21 @@ mod tests {
         file
     }
 
-    /// Answers a login and two settings, then sends `bytes` in pieces and hangs up.
+    /// Acts as a server that accepts a login and two `REPLCONF`s, sends `bytes` in pieces, and
+    /// closes the connection.
     fn read_from_server_that_sends(bytes: Vec<u8>, piece: usize) -> (io::Result<Vec<u8>>, Outcome) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("s");
         let listener = UnixListener::bind(&path).unwrap();
         let server = thread::spawn(move || {
-            let (mut link, _) = listener.accept().unwrap();
+            let (mut connection, _) = listener.accept().unwrap();
             for _ in 0..3 {
-                assert!(link.read(&mut [0; 512]).unwrap() > 0);
-                link.write_all(b"+OK\r\n").unwrap();
+                assert!(connection.read(&mut [0; 512]).unwrap() > 0);
+                connection.write_all(b"+OK\r\n").unwrap();
             }
-            assert!(link.read(&mut [0; 512]).unwrap() > 0);
+            assert!(connection.read(&mut [0; 512]).unwrap() > 0);
             for chunk in bytes.chunks(piece) {
-                let _ = link.write_all(chunk);
+                let _ = connection.write_all(chunk);
             }
         });
         let outcome = Outcome::default();
@@ -297,10 +307,10 @@ mod tests {
         (read, outcome)
     }
 
-    const NAME: &[u8] = b"0123456789abcdef0123456789abcdef01234567";
+    const MARKER: &[u8] = b"0123456789abcdef0123456789abcdef01234567";
 
     fn marked(file: &[u8]) -> Vec<u8> {
-        [b"\n\n$EOF:", NAME, b"\r\n", file, NAME].concat()
+        [b"\n\n$EOF:", MARKER, b"\r\n", file, MARKER].concat()
     }
 
     #[test]
@@ -311,8 +321,8 @@ mod tests {
             assert_eq!(outcome.get().unwrap().first, Some((0, 2)));
         }
         let (read, _) = read_from_server_that_sends(marked(&file()[600_000..]), 7);
-        let why = read.unwrap_err().to_string();
-        assert!(why.contains("does not start"), "{why}");
+        let message = read.unwrap_err().to_string();
+        assert!(message.contains("does not start"), "{message}");
     }
 
     #[test]
@@ -327,7 +337,7 @@ mod tests {
     #[test]
     fn a_connection_that_ends_early_is_no_end_of_the_file() {
         let whole = marked(&file());
-        for cut in [3, 47, 60, 1000, whole.len() / 2, whole.len() - MARK, whole.len() - 1] {
+        for cut in [3, 47, 60, 1000, whole.len() / 2, whole.len() - MARKER_BYTES, whole.len() - 1] {
             let (read, outcome) = read_from_server_that_sends(whole[..cut].to_vec(), 1 << 20);
             assert_eq!(read.unwrap_err().kind(), io::ErrorKind::UnexpectedEof, "{cut}");
             assert!(outcome.get().is_none());

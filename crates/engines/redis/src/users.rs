@@ -1,8 +1,9 @@
-//! Users besides `default`. Access lists do not replicate and are in no backup: every node gets
-//! them from its plan.
+//! Manages the users besides `default`. ACLs do not replicate and are in no backup, so every node
+//! gets them from its plan.
 
 use crate::{
-    RedisFamily, accounts::tell, config::access_spec, connect::admin_if_running, names::USER,
+    RedisFamily, accounts::apply_acl, config::access_spec, connect::admin_session_if_running,
+    names::USER,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
@@ -32,33 +33,33 @@ impl UserManager for RedisFamily {
             ));
         }
         if !user.databases.is_empty() {
-            let sentence = format!(
+            let message = format!(
                 "a {} user cannot be limited to databases; limit it to key patterns instead",
                 self.flavour.title
             );
-            return Err(Error::invalid("databases", sentence));
+            return Err(Error::invalid("databases", message));
         }
         if user.connection_limit.is_some() {
-            let sentence = format!(
+            let message = format!(
                 "{} has no connection limit for one user; the setting maxclients limits all clients together",
                 self.flavour.title
             );
-            return Err(Error::invalid("connection_limit", sentence));
+            return Err(Error::invalid("connection_limit", message));
         }
         if user.has_statement_timeout() {
-            let sentence = format!(
+            let message = format!(
                 "{} cannot cancel a running command, so its users have no statement timeout",
                 self.flavour.title
             );
-            return Err(Error::invalid("statement_timeout_ms", sentence));
+            return Err(Error::invalid("statement_timeout_ms", message));
         }
         match user.keys.iter().find(|pattern| !is_one_word(pattern)) {
             Some(pattern) => {
-                let sentence = format!(
+                let message = format!(
                     "\"{}\" is not a valid key pattern: it needs 1 to 255 bytes, and ? in place of a space",
                     sanitize(pattern)
                 );
-                Err(Error::invalid("keys", sentence))
+                Err(Error::invalid("keys", message))
             }
             None => Ok(()),
         }
@@ -77,22 +78,22 @@ impl UserManager for RedisFamily {
         Ok(())
     }
 
-    /// The file comes first: a restart in between must not bring an old password back.
+    /// Writes the file first, so that a restart in between cannot bring an old password back.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         node.put_files(vec![access_spec(node)]).await?;
-        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
-        tell(&mut session, node).await?;
+        let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
+        apply_acl(&mut session, node).await?;
         match node.plan.accounts.find(name) {
-            None => session.ask("deleting the user", cmd("ACL").arg("DELUSER").arg(name)).await,
+            None => session.query("deleting the user", cmd("ACL").arg("DELUSER").arg(name)).await,
             Some(account) if account.user.disabled => self.disconnect(node, name).await,
             Some(_) => Ok(()),
         }
     }
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
-        let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
+        let Some(mut session) = admin_session_if_running(node).await? else { return Ok(()) };
         session
-            .ask("ending the user's sessions", cmd("CLIENT").arg("KILL").arg("USER").arg(name))
+            .query("ending the user's sessions", cmd("CLIENT").arg("KILL").arg("USER").arg(name))
             .await
     }
 }

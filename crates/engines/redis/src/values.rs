@@ -1,4 +1,4 @@
-//! Keys with their values and expiry times, read from one server and written to another.
+//! Reads keys with their values and expiry times from one server, and writes them to another.
 
 use crate::{connect::Session, info::Info};
 use mainstay_drivers::Result;
@@ -9,21 +9,21 @@ use redis::{RedisResult, Value, cmd, pipe};
 pub(super) type Key = Vec<u8>;
 
 pub(super) struct StoredValue {
-    /// As `TYPE` says it.
+    /// The type, as `TYPE` reports it.
     pub kind: String,
-    /// Milliseconds since 1970.
+    /// The expiry time, in milliseconds since 1970.
     pub expires: Option<i64>,
     pub dump: Vec<u8>,
 }
 
-/// A session, and what has to be known of its server to read keys.
+/// A session, with the facts about its server that are needed to read keys.
 pub(super) struct Server {
     pub session: Session,
-    /// Older servers have no functions, and tell only how long a key has left.
+    /// Older servers have no functions, and report only a key's TTL, not its expiry time.
     pub is_7_or_later: bool,
     /// Dragonfly calls itself Redis 7, but has no functions and keeps expiry times differently.
     pub is_dragonfly: bool,
-    /// Milliseconds by which the server's clock differs from ours, in either direction.
+    /// The milliseconds by which the server's clock differs from this host's, in either direction.
     pub clock_offset: i64,
 }
 
@@ -43,29 +43,31 @@ impl Server {
 
     pub async fn select(&mut self, database: u32) -> Result<()> {
         self.session
-            .ask(&format!("selecting database {database}"), cmd("SELECT").arg(database))
+            .query(&format!("selecting database {database}"), cmd("SELECT").arg(database))
             .await
     }
 
-    /// The times come first: none of them waits behind a large value.
+    /// Reads each key, or `None` if it does not exist. The expiry times are requested first, so
+    /// that no TTL is delayed by a large value.
     pub async fn read(&mut self, keys: &[Key]) -> Result<Vec<Option<StoredValue>>> {
-        let (question, since) =
+        let (expiry_command, base_time) =
             if self.is_7_or_later { ("PEXPIRETIME", 0) } else { ("PTTL", now()) };
-        let mut read = pipe();
+        let mut pipeline = pipe();
         for key in keys {
-            read.cmd(question).arg(key);
+            pipeline.cmd(expiry_command).arg(key);
         }
         for key in keys {
-            read.cmd("TYPE").arg(key).cmd("DUMP").arg(key);
+            pipeline.cmd("TYPE").arg(key).cmd("DUMP").arg(key);
         }
-        let mut times: Vec<Value> = self.session.ask_all("reading the keys", &read).await?;
+        let mut times: Vec<Value> =
+            self.session.query_pipeline("reading the keys", &pipeline).await?;
         let mut rest = times.split_off(keys.len()).into_iter();
         let stored = |time| match (time, rest.next(), rest.next()) {
             (Value::Int(-2), ..) | (_, _, Some(Value::Nil)) => Ok(None),
             (Value::Int(time), Some(Value::SimpleString(kind)), Some(Value::BulkString(dump))) => {
                 Ok(Some(StoredValue {
                     kind,
-                    expires: (time >= 0).then(|| since.saturating_add(time)),
+                    expires: (time >= 0).then(|| base_time.saturating_add(time)),
                     dump,
                 }))
             }
@@ -77,31 +79,31 @@ impl Server {
         times.into_iter().map(stored).collect()
     }
 
-    /// `None` deletes the key.
+    /// Writes the values with `RESTORE`. `None` deletes the key.
     pub async fn write(&mut self, keys: &[Key], values: &[Option<StoredValue>]) -> Result<()> {
-        let mut write = pipe();
+        let mut pipeline = pipe();
         for (key, value) in keys.iter().zip(values) {
             match value {
-                // For RESTORE, 0 means for ever.
-                Some(v) => write
+                // For `RESTORE`, 0 means no expiry.
+                Some(value) => pipeline
                     .cmd("RESTORE")
                     .arg(key)
-                    .arg(v.expires.map_or(0, |at| at.max(1)))
-                    .arg(&v.dump)
+                    .arg(value.expires.map_or(0, |time| time.max(1)))
+                    .arg(&value.dump)
                     .arg("REPLACE")
                     .arg("ABSTTL"),
-                None => write.cmd("UNLINK").arg(key),
+                None => pipeline.cmd("UNLINK").arg(key),
             };
         }
-        let answers: Vec<RedisResult<Value>> =
-            self.session.ask_all("writing the keys", write.ignore_errors()).await?;
-        let Some((at, e)) =
-            answers.into_iter().enumerate().find_map(|(at, answer)| Some((at, answer.err()?)))
+        let replies: Vec<RedisResult<Value>> =
+            self.session.query_pipeline("writing the keys", pipeline.ignore_errors()).await?;
+        let Some((i, e)) =
+            replies.into_iter().enumerate().find_map(|(i, reply)| Some((i, reply.err()?)))
         else {
             return Ok(());
         };
-        let key = shown_key(&keys[at]);
-        let kind = values[at].as_ref().map_or("none".into(), |value| sanitize(&value.kind));
+        let key = shown_key(&keys[i]);
+        let kind = values[i].as_ref().map_or("none".into(), |value| sanitize(&value.kind));
         Err(match e.code() {
             Some("OOM") => no_room(),
             _ if self.is_dragonfly && e.detail() == Some("Out of memory") => no_room(),
@@ -129,7 +131,7 @@ pub(super) fn shown_key(key: &[u8]) -> String {
     sanitize(&String::from_utf8_lossy(key))
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since 1970.
 pub(super) fn now() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }

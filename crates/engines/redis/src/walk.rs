@@ -6,31 +6,31 @@
 //! only on its own socket.
 
 use crate::{
-    connect::{Session, admin_within},
-    info::{Info, Keys},
+    connect::{Session, admin_session_with_timeout},
+    info::{Info, KeyCounts},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode, backup::Check};
 use redis::cmd;
 use std::{collections::BTreeMap, time::Duration};
 
-const NAME: &str = "values";
-/// Keys at a time.
-const BATCH: usize = 500;
-/// One answer is about that many values, whatever their size; how long all of it may take is the
-/// drill's to say.
-const ANSWER: Duration = Duration::from_secs(3600);
+const CHECK_NAME: &str = "values";
+/// The `COUNT` of each `SCAN`.
+const BATCH_KEYS: usize = 500;
+/// One reply covers a batch of values of any size, so it may take long. The restore test limits the
+/// total time.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(super) async fn read_all(node: &Node) -> Result<Check> {
-    let mut session = admin_within(node, ANSWER).await?;
+    let mut session = admin_session_with_timeout(node, REPLY_TIMEOUT).await?;
     let mut read = BTreeMap::new();
     for db in session.info().await?.keyspace().into_keys() {
-        match database(&mut session, db).await {
+        match read_database(&mut session, db).await {
             Ok(keys) => read.insert(db, keys),
             Err(e) if e.code != ErrorCode::EngineRefused => return Err(e),
             Err(e) if e.message.contains("DEBUG command not allowed") => {
                 return Ok(Check::skipped(
-                    NAME,
+                    CHECK_NAME,
                     "not checked: the server does not allow the DEBUG command",
                 ));
             }
@@ -43,28 +43,29 @@ pub(super) async fn read_all(node: &Node) -> Result<Check> {
             }
             Err(e) => {
                 return Ok(Check::new(
-                    NAME,
+                    CHECK_NAME,
                     false,
                     format!("a value of database {db} cannot be read: {}", e.message),
                 ));
             }
         };
     }
-    Ok(judged(&read, &session.info().await?))
+    Ok(check_all_read(&read, &session.info().await?))
 }
 
-/// How many keys of the database have a value that was read. One may be counted twice: while a
-/// server moves its table a scan may come to a key again. It comes to each key that stays.
-async fn database(session: &mut Session, db: u32) -> Result<u64> {
-    session.ask::<()>("selecting a database", cmd("SELECT").arg(db)).await?;
-    let scan = |cursor: &str| cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH).to_owned();
-    let (mut cursor, mut keys): (String, Vec<Vec<u8>>) =
-        session.ask("listing the keys", &scan("0")).await?;
+/// Reads all values of a database, and returns the number of keys. `SCAN` returns every key that
+/// stays, but may return one twice during a rehash.
+async fn read_database(session: &mut Session, db: u32) -> Result<u64> {
+    session.query::<()>("selecting a database", cmd("SELECT").arg(db)).await?;
+    let scan = |cursor: &str| cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH_KEYS).to_owned();
+    let mut cursor = "0".to_string();
     let mut count = 0;
     loop {
+        let (next, keys): (String, Vec<Vec<u8>>) =
+            session.query("listing the keys", &scan(&cursor)).await?;
         if !keys.is_empty() {
             let digests: Vec<String> = session
-                .ask("reading the values", cmd("DEBUG").arg("DIGEST-VALUE").arg(&keys))
+                .query("reading the values", cmd("DEBUG").arg("DIGEST-VALUE").arg(&keys))
                 .await?;
             if digests.len() != keys.len() {
                 return Err(Error::failed(
@@ -76,29 +77,30 @@ async fn database(session: &mut Session, db: u32) -> Result<u64> {
                     ),
                 ));
             }
-            // Nothing but zeros: the key expired between the two questions.
+            // A digest of zeros means that the key has expired since the scan.
             count +=
                 digests.iter().filter(|digest| digest.bytes().any(|b| b != b'0')).count() as u64;
         }
-        if cursor == "0" {
+        if next == "0" {
             return Ok(count);
         }
-        (cursor, keys) = session.ask("listing the keys", &scan(&cursor)).await?;
+        cursor = next;
     }
 }
 
-/// All that is there now was read. How much should be there is a matter of [`super::key_counts`].
-fn judged(read: &BTreeMap<u32, u64>, now: &Info) -> Check {
-    let of = |db: u32| read.get(&db).copied().unwrap_or(0);
-    let mut wrong = vec![];
-    for (db, Keys { keys, .. }) in now.keyspace() {
-        if of(db) < keys {
-            wrong.push(format!("db{db} has {keys} keys, but only {} were found", of(db)));
+/// Checks that all keys that exist now were read. [`super::key_counts`] checks how many there
+/// should be.
+fn check_all_read(read: &BTreeMap<u32, u64>, info: &Info) -> Check {
+    let read_in = |db: u32| read.get(&db).copied().unwrap_or(0);
+    let mut problems = vec![];
+    for (db, KeyCounts { keys, .. }) in info.keyspace() {
+        if read_in(db) < keys {
+            problems.push(format!("db{db} has {keys} keys, but only {} were found", read_in(db)));
         }
     }
-    match wrong.is_empty() {
+    match problems.is_empty() {
         true => Check::new(
-            NAME,
+            CHECK_NAME,
             true,
             format!(
                 "all values were read: {} keys in {} databases",
@@ -106,7 +108,7 @@ fn judged(read: &BTreeMap<u32, u64>, now: &Info) -> Check {
                 read.len()
             ),
         ),
-        false => Check::new(NAME, false, wrong.join("; ")),
+        false => Check::new(CHECK_NAME, false, problems.join("; ")),
     }
 }
 
@@ -116,12 +118,16 @@ mod tests {
 
     #[test]
     fn every_key_that_is_there_was_read() {
-        let now = |keys: u64| Info::parse(&format!("db0:keys={keys},expires=0,avg_ttl=0\r\n"));
-        // One may be counted twice, or expire after it was read.
-        for (read, there, ok) in [(10, 10, true), (0, 0, true), (11, 10, true), (9, 10, false)] {
-            let check = judged(&BTreeMap::from([(0, read)]), &now(there));
-            assert_eq!(check.ok, ok, "{read} {there}: {}", check.detail);
+        let info_with =
+            |keys: u64| Info::parse(&format!("db0:keys={keys},expires=0,avg_ttl=0\r\n"));
+        // A key may be counted twice, or expire after it was read.
+        for (read, present, ok) in [(10, 10, true), (0, 0, true), (11, 10, true), (9, 10, false)] {
+            let check = check_all_read(&BTreeMap::from([(0, read)]), &info_with(present));
+            assert_eq!(check.ok, ok, "{read} {present}: {}", check.detail);
         }
-        assert!(!judged(&BTreeMap::new(), &now(3)).ok, "a database nobody went through");
+        assert!(
+            !check_all_read(&BTreeMap::new(), &info_with(3)).ok,
+            "a database nobody went through"
+        );
     }
 }

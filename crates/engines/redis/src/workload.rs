@@ -1,9 +1,9 @@
-//! Clients, the time that each command took, and the largest keys.
+//! Reports a server's clients, the time spent in each command, and the largest keys.
 
 use crate::{
     RedisFamily,
     browse::describe,
-    connect::admin,
+    connect::admin_session,
     info::Info,
     names::{ADMIN, REPLICATION},
 };
@@ -17,10 +17,10 @@ use mainstay_model::workload::{DbSession, DbSessionState, LargeItem, LargestItem
 use redis::cmd;
 use std::collections::{HashMap, HashSet};
 
-/// So many keys are looked at to find the largest.
-const SAMPLE: u64 = 50_000;
-/// What Mainstay and replicas send all the time.
-const ROUTINE: [&str; 14] = [
+/// How many keys are sampled to find the largest.
+const SAMPLE_KEYS: u64 = 50_000;
+/// Commands that Mainstay and replicas send all the time, which the statistics leave out.
+const INTERNAL_COMMANDS: [&str; 14] = [
     "cluster",
     "migrate",
     "restore-asking",
@@ -37,8 +37,8 @@ const ROUTINE: [&str; 14] = [
     "slowlog",
 ];
 
-/// From a line of `CLIENT LIST`.
-fn session(node: &Node, line: &str) -> Option<DbSession> {
+/// Parses a line of `CLIENT LIST`. `None` for the sessions of Mainstay and of replicas.
+fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
     let fields: HashMap<&str, &str> =
         line.split(' ').filter_map(|field| field.split_once('=')).collect();
     let text = |name: &str| {
@@ -75,9 +75,11 @@ fn session(node: &Node, line: &str) -> Option<DbSession> {
 #[async_trait]
 impl WorkloadInspector for RedisFamily {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
-        let list: String =
-            admin(node).await?.ask("listing the clients", cmd("CLIENT").arg("LIST")).await?;
-        Ok(list.lines().filter_map(|line| session(node, line)).collect())
+        let list: String = admin_session(node)
+            .await?
+            .query("listing the clients", cmd("CLIENT").arg("LIST"))
+            .await?;
+        Ok(list.lines().filter_map(|line| parse_client(node, line)).collect())
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
@@ -89,14 +91,14 @@ impl WorkloadInspector for RedisFamily {
         } else {
             cmd("CLIENT").arg("UNBLOCK").arg(id).arg("ERROR").clone()
         };
-        admin(node).await?.ask::<()>("ending the session", &end).await.map(|()| true)
+        admin_session(node).await?.query::<()>("ending the session", &end).await.map(|()| true)
     }
 
     async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         let info = Info::parse(
-            &admin(node)
+            &admin_session(node)
                 .await?
-                .ask::<String>("reading its statistics", cmd("INFO").arg("all"))
+                .query::<String>("reading its statistics", cmd("INFO").arg("all"))
                 .await?,
         );
         let stats = |(command, calls, micros): (&str, u64, u64)| QueryStats {
@@ -109,7 +111,7 @@ impl WorkloadInspector for RedisFamily {
         let all = info
             .commands()
             .filter(|(command, ..)| {
-                !ROUTINE.contains(&command.split('|').next().unwrap_or_default())
+                !INTERNAL_COMMANDS.contains(&command.split('|').next().unwrap_or_default())
             })
             .map(stats)
             .collect();
@@ -120,19 +122,20 @@ impl WorkloadInspector for RedisFamily {
     }
 
     async fn largest(&self, node: &Node) -> Result<LargestItems> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let mut largest = LargestItems::default();
-        let mut seen = 0;
+        let mut scanned = 0;
         let info = session.info().await?;
         for (database, keys) in info.keyspace() {
-            session.ask::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
+            session.query::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
             let mut cursor = 0;
-            let share = seen + (keys.keys * SAMPLE).div_ceil(info.keys().max(1));
+            let scan_limit = scanned + (keys.keys * SAMPLE_KEYS).div_ceil(info.keys().max(1));
             loop {
                 let (next, keys): (u64, Vec<Vec<u8>>) = session
-                    .ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500))
+                    .query("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500))
                     .await?;
-                (cursor, seen) = (next, seen + keys.len() as u64);
+                cursor = next;
+                scanned += keys.len() as u64;
                 largest.items.extend(describe(&mut session, &keys).await?.into_iter().map(|key| {
                     let size_bytes = key.size_bytes.unwrap_or_default();
                     LargeItem {
@@ -143,7 +146,7 @@ impl WorkloadInspector for RedisFamily {
                         rows: None,
                     }
                 }));
-                // A scan can come to a key twice.
+                // `SCAN` can return a key twice.
                 let mut listed = HashSet::new();
                 largest
                     .items
@@ -152,9 +155,9 @@ impl WorkloadInspector for RedisFamily {
                 if cursor == 0 {
                     break;
                 }
-                if seen >= share && info.keys() > SAMPLE {
+                if scanned >= scan_limit && info.keys() > SAMPLE_KEYS {
                     largest.note = Some(format!(
-                        "only a sample of about {SAMPLE} of the {} keys was measured",
+                        "only a sample of about {SAMPLE_KEYS} of the {} keys was measured",
                         info.keys()
                     ));
                     break;
@@ -165,7 +168,7 @@ impl WorkloadInspector for RedisFamily {
     }
 
     async fn counters(&self, node: &Node) -> Result<ActivityCounters> {
-        let info = admin(node).await?.info().await?;
+        let info = admin_session(node).await?.info().await?;
         let [operations, cache_hits, cache_misses] =
             ["total_commands_processed", "keyspace_hits", "keyspace_misses"]
                 .map(|name| info.number(name).unwrap_or(0));
@@ -181,6 +184,6 @@ impl WorkloadInspector for RedisFamily {
     }
 
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
-        Ok(admin(node).await?.info().await?.number("used_memory").unwrap_or(0))
+        Ok(admin_session(node).await?.info().await?.number("used_memory").unwrap_or(0))
     }
 }

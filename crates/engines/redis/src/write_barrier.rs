@@ -4,7 +4,7 @@
 use crate::{
     RedisFamily,
     capture::capture,
-    connect::{Session, admin},
+    connect::{Session, admin_session},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -28,20 +28,20 @@ impl WriteBarrier for RedisFamily {
     }
 
     async fn hold_writes(&self, node: &Node, at_most: Duration) -> Result<Box<dyn WriteHold>> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         if session.info().await?.role() != Some(NodeRole::Primary) {
-            let sentence = format!(
+            let message = format!(
                 "{} is not a primary, so its writes cannot be paused; check the current state of the cluster",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
+            return Err(Error::conflict(ErrorCode::NotAPrimary, message));
         }
-        // The server's clock starts later than this one.
-        let until = Instant::now() + at_most;
+        // The server starts its timeout later, so the pause lasts at least until this time.
+        let deadline = Instant::now() + at_most;
         let mut pause = cmd("CLIENT");
         pause.arg("PAUSE").arg(at_most.as_millis() as u64).arg("WRITE");
-        session.ask::<()>("pausing writes", &pause).await?;
-        Ok(Box::new(WritePause { node: node.plan.name.clone(), session, until }))
+        session.query::<()>("pausing writes", &pause).await?;
+        Ok(Box::new(WritePause { node: node.plan.name.clone(), session, deadline }))
     }
 
     async fn capture_at_gate(
@@ -57,15 +57,16 @@ impl WriteBarrier for RedisFamily {
 struct WritePause {
     node: String,
     session: Session,
-    until: Instant,
+    deadline: Instant,
 }
 
 #[async_trait]
 impl WriteHold for WritePause {
-    /// A server that was restarted meanwhile has forgotten its pause, and our session with it.
+    /// Checks the session too: a server that has restarted meanwhile has lost both the pause and
+    /// the session.
     async fn confirm(&mut self) -> Result<()> {
-        let alive = self.session.ask::<()>("checking the pause of writes", &cmd("PING")).await;
-        if alive.is_ok() && Instant::now() < self.until {
+        let alive = self.session.query::<()>("checking the pause of writes", &cmd("PING")).await;
+        if alive.is_ok() && Instant::now() < self.deadline {
             return Ok(());
         }
         Err(Error::unavailable(
@@ -75,8 +76,8 @@ impl WriteHold for WritePause {
     }
 
     async fn release(mut self: Box<Self>) -> Result<()> {
-        let mut go_on = cmd("CLIENT");
-        go_on.arg("UNPAUSE");
-        self.session.ask("resuming writes", &go_on).await
+        let mut unpause = cmd("CLIENT");
+        unpause.arg("UNPAUSE");
+        self.session.query("resuming writes", &unpause).await
     }
 }

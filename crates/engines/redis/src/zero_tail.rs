@@ -1,8 +1,9 @@
-//! A power failure can leave zero bytes at the end of the append-only file, where the size had
-//! reached the disk and the data had not. The server refuses such a file, but accepts one whose
-//! last command is incomplete.
+//! Removes zero bytes from the end of the append-only file.
+//!
+//! A power failure can leave them if the file's size had reached the disk and its data had not. The
+//! server refuses such a file, but accepts one whose last command is incomplete.
 
-use crate::{aof_manifest, keydb, role::LOG_DIR};
+use crate::{aof_manifest, keydb, role::AOF_DIR};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
@@ -18,14 +19,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The file as it was before the last repair, in the data directory.
+/// A copy of the file from before the last repair, in the data directory.
 const COPY: &str = "appendonly.before-repair";
 const UNFINISHED_COPY: &str = "appendonly.before-repair.part";
 /// KeyDB's file begins with a snapshot, and may end with its checksum, which can have zeros.
 const CHECKSUM_BYTES: u64 = 8;
 const BLOCK_BYTES: u64 = 64 << 10;
 
-/// Does nothing while the server runs.
+/// Repairs the file before a start. Does nothing while the server runs.
 pub(super) async fn repair(node: &Node) -> Result<()> {
     if node.exposure != Exposure::Served
         || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running
@@ -33,18 +34,19 @@ pub(super) async fn repair(node: &Node) -> Result<()> {
         return Ok(());
     }
     let data = node.paths.data.clone();
-    let Some(log) = last_part(&data) else { return Ok(()) };
-    let doing = format!(
+    let Some(aof) = last_part(&data) else { return Ok(()) };
+    let action = format!(
         "removing the zero bytes at the end of {}, which needs room for a copy of that file",
-        log.display()
+        aof.display()
     );
-    let repaired =
-        tokio::task::spawn_blocking(move || cut(&log, &data)).await.map_err(Error::internal)?;
-    repaired.map_err(|e| Error::from(e).context(doing))
+    let repaired = tokio::task::spawn_blocking(move || truncate_zeros(&aof, &data))
+        .await
+        .map_err(Error::internal)?;
+    repaired.map_err(|e| Error::from(e).context(action))
 }
 
-/// Tells of a repair for as long as its copy is there.
-pub(super) fn note(node: &Node) -> Option<String> {
+/// Returns a notice about the last repair, for as long as its copy exists.
+pub(super) fn repair_notice(node: &Node) -> Option<String> {
     let copy = node.paths.data.join(COPY);
     files::is_file(&copy).then(|| {
         format!(
@@ -55,17 +57,18 @@ pub(super) fn note(node: &Node) -> Option<String> {
     })
 }
 
-/// The file to which the server appends.
+/// Returns the file to which the server appends.
 fn last_part(data: &Path) -> Option<PathBuf> {
     let path = match aof_manifest::read(data) {
-        Some(parts) => data.join(LOG_DIR).join(&parts.iter().rfind(|part| part.is_increment)?.name),
-        None => data.join(keydb::LOG),
+        Some(parts) => data.join(AOF_DIR).join(&parts.iter().rfind(|part| part.is_increment)?.name),
+        None => data.join(keydb::AOF_FILE),
     };
     files::is_file(&path).then_some(path)
 }
 
-fn cut(log: &Path, data: &Path) -> io::Result<()> {
-    let mut file = files::open(log)?;
+/// Truncates the file before its trailing zeros, after saving a copy in `data`.
+fn truncate_zeros(aof: &Path, data: &Path) -> io::Result<()> {
+    let mut file = files::open(aof)?;
     let length = file.metadata()?.len();
     let end = end_of_content(&file, length)?;
     let mut beginning = [0; 5];
@@ -81,7 +84,7 @@ fn cut(log: &Path, data: &Path) -> io::Result<()> {
     }
     files::rename(&unfinished, data.join(COPY))?;
     files::open(data)?.sync_all()?;
-    let writable = files::open_rw(log)?;
+    let writable = files::open_rw(aof)?;
     writable.set_len(end)?;
     writable.sync_all()
 }
@@ -93,7 +96,7 @@ fn write_copy(file: &mut File, path: &Path) -> io::Result<()> {
     copy.sync_all()
 }
 
-/// The position after the last byte that is not zero.
+/// Returns the position after the last byte that is not zero.
 pub(super) fn end_of_content(file: &File, length: u64) -> io::Result<u64> {
     let mut end = length;
     while end > 0 {
@@ -125,12 +128,12 @@ mod tests {
             ("REDIS0009 snapshot*1\r\n$4\r\nPING\r\n", 4096, true),
         ] {
             let directory = tempfile::tempdir().unwrap();
-            let log = directory.path().join("log");
+            let aof = directory.path().join("log");
             let before = [content.as_bytes().to_vec(), vec![0; zeros]].concat();
-            std::fs::write(&log, &before).unwrap();
-            cut(&log, directory.path()).unwrap();
+            std::fs::write(&aof, &before).unwrap();
+            truncate_zeros(&aof, directory.path()).unwrap();
             let expected = if is_cut { content.as_bytes() } else { before.as_slice() };
-            assert_eq!(std::fs::read(&log).unwrap(), expected, "{content:?} {zeros}");
+            assert_eq!(std::fs::read(&aof).unwrap(), expected, "{content:?} {zeros}");
             assert_eq!(
                 std::fs::read(directory.path().join(COPY)).ok(),
                 is_cut.then_some(before),

@@ -1,7 +1,7 @@
 //! Implements `Sharding` with the modules beside this one.
 
 use super::{large_keys, membership, merge, move_settings, moving, slot};
-use crate::{RedisFamily, connect::admin};
+use crate::{RedisFamily, connect::admin_session};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -14,7 +14,7 @@ use mainstay_model::{backup::Check, shard::HashSlots};
 #[async_trait]
 impl Sharding for RedisFamily {
     async fn check_conversion(&self, node: &Node) -> Result<()> {
-        merge::only_database_0(&admin(node).await?.info().await?, "the cluster")
+        merge::check_only_database_0(&admin_session(node).await?.info().await?, "the cluster")
     }
 
     async fn prepare_conversion(&self, node: &Node) -> Result<()> {
@@ -27,7 +27,7 @@ impl Sharding for RedisFamily {
     }
 
     async fn meet(&self, node: &Node) -> Result<()> {
-        membership::meet(node, &mut admin(node).await?).await
+        membership::meet(node, &mut admin_session(node).await?).await
     }
 
     async fn follow(&self, node: &Node, primary: &ClusterPeer) -> Result<()> {
@@ -77,7 +77,7 @@ impl Sharding for RedisFamily {
         merge::merge(self.flavour, node, parts, slots).await
     }
 
-    async fn query_slot(&self, node: &Node, question: &str) -> Result<Option<u16>> {
-        slot::of_command(&mut admin(node).await?, &crate::command::words(question)?).await
+    async fn query_slot(&self, node: &Node, query: &str) -> Result<Option<u16>> {
+        slot::of_command(&mut admin_session(node).await?, &crate::command::words(query)?).await
     }
 }

@@ -1,8 +1,8 @@
-//! Keys that are so large that clients and other nodes notice when they move.
+//! Finds keys that are so large that clients and other nodes notice when they move.
 
 use super::slot;
 use crate::{
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     values::{Key, shown_key},
 };
 use mainstay_drivers::{
@@ -15,15 +15,16 @@ use redis::{Value, cmd};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
-/// From this size a key is large, and moves alone.
+/// A key of at least this size is large, and moves alone.
 pub(super) const LARGE_BYTES: u64 = 16 << 20;
-/// A hash moves at about 6 MB/s on an overloaded machine.
+/// The speed that is assumed for a move. A hash moves at about 6 MB/s on an overloaded machine.
 const BYTES_PER_SECOND: u64 = 2 << 20;
 const MAX_EXTRA_TIME: Duration = Duration::from_secs(240);
-/// Somebody waits for the plan.
+/// The search is short, because a user is waiting for the plan.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 
-/// How much longer than usual a server may be silent while it sends or loads a key of this size.
+/// Returns how much longer than usual a server may be silent while it sends or loads a key of this
+/// size.
 pub(super) fn extra_time(bytes: u64) -> Duration {
     if bytes < LARGE_BYTES {
         Duration::ZERO
@@ -32,25 +33,27 @@ pub(super) fn extra_time(bytes: u64) -> Duration {
     }
 }
 
-/// The memory that each key takes. A key that is gone takes none.
+/// Returns the memory that each key takes, or 0 for a key that no longer exists.
 pub(super) async fn sizes(session: &mut Session, keys: &[Key]) -> Result<Vec<u64>> {
-    let questions = keys.iter().map(|key| cmd("MEMORY").arg("USAGE").arg(key).to_owned()).collect();
-    let answers = session.ask_each("measuring keys", questions, &["ASK"]).await?;
-    Ok(answers
+    let commands = keys.iter().map(|key| cmd("MEMORY").arg("USAGE").arg(key).to_owned()).collect();
+    let replies = session.query_each("measuring keys", commands, &["ASK"]).await?;
+    Ok(replies
         .into_iter()
-        .map(|answer| if let Value::Int(bytes) = answer { bytes.unsigned_abs() } else { 0 })
+        .map(|reply| if let Value::Int(bytes) = reply { bytes.unsigned_abs() } else { 0 })
         .collect())
 }
 
+/// Scans for large keys in these slots, for at most [`SEARCH_TIME`].
 pub(super) async fn find(node: &Node, slots: &HashSlots) -> Result<LargeKeys> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let deadline = Instant::now() + SEARCH_TIME;
-    // A scan can come to a key twice.
+    // `SCAN` can return a key twice.
     let mut found = BTreeMap::new();
     let mut cursor = 0u64;
     loop {
-        let (next, mut keys): (u64, Vec<Key>) =
-            session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(1000)).await?;
+        let (next, mut keys): (u64, Vec<Key>) = session
+            .query("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(1000))
+            .await?;
         keys.retain(|key| slots.contains(slot::of_key(key)));
         let measured = sizes(&mut session, &keys).await?;
         found.extend(keys.into_iter().zip(measured).filter(|(_, bytes)| *bytes >= LARGE_BYTES));

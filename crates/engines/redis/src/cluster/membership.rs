@@ -1,24 +1,24 @@
-//! How nodes enter a cluster, change roles in it, and are forgotten.
+//! Adds nodes to a cluster, changes their roles, and removes them.
 
-use super::{BUS_OFFSET, NODES_FILE, node_at, others, table::Table};
+use super::{BUS_OFFSET, NODES_FILE, others, peer_with_port, table::Table};
 use crate::{
-    connect::{Session, admin, admin_at},
-    restore::{has_log, log_written},
-    role::{self, LOG_DIR},
+    connect::{Session, admin_session, peer_admin_session},
+    restore::{has_aof, wait_for_aof_rewrite},
+    role::{self, AOF_DIR},
 };
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
     files::unblocked,
+    wait::Wait,
 };
 use mainstay_engine_support::{data_lost, remove_file};
 use mainstay_model::{Error, ErrorCode, node::NodeRole, shard::HashSlots};
 use redis::cmd;
 use std::{path::PathBuf, time::Duration};
-use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A greeting that is not answered is given up by the server, and repeated by us.
+/// The server abandons a `CLUSTER MEET` that gets no reply, so Mainstay repeats it.
 const MEET_ATTEMPTS: u32 = 10;
 const MEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// The server gives a planned failover 5 s. Primaries refuse their vote for some seconds after the
@@ -27,179 +27,185 @@ const FAILOVER_ATTEMPTS: u32 = 4;
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(6500);
 
 fn nodes_file(node: &Node) -> PathBuf {
-    node.paths.data.join(LOG_DIR).join(NODES_FILE)
+    node.paths.data.join(AOF_DIR).join(NODES_FILE)
 }
 
-/// A primary that has its slots but not its log would start empty, and its replicas would copy
-/// that.
-pub(crate) async fn refuse_without_log(node: &Node) -> Result<()> {
-    let Ok(known) = unblocked::read_to_string(nodes_file(node)).await else { return Ok(()) };
-    let has_slots = Table::parse(&known).is_ok_and(|table| !table.own().slots.is_empty());
-    if has_slots && !has_log(&node.paths.data) {
-        Err(data_lost(node, &node.paths.data.join(LOG_DIR)))
+/// Fails if the node has slots but no append-only file. It would start as an empty primary, and its
+/// replicas would copy that.
+pub(crate) async fn refuse_without_aof(node: &Node) -> Result<()> {
+    let Ok(nodes) = unblocked::read_to_string(nodes_file(node)).await else { return Ok(()) };
+    let has_slots = Table::parse(&nodes).is_ok_and(|table| !table.myself().slots.is_empty());
+    if has_slots && !has_aof(&node.paths.data) {
+        Err(data_lost(node, &node.paths.data.join(AOF_DIR)))
     } else {
         Ok(())
     }
 }
 
-/// In cluster mode, a log's commands for other databases are applied to database 0: an old
-/// `FLUSHDB` would erase everything. A rewritten log has none.
+/// Rewrites the append-only file for cluster mode, which applies the commands of all databases to
+/// database 0: an old `FLUSHDB` would erase everything. A rewritten file has no such commands.
 pub(super) async fn prepare_conversion(node: &Node) -> Result<()> {
-    let mut session = admin(node).await?;
-    // One that runs already has begun too early.
-    log_written(&mut session, node)
+    let mut session = admin_session(node).await?;
+    // A rewrite that is running already may include such commands, so wait for its end.
+    wait_for_aof_rewrite(&mut session, node)
         .await
         .or_else(|e| if e.code == ErrorCode::LogNotWritten { Ok(()) } else { Err(e) })?;
-    session.ask::<()>("rewriting its append-only file", &cmd("BGREWRITEAOF")).await?;
-    log_written(&mut session, node).await?;
-    // An attempt that was undone has left one.
+    session.query::<()>("rewriting its append-only file", &cmd("BGREWRITEAOF")).await?;
+    wait_for_aof_rewrite(&mut session, node).await?;
+    // An earlier conversion that was undone has left this file.
     remove_file(&nodes_file(node)).await
 }
 
-/// At its first start, a server has claimed the slots that it has keys of.
+/// Assigns the slots to the node. At its first start, the server has claimed the slots of its keys
+/// already.
 pub(super) async fn claim(node: &Node, slots: &HashSlots) -> Result<()> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let table = Table::read(&mut session).await?;
-    let foreign = table.own().slots.without(slots);
-    let missing = slots.without(&table.own().slots);
+    let foreign = table.myself().slots.without(slots);
+    let missing = slots.without(&table.myself().slots);
     if !foreign.is_empty() {
-        let sentence = format!(
+        let message = format!(
             "{} has keys of {} slots that belong to other shards",
             node.plan.name,
             foreign.len()
         );
-        return Err(Error::failed(ErrorCode::DataPresent, sentence));
+        return Err(Error::failed(ErrorCode::DataPresent, message));
     }
     if let Some(shard) =
-        node.plan.shard.as_ref().filter(|_| table.others().is_empty() && table.own().epoch == 0)
+        node.plan.shard.as_ref().filter(|_| table.others().is_empty() && table.myself().epoch == 0)
     {
         session
-            .ask::<()>(
+            .query::<()>(
                 "setting its epoch",
                 cmd("CLUSTER").arg("SET-CONFIG-EPOCH").arg(shard.number),
             )
             .await?;
     }
     if !missing.is_empty() {
-        let borders: Vec<u16> =
+        let bounds: Vec<u16> =
             missing.ranges().iter().flat_map(|range| [*range.start(), *range.end()]).collect();
         session
-            .ask::<()>("taking its slots", cmd("CLUSTER").arg("ADDSLOTSRANGE").arg(borders))
+            .query::<()>("taking its slots", cmd("CLUSTER").arg("ADDSLOTSRANGE").arg(bounds))
             .await?;
     }
-    session.ask("saving its slots", cmd("CLUSTER").arg("SAVECONFIG")).await
+    session.query("saving its slots", cmd("CLUSTER").arg("SAVECONFIG")).await
 }
 
+/// Sends `CLUSTER MEET` for each peer that the node does not reach yet.
 pub(super) async fn meet(node: &Node, session: &mut Session) -> Result<()> {
     let table = Table::read(session).await?;
-    let is_known = |other: &&ClusterPeer| {
-        table.others().iter().any(|entry| entry.port == other.port && entry.answers())
+    let is_known = |peer: &&ClusterPeer| {
+        table.others().iter().any(|entry| entry.port == peer.port && entry.is_reachable())
     };
-    let greeting = |other: &ClusterPeer| {
+    let meet_command = |peer: &ClusterPeer| {
         cmd("CLUSTER")
             .arg("MEET")
-            .arg(other.address.to_string())
-            .arg(other.port)
-            .arg(other.port.saturating_add(BUS_OFFSET))
+            .arg(peer.address.to_string())
+            .arg(peer.port)
+            .arg(peer.port.saturating_add(BUS_OFFSET))
             .to_owned()
     };
     session
-        .ask_each(
+        .query_each(
             "meeting the other nodes",
-            others(node).iter().filter(|other| !is_known(other)).map(greeting).collect(),
+            others(node).iter().filter(|peer| !is_known(peer)).map(meet_command).collect(),
             &[],
         )
         .await
         .map(drop)
 }
 
-/// Whether the table shows it within that time.
-async fn until(
+/// Polls `CLUSTER NODES` until `is_done` accepts it. Returns `false` after the timeout.
+async fn wait_for_table(
     session: &mut Session,
     timeout: Duration,
     is_done: impl Fn(&Table) -> bool,
 ) -> Result<bool> {
-    let deadline = Instant::now() + timeout;
+    let mut wait = Wait::new(timeout, POLL_INTERVAL);
     while !is_done(&Table::read(session).await?) {
-        if Instant::now() > deadline {
+        if !wait.tick().await {
             return Ok(false);
         }
-        sleep(POLL_INTERVAL).await;
     }
     Ok(true)
 }
 
+/// Makes an empty primary a replica of `primary`. Does nothing for any other node.
 pub(super) async fn follow(node: &Node, primary: &ClusterPeer) -> Result<()> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let table = Table::read(&mut session).await?;
-    if !table.own().is_primary() || !table.own().slots.is_empty() {
+    if !table.myself().is_primary() || !table.myself().slots.is_empty() {
         return Ok(());
     }
-    let id: String =
-        admin_at(node, primary).await?.ask("reading its ID", cmd("CLUSTER").arg("MYID")).await?;
+    let id: String = peer_admin_session(node, primary)
+        .await?
+        .query("reading its ID", cmd("CLUSTER").arg("MYID"))
+        .await?;
     for _ in 0..MEET_ATTEMPTS {
         meet(node, &mut session).await?;
-        if until(&mut session, MEET_TIMEOUT, |table| {
-            table.others().iter().any(|entry| entry.id == id && entry.is_primary())
-        })
-        .await?
-        {
+        let knows_primary =
+            |table: &Table| table.others().iter().any(|entry| entry.id == id && entry.is_primary());
+        if wait_for_table(&mut session, MEET_TIMEOUT, knows_primary).await? {
             return session
-                .ask("following its primary", cmd("CLUSTER").arg("REPLICATE").arg(&id))
+                .query("following its primary", cmd("CLUSTER").arg("REPLICATE").arg(&id))
                 .await;
         }
     }
-    let sentence = format!(
+    let message = format!(
         "{} does not reach {} as a primary on the cluster bus; check `node logs` of both",
         node.plan.name, primary.name
     );
-    Err(Error::unavailable(ErrorCode::NotJoined, sentence))
+    Err(Error::unavailable(ErrorCode::NotJoined, message))
 }
 
-/// `TAKEOVER` asks no other primary, so only it can give a slot back to a shard that has lost it.
-/// It is the last resort.
+/// Promotes the node with `CLUSTER FAILOVER`. The last resort is `TAKEOVER`, which needs no votes,
+/// so only it can give a slot back to a shard that has lost it.
 pub(super) async fn take_over(node: &Node, force: bool) -> Result<()> {
-    let mut session = admin(node).await?;
-    let ways: Vec<Option<&str>> = if force {
+    let mut session = admin_session(node).await?;
+    let options: Vec<Option<&str>> = if force {
         vec![Some("FORCE"), Some("TAKEOVER")]
     } else {
         vec![None; FAILOVER_ATTEMPTS as usize]
     };
-    for way in ways {
+    for option in options {
         let info = session.info().await?;
         if info.role() == Some(NodeRole::Primary) {
             return Ok(());
         }
-        if info.is("master_sync_in_progress", "1") || role::writes_first_log(node, &info) {
-            let sentence = format!(
+        if info.is("master_sync_in_progress", "1") || role::is_writing_first_aof(node, &info) {
+            let message = format!(
                 "{} is still receiving its data and cannot be promoted; choose another replica or wait",
                 node.plan.name
             );
-            return Err(Error::conflict(ErrorCode::ReplicaIncomplete, sentence));
+            return Err(Error::conflict(ErrorCode::ReplicaIncomplete, message));
         }
-        session.ask::<()>("becoming primary", cmd("CLUSTER").arg("FAILOVER").arg(way)).await?;
-        if until(&mut session, FAILOVER_TIMEOUT, |table| table.own().is_primary()).await? {
+        session.query::<()>("becoming primary", cmd("CLUSTER").arg("FAILOVER").arg(option)).await?;
+        if wait_for_table(&mut session, FAILOVER_TIMEOUT, |table| table.myself().is_primary())
+            .await?
+        {
             return Ok(());
         }
     }
-    let sentence = format!(
+    let message = format!(
         "{} was not elected: it must catch up within 5 s, and most primaries must run; check `node logs`",
         node.plan.name
     );
-    Err(Error::failed(ErrorCode::NotPrimary, sentence))
+    Err(Error::failed(ErrorCode::NotPrimary, message))
 }
 
+/// Sends `CLUSTER FORGET` for the `leaving` nodes, and for nodes that were removed or rebuilt
+/// earlier.
 pub(super) async fn forget(node: &Node, leaving: &[ClusterPeer]) -> Result<()> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let table = Table::read(&mut session).await?;
-    let left = table.others().iter().filter(|entry| {
-        entry.slots.is_empty() && leaving.iter().any(|gone| gone.port == entry.port)
+    let emptied = table.others().iter().filter(|entry| {
+        entry.slots.is_empty() && leaving.iter().any(|peer| peer.port == entry.port)
     });
-    let former = table.former(|port| node_at(node, port).is_some());
-    let commands = left
+    let former = table.former_nodes(|port| peer_with_port(node, port).is_some());
+    let commands = emptied
         .chain(former)
         .map(|entry| cmd("CLUSTER").arg("FORGET").arg(&entry.id).to_owned())
         .collect();
-    // The error of a node that is forgotten already.
-    session.ask_each("forgetting nodes", commands, &["ERR"]).await.map(drop)
+    // The server replies with `ERR` for a node that it has forgotten already.
+    session.query_each("forgetting nodes", commands, &["ERR"]).await.map(drop)
 }

@@ -1,15 +1,15 @@
-//! The data of one shard from the snapshots of others. The isolated server loads one file after the
-//! other, and after each deletes the keys of other slots.
+//! Builds the data of one shard from the snapshots of several. The isolated server loads one file
+//! after the other, and after each deletes the keys of other slots.
 
 use super::slot;
 use crate::{
     config::service,
-    connect::{Session, admin_within},
+    connect::{Session, admin_session_with_timeout},
     flavour::Flavour,
     info::Info,
     key_counts::hashes_not_loaded,
     names::DUMP,
-    restore::read_through,
+    restore::run_check_rdb,
 };
 use mainstay_drivers::{Result, engine::Node, files::unblocked, sharding::RestoredShard};
 use mainstay_engine_support::{remove_dir, remove_file};
@@ -17,7 +17,7 @@ use mainstay_model::{Error, ErrorCode, backup::Check, shard::HashSlots};
 use redis::cmd;
 use std::time::Duration;
 
-/// The server answers when it has loaded a whole file.
+/// The server replies only when it has loaded a whole file.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 const KEYS_AT_ONCE: usize = 2000;
 
@@ -27,25 +27,25 @@ pub(super) async fn merge(
     parts: &[RestoredShard],
     slots: Option<&HashSlots>,
 ) -> Result<Vec<Check>> {
-    let mut session = admin_within(node, LOAD_TIMEOUT).await?;
+    let mut session = admin_session_with_timeout(node, LOAD_TIMEOUT).await?;
     let dump = node.paths.data.join(DUMP);
-    let mut wrong = vec![];
-    for (n, RestoredShard { directory, facts }) in parts.iter().enumerate() {
-        if n > 0 {
+    let mut problems = vec![];
+    for (i, RestoredShard { directory, facts: backup }) in parts.iter().enumerate() {
+        if i > 0 {
             let incomplete = |_| {
                 Error::integrity(format!(
                     "the backup has no {DUMP} of {}, so it is not complete",
-                    facts.node
+                    backup.node
                 ))
             };
             unblocked::rename(directory.join(DUMP), &dump).await.map_err(incomplete)?;
             remove_dir(directory).await?;
-            let file = read_through(flavour.name, node).await?;
-            if file.failed() {
-                return Ok(vec![file]);
+            let file_check = run_check_rdb(flavour.name, node).await?;
+            if file_check.failed() {
+                return Ok(vec![file_check]);
             }
             session
-                .ask::<()>(
+                .query::<()>(
                     "loading a snapshot",
                     cmd("DEBUG").arg("RELOAD").arg("NOSAVE").arg("NOFLUSH").arg("MERGE"),
                 )
@@ -54,21 +54,22 @@ pub(super) async fn merge(
         let info = session.info().await?;
         let log = unblocked::read(service(flavour, node).spec.log_file).await.unwrap_or_default();
         let number = |name| info.number::<u64>(name).unwrap_or(0);
-        let found = number("rdb_last_load_keys_loaded")
+        let loaded = number("rdb_last_load_keys_loaded")
             + number("rdb_last_load_keys_expired")
             + hashes_not_loaded(&String::from_utf8_lossy(&log));
-        wrong.extend(differs(&facts.node, found, facts.exact.get("keys.db0")));
+        problems.extend(count_mismatch(&backup.node, loaded, backup.exact.get("keys.db0")));
         let Some(slots) = slots else { continue };
-        only_database_0(&info, "the backup")?;
-        if facts.slots.as_ref().is_none_or(|had| !had.without(slots).is_empty()) {
-            keep_only(&mut session, slots).await?;
+        check_only_database_0(&info, "the backup")?;
+        if backup.slots.as_ref().is_none_or(|backup_slots| !backup_slots.without(slots).is_empty())
+        {
+            delete_keys_outside(&mut session, slots).await?;
         }
     }
-    // The file has other keys than the server. A backup that is opened, or whose keys are
-    // extracted, is started from it again.
+    // The file no longer matches the server's keys. It is saved if there are no `slots`, because
+    // browsing a backup or extracting keys starts a server from it again.
     match slots {
         Some(_) => remove_file(&dump).await?,
-        None => session.ask("saving the keys", &cmd("SAVE")).await?,
+        None => session.query("saving the keys", &cmd("SAVE")).await?,
     }
     let detail = format!(
         "{} keys from {}",
@@ -77,41 +78,42 @@ pub(super) async fn merge(
     );
     Ok(vec![Check::new(
         "key_counts",
-        wrong.is_empty(),
-        if wrong.is_empty() { detail } else { wrong.join("; ") },
+        problems.is_empty(),
+        if problems.is_empty() { detail } else { problems.join("; ") },
     )])
 }
 
-fn differs(source: &str, found: u64, counted: Option<&u64>) -> Option<String> {
-    counted.filter(|counted| **counted != found).map(|counted| {
-        format!("the snapshot of {source} has {found} keys, but the source had {counted}")
+fn count_mismatch(source: &str, loaded: u64, counted: Option<&u64>) -> Option<String> {
+    counted.filter(|counted| **counted != loaded).map(|counted| {
+        format!("the snapshot of {source} has {loaded} keys, but the source had {counted}")
     })
 }
 
-pub(super) fn only_database_0(info: &Info, whose: &str) -> Result<()> {
+/// Fails if the server has keys outside database 0. `subject` names their owner in the error.
+pub(super) fn check_only_database_0(info: &Info, subject: &str) -> Result<()> {
     let Some((db, keys)) = info.keyspace().into_iter().find(|(db, _)| *db != 0) else {
         return Ok(());
     };
     let keys = mainstay_model::text::pluralize(keys.keys, "key");
-    let sentence = format!(
-        "{whose} has {keys} in database {db}, but shards have only database 0; move the keys there with MOVE, or delete them"
+    let message = format!(
+        "{subject} has {keys} in database {db}, but shards have only database 0; move the keys there with MOVE, or delete them"
     );
-    Err(Error::conflict(ErrorCode::NotShardable, sentence))
+    Err(Error::conflict(ErrorCode::NotShardable, message))
 }
 
-async fn keep_only(session: &mut Session, slots: &HashSlots) -> Result<()> {
+async fn delete_keys_outside(session: &mut Session, slots: &HashSlots) -> Result<()> {
     let mut cursor = "0".to_string();
     loop {
-        let mut keys: Vec<Vec<u8>>;
-        (cursor, keys) = session
-            .ask("listing the keys", cmd("SCAN").arg(&cursor).arg("COUNT").arg(KEYS_AT_ONCE))
+        let (next, mut keys): (String, Vec<Vec<u8>>) = session
+            .query("listing the keys", cmd("SCAN").arg(&cursor).arg("COUNT").arg(KEYS_AT_ONCE))
             .await?;
         keys.retain(|key| !slots.contains(slot::of_key(key)));
         if !keys.is_empty() {
-            session.ask::<()>("deleting the keys of other shards", cmd("DEL").arg(keys)).await?;
+            session.query::<()>("deleting the keys of other shards", cmd("DEL").arg(keys)).await?;
         }
-        if cursor == "0" {
+        if next == "0" {
             return Ok(());
         }
+        cursor = next;
     }
 }

@@ -1,9 +1,9 @@
-//! Cluster mode. Nodes tell each other of roles and slots over the cluster bus, and elect primaries
+//! Cluster mode. Nodes exchange roles and slots over the cluster bus, and elect primaries
 //! themselves.
 //!
-//! A node listens at the port of its endpoint, as it announces one port to clients and to other
-//! nodes. Clients are told the endpoint's address as the node's host name. `nodes.conf` lies in the
-//! directory of the log, and is in no backup.
+//! A node listens on the port of its endpoint, because it announces one port to clients and to
+//! other nodes. It announces the endpoint's address to clients as its host name. `nodes.conf` is in
+//! the directory of the append-only file, and is in no backup.
 
 mod driver;
 mod importing;
@@ -17,7 +17,7 @@ pub(crate) mod slot;
 pub(crate) mod table;
 mod transfer;
 
-use crate::{flavour::VALKEY, info::Info, parameters::Line, role::LOG_DIR};
+use crate::{flavour::VALKEY, info::Info, parameters::Line, role::AOF_DIR};
 use mainstay_drivers::{
     engine::{ClusterPeer, Exposure, Node},
     peers::PeerPorts,
@@ -27,7 +27,7 @@ use mainstay_model::shard::{HashSlots, ShardState};
 use std::collections::BTreeMap;
 use table::Table;
 
-/// The bus is at a node's port plus this, as is usual.
+/// The cluster bus uses the node's port plus this offset, which is the server's default.
 const BUS_OFFSET: u16 = 10_000;
 pub(crate) const PEER_PORTS: PeerPorts = PeerPorts {
     addresses: |_, address| PeerPorts::on_ip_of(address, address.port().checked_add(BUS_OFFSET)),
@@ -44,41 +44,42 @@ fn others(node: &Node) -> &[ClusterPeer] {
     node.plan.shard.as_ref().map_or(&[], |shard| &shard.others)
 }
 
-/// The other node that has this port. No two of a cluster have the same.
-pub(crate) fn node_at(node: &Node, port: u16) -> Option<&ClusterPeer> {
+/// Returns the peer with this port. No two nodes of a cluster have the same port.
+pub(crate) fn peer_with_port(node: &Node, port: u16) -> Option<&ClusterPeer> {
     others(node).iter().find(|other| other.port == port)
 }
 
+/// Returns the configuration lines for cluster mode.
 pub(crate) fn lines(node: &Node) -> Vec<Line> {
     let address = node.plan.address.to_string();
     let for_clients =
         node.plan.endpoint.as_ref().map_or(address.clone(), |endpoint| endpoint.host.clone());
     let mut lines = vec![
         ("cluster-enabled", "yes".into()),
-        ("cluster-config-file", format!("{LOG_DIR}/{NODES_FILE}")),
+        ("cluster-config-file", format!("{AOF_DIR}/{NODES_FILE}")),
         ("cluster-announce-ip", address),
         ("cluster-announce-hostname", for_clients.clone()),
         ("cluster-preferred-endpoint-type", "hostname".into()),
         ("cluster-node-timeout", move_settings::NODE_TIMEOUT.as_millis().to_string()),
-        // Nodes stay in their shard.
+        // Replicas must stay in their shard.
         ("cluster-allow-replica-migration", "no".into()),
         ("cluster-require-full-coverage", "no".into()),
     ];
     if node.plan.engine == VALKEY.name && version_key(&node.installed.version) >= vec![8] {
-        // For clients that read `CLUSTER NODES`.
+        // Clients that read `CLUSTER NODES` use this address.
         lines.push(("cluster-announce-client-ipv4", for_clients));
     }
     lines
 }
 
-/// The node's part in the cluster. `None` if it does not say.
+/// Reads the node's slots and its view of the cluster. `None` if the server does not report them.
 pub(crate) async fn observe(
     node: &Node,
     info: &Info,
-    link: &mut redis::aio::MultiplexedConnection,
+    connection: &mut redis::aio::MultiplexedConnection,
 ) -> Option<ShardState> {
-    let mut questions = redis::pipe();
-    questions
+    let mut pipeline = redis::pipe();
+    pipeline
         .cmd("CLUSTER")
         .arg("INFO")
         .cmd("CLUSTER")
@@ -87,22 +88,29 @@ pub(crate) async fn observe(
         .arg("GET")
         .arg(move_settings::NAMES.as_slice());
     let (state, nodes, settings): (String, String, BTreeMap<String, String>) =
-        questions.query_async(link).await.ok()?;
+        pipeline.query_async(connection).await.ok()?;
     let table = Table::parse(&nodes).ok()?;
     let used = info
         .number::<u64>("used_memory")?
         .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     Some(ShardState {
         slots: table.slots_of_own_shard(),
-        open: if table.own().is_primary() { table.own().open() } else { HashSlots::default() },
-        epoch: table.own().epoch,
+        open: if table.myself().is_primary() {
+            table.myself().open_slots()
+        } else {
+            HashSlots::default()
+        },
+        epoch: table.myself().epoch,
         keys: info.keys(),
-        // Each connection changes it a little.
+        // Rounded, because each connection changes the memory use a little.
         memory_bytes: used.next_multiple_of(1 << 20),
         memory_limit_bytes: info.number("maxmemory").filter(|limit| *limit > 0),
         is_up: Info::parse(&state).is("cluster_state", "ok"),
         view: table.view(),
-        knows_former_nodes: table.former(|port| node_at(node, port).is_some()).next().is_some(),
+        knows_former_nodes: table
+            .former_nodes(|port| peer_with_port(node, port).is_some())
+            .next()
+            .is_some(),
         has_move_settings: move_settings::are_set(&settings),
     })
 }

@@ -1,5 +1,6 @@
-//! Moves slots between primaries, key by key. While a slot is open, the source sends clients to the
-//! target for each key that it does not have, so a move can be left and continued at any point.
+//! Moves slots between primaries, key by key. While a slot is open, the source redirects clients to
+//! the target for each key that it does not have, so a move can be interrupted and continued at any
+//! point.
 
 use super::{
     move_settings,
@@ -7,7 +8,7 @@ use super::{
     table::Table,
     transfer::Transfer,
 };
-use crate::connect::{admin, admin_at};
+use crate::connect::{admin_session, peer_admin_session};
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
@@ -18,51 +19,55 @@ use redis::cmd;
 
 const SLOTS_AT_ONCE: usize = 16;
 
+/// Returns the slots that the node imports, or has keys of without owning them.
 pub(super) async fn incoming(node: &Node) -> Result<HashSlots> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let table = Table::read(&mut session).await?;
-    let foreign = HashSlots::all().without(&table.own().slots);
+    let foreign = HashSlots::all().without(&table.myself().slots);
     // Redis forgets at a failover that it imports a slot, but keeps the keys.
     let counting = foreign
         .iter()
         .map(|slot| cmd("CLUSTER").arg("COUNTKEYSINSLOT").arg(slot).to_owned())
         .collect();
-    let counts = session.ask_each("counting keys", counting, &[]).await?;
+    let counts = session.query_each("counting keys", counting, &[]).await?;
     let is_incoming = |(slot, count): &(u16, redis::Value)| {
-        *count != redis::Value::Int(0) || table.own().importing.contains(*slot)
+        *count != redis::Value::Int(0) || table.myself().importing.contains(*slot)
     };
     Ok(foreign.iter().zip(counts).filter(is_incoming).map(|(slot, _)| slot).collect())
 }
 
+/// Ends the importing or migrating state of all slots of the node.
 pub(super) async fn close(node: &Node) -> Result<()> {
-    let mut session = admin(node).await?;
-    let open: Vec<u16> = Table::read(&mut session).await?.own().open().iter().collect();
-    set_slots(&mut session, &open, &["STABLE"]).await.map_err(may_pass)
+    let mut session = admin_session(node).await?;
+    let open: Vec<u16> = Table::read(&mut session).await?.myself().open_slots().iter().collect();
+    set_slots(&mut session, &open, &["STABLE"]).await.map_err(classify_refusal)
 }
 
 pub(super) async fn move_slots(
     node: &Node,
-    target: &ClusterPeer,
+    target_peer: &ClusterPeer,
     slots: &HashSlots,
     progress: &Progress,
 ) -> Result<()> {
     let moving = async {
-        let mut from = Primary::new(&node.plan.name, admin(node).await?).await?;
-        let mut to = Primary::new(&target.name, admin_at(node, target).await?).await?;
-        let arrived = slots.intersection(&to.slots);
-        let rest = slots.without(&to.slots);
-        if !rest.without(&from.slots).is_empty() {
+        let mut source = Primary::new(&node.plan.name, admin_session(node).await?).await?;
+        let mut target =
+            Primary::new(&target_peer.name, peer_admin_session(node, target_peer).await?).await?;
+        let arrived = slots.intersection(&target.slots);
+        let remaining = slots.without(&target.slots);
+        if !remaining.without(&source.slots).is_empty() {
             return Err(Error::unavailable(
                 ErrorCode::SlotsMoving,
-                format!("{} does not have the slots that it should hand over", from.name),
+                format!("{} does not have the slots that it should hand over", source.name),
             ));
         }
-        move_settings::allow_writes(&mut to.session).await?;
-        if to.slots.is_empty() {
+        move_settings::allow_writes(&mut target.session).await?;
+        if target.slots.is_empty() {
             let functions: Vec<u8> =
-                from.session.ask("reading its functions", cmd("FUNCTION").arg("DUMP")).await?;
-            to.session
-                .ask::<()>(
+                source.session.query("reading its functions", cmd("FUNCTION").arg("DUMP")).await?;
+            target
+                .session
+                .query::<()>(
                     "loading functions",
                     cmd("FUNCTION").arg("RESTORE").arg(functions).arg("REPLACE"),
                 )
@@ -70,38 +75,44 @@ pub(super) async fn move_slots(
         }
         // After a failover of the source, Redis knows no owner of the slots that it imports, and
         // refuses their keys.
-        let table = Table::read(&mut to.session).await?;
-        let ownerless =
-            table.owners().fold(table.own().importing.intersection(&rest), |left, owner| {
-                left.without(&owner.slots)
+        let table = Table::read(&mut target.session).await?;
+        let ownerless = table
+            .owners()
+            .fold(table.myself().importing.intersection(&remaining), |unowned, owner| {
+                unowned.without(&owner.slots)
             });
-        set_slots(&mut to.session, &ownerless.iter().collect::<Vec<_>>(), &["NODE", &from.id])
+        set_slots(
+            &mut target.session,
+            &ownerless.iter().collect::<Vec<_>>(),
+            &["NODE", &source.id],
+        )
+        .await?;
+        set_slots(&mut source.session, &arrived.iter().collect::<Vec<_>>(), &["NODE", &target.id])
             .await?;
-        set_slots(&mut from.session, &arrived.iter().collect::<Vec<_>>(), &["NODE", &to.id])
-            .await?;
-        from.wait_for_replicas(node).await?;
-        to.wait_for_replicas(node).await?;
-        let rest: Vec<u16> = rest.iter().collect();
-        hand_over(Transfer { node, target, from, to, progress }, &rest).await?;
+        source.wait_for_replicas(node).await?;
+        target.wait_for_replicas(node).await?;
+        let remaining: Vec<u16> = remaining.iter().collect();
+        hand_over(Transfer { node, target_peer, source, target, progress }, &remaining).await?;
         move_settings::reset_all(node).await
     };
-    moving.await.map_err(may_pass)
+    moving.await.map_err(classify_refusal)
 }
 
 async fn hand_over(mut transfer: Transfer<'_>, slots: &[u16]) -> Result<()> {
-    let source_id = transfer.from.id.clone();
-    let target_id = transfer.to.id.clone();
-    let direction = format!("{} to {}", transfer.from.name, transfer.to.name);
+    let source_id = transfer.source.id.clone();
+    let target_id = transfer.target.id.clone();
+    let direction = format!("{} to {}", transfer.source.name, transfer.target.name);
     let mut keys = 0;
     for (n, batch) in slots.chunks(SLOTS_AT_ONCE).enumerate() {
         if transfer.progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "cancelled"));
         }
-        set_slots(&mut transfer.to.session, batch, &["IMPORTING", &source_id]).await?;
-        set_slots(&mut transfer.from.session, batch, &["MIGRATING", &target_id]).await?;
+        set_slots(&mut transfer.target.session, batch, &["IMPORTING", &source_id]).await?;
+        set_slots(&mut transfer.source.session, batch, &["MIGRATING", &target_id]).await?;
         if n == 0 {
-            // A source that took over during the move knows again which slots are open.
-            move_settings::allow_writes(&mut transfer.from.session).await?;
+            // A source that was promoted during the move knows the open slots again, so it may
+            // accept writes.
+            move_settings::allow_writes(&mut transfer.source.session).await?;
         }
         while let moved @ 1.. = transfer.move_batch(batch).await? {
             keys += moved;
@@ -111,17 +122,18 @@ async fn hand_over(mut transfer: Transfer<'_>, slots: &[u16]) -> Result<()> {
                 slots.len()
             ));
         }
-        // The source deletes what it still has of a slot that it hands over. A replica of it that
-        // has such keys would move them again.
-        transfer.from.wait_for_replicas(transfer.node).await?;
-        set_slots(&mut transfer.to.session, batch, &["NODE", &target_id]).await?;
-        set_slots(&mut transfer.from.session, batch, &["NODE", &target_id]).await?;
+        // The source deletes its remaining keys of a slot that it hands over. A replica that still
+        // had such keys would move them again after a failover.
+        transfer.source.wait_for_replicas(transfer.node).await?;
+        set_slots(&mut transfer.target.session, batch, &["NODE", &target_id]).await?;
+        set_slots(&mut transfer.source.session, batch, &["NODE", &target_id]).await?;
     }
     Ok(())
 }
 
-/// A server refuses these commands when roles have changed. The caller finds the primaries again.
-fn may_pass(e: Error) -> Error {
+/// Makes a refusal transient, unless the target is out of memory. A server refuses these commands
+/// when roles have changed, and the caller then looks up the primaries again.
+fn classify_refusal(e: Error) -> Error {
     match e.code {
         ErrorCode::EngineRefused if e.message.contains("OOM") => Error::failed(
             ErrorCode::DoesNotFit,

@@ -1,13 +1,14 @@
 //! One side of a move of slots: a primary and its replicas.
 
-use super::{move_settings, node_at, others, table::Table};
+use super::{move_settings, others, peer_with_port, table::Table};
 use crate::{
-    connect::{Session, admin_at},
+    connect::{Session, peer_admin_session},
     info::Info,
 };
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, node::NodeRole, shard::HashSlots};
 use redis::cmd;
@@ -22,32 +23,32 @@ use tokio::time::{Instant, sleep, timeout};
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longer than several elections.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Primary {
     pub name: String,
     pub id: String,
-    /// When the move began.
+    /// The slots that the primary had when the move began.
     pub slots: HashSlots,
     pub session: Session,
-    /// A restart changes it.
+    /// The server's `run_id`, which changes at each restart.
     run_id: Option<String>,
-    /// By their ports.
+    /// The sessions with its replicas, by port.
     replicas: HashMap<u16, Session>,
+    /// The time that is added to all timeouts while a large key moves.
     extra_time: Duration,
 }
-
 impl Primary {
     pub async fn new(name: &str, mut session: Session) -> Result<Primary> {
         let table = Table::read(&mut session).await?;
-        if !table.own().is_primary() {
+        if !table.myself().is_primary() {
             return Err(demoted(name));
         }
         let run_id = session.info().await?.text("run_id").map(String::from);
         Ok(Primary {
             name: name.into(),
-            id: table.own().id.clone(),
-            slots: table.own().slots.clone(),
+            id: table.myself().id.clone(),
+            slots: table.myself().slots.clone(),
             session,
             run_id,
             replicas: HashMap::new(),
@@ -68,11 +69,11 @@ impl Primary {
         self.session.set_timeout(STALL_TIMEOUT + extra);
     }
 
-    /// Until the connected replicas have all that the primary has now. `WAIT` knows only of one's
-    /// own writes. An error if the node is no primary any more. From the first call on, a replica
-    /// that takes over refuses writes.
+    /// Waits until the connected replicas have all that the primary has now. `WAIT` would cover
+    /// only this session's writes. Fails if the node is no longer a primary. From the first call
+    /// on, a replica that is promoted refuses writes.
     pub async fn wait_for_replicas(&mut self, node: &Node) -> Result<()> {
-        let info = replication(&mut self.session).await?;
+        let info = replication_info(&mut self.session).await?;
         let wanted = info
             .position()
             .filter(|_| info.role() == Some(NodeRole::Primary))
@@ -81,36 +82,39 @@ impl Primary {
         let stall_timeout = STALL_TIMEOUT + self.extra_time;
         for replica in others(node)
             .iter()
-            .filter(|other| connected.contains(&format!("{}:{}", other.address, other.port)))
+            .filter(|peer| connected.contains(&format!("{}:{}", peer.address, peer.port)))
         {
             let session = match self.replicas.entry(replica.port) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    let mut session = admin_at(node, replica).await?;
+                    let mut session = peer_admin_session(node, replica).await?;
                     move_settings::refuse_writes_after_failover(&mut session).await?;
                     new.insert(session)
                 }
             };
             session.set_timeout(stall_timeout);
-            let mut last = None;
-            let mut since = Instant::now();
+            let mut last_behind = None;
+            let mut last_progress = Instant::now();
             loop {
-                let seen = replication(session).await?;
-                if seen.role() == Some(NodeRole::Primary) {
+                let replica_info = replication_info(session).await?;
+                if replica_info.role() == Some(NodeRole::Primary) {
                     return Err(demoted(&self.name));
                 }
-                match seen.position().and_then(|position| position.bytes_behind(&wanted)) {
+                match replica_info.position().and_then(|position| position.bytes_behind(&wanted)) {
                     Some(0) => break,
-                    behind if behind != last => (last, since) = (behind, Instant::now()),
-                    _ if since.elapsed() > stall_timeout => {
+                    behind if behind != last_behind => {
+                        last_behind = behind;
+                        last_progress = Instant::now();
+                    }
+                    _ if last_progress.elapsed() > stall_timeout => {
                         return Err(Error::unavailable(
                             ErrorCode::ReplicaBehind,
                             format!("{} does not keep up with {}", replica.name, self.name),
                         ));
                     }
-                    // The replica waits in vain if its primary is gone.
-                    _ if !seen.is("master_link_status", "up") => {
-                        replication(&mut self.session).await?;
+                    // Check that the primary still replies, or the wait would be in vain.
+                    _ if !replica_info.is("master_link_status", "up") => {
+                        replication_info(&mut self.session).await?;
                         sleep(Duration::from_millis(20)).await;
                     }
                     _ => sleep(Duration::from_millis(1)).await,
@@ -120,23 +124,25 @@ impl Primary {
         Ok(())
     }
 
-    /// Waits until the shard has a primary, and returns a session with it. `None` if that is still
-    /// the same process, at `own`.
-    pub async fn successor(&self, node: &Node, own: &ClusterPeer) -> Result<Option<Session>> {
-        // Replicas come first: a primary that was replaced learns of that only later.
+    /// Waits until the shard has a primary, and returns a session with it. Returns `None` if that
+    /// is still the same process. `own_peer` is the address of this primary.
+    pub async fn successor(&self, node: &Node, own_peer: &ClusterPeer) -> Result<Option<Session>> {
+        // Try the replicas first, because a primary that was replaced learns of that only later.
         let mut candidates: Vec<&ClusterPeer> =
-            self.replicas.keys().filter_map(|port| node_at(node, *port)).collect();
-        candidates.push(own);
-        let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
-        while Instant::now() < deadline {
+            self.replicas.keys().filter_map(|port| peer_with_port(node, *port)).collect();
+        candidates.push(own_peer);
+        let mut wait = Wait::new(SUCCESSOR_TIMEOUT, Duration::from_millis(50));
+        loop {
             for candidate in &candidates {
                 if let Ok(Ok(Some((session, info)))) =
-                    timeout(LOOK_TIMEOUT, serving_primary(node, candidate)).await
+                    timeout(CANDIDATE_TIMEOUT, serving_primary(node, candidate)).await
                 {
                     return Ok((info.text("run_id") != self.run_id.as_deref()).then_some(session));
                 }
             }
-            sleep(Duration::from_millis(50)).await;
+            if !wait.tick().await {
+                break;
+            }
         }
         Err(Error::unavailable(
             ErrorCode::ShardDown,
@@ -145,10 +151,11 @@ impl Primary {
     }
 }
 
+/// Returns a session and the `INFO` of the candidate, if it is a primary that serves clients.
 async fn serving_primary(node: &Node, candidate: &ClusterPeer) -> Result<Option<(Session, Info)>> {
-    let mut session = admin_at(node, candidate).await?;
+    let mut session = peer_admin_session(node, candidate).await?;
     let info = session.info().await?;
-    let state: String = session.ask("reading its state", cmd("CLUSTER").arg("INFO")).await?;
+    let state: String = session.query("reading its state", cmd("CLUSTER").arg("INFO")).await?;
     let serves = info.role() == Some(NodeRole::Primary)
         && info.is("loading", "0")
         && Info::parse(&state).is("cluster_state", "ok");
@@ -160,12 +167,12 @@ pub(super) async fn set_slots(session: &mut Session, slots: &[u16], state: &[&st
         .iter()
         .map(|slot| cmd("CLUSTER").arg("SETSLOT").arg(slot).arg(state).to_owned())
         .collect();
-    session.ask_each("changing slots", commands, &[]).await.map(drop)
+    session.query_each("changing slots", commands, &[]).await.map(drop)
 }
 
-async fn replication(session: &mut Session) -> Result<Info> {
+async fn replication_info(session: &mut Session) -> Result<Info> {
     Ok(Info::parse(
-        &session.ask::<String>("reading its position", cmd("INFO").arg("replication")).await?,
+        &session.query::<String>("reading its position", cmd("INFO").arg("replication")).await?,
     ))
 }
 

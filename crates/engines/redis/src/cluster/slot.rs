@@ -1,15 +1,15 @@
-//! Which slot a key belongs to.
+//! Computes the hash slot of a key or a command.
 
 use crate::connect::Session;
 use mainstay_drivers::Result;
 use mainstay_model::{Error, shard::SLOT_COUNT};
 use redis::{Value, cmd};
 
-/// CRC-16/XMODEM of the key, or of what is between its first `{` and the next `}` if that is not
-/// empty.
+/// Returns the slot of a key: the CRC-16/XMODEM of the key, or of its hash tag. That is the text
+/// between the first `{` and the next `}`, if it is not empty.
 pub(super) fn of_key(key: &[u8]) -> u16 {
-    let after = key.iter().position(|byte| *byte == b'{').map(|open| &key[open + 1..]);
-    let tag = after
+    let after_brace = key.iter().position(|byte| *byte == b'{').map(|open| &key[open + 1..]);
+    let tag = after_brace
         .and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]))
         .filter(|tag| !tag.is_empty());
     let step = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
@@ -17,11 +17,11 @@ pub(super) fn of_key(key: &[u8]) -> u16 {
         % SLOT_COUNT
 }
 
-/// `None` if the command names no key.
+/// Returns the slot of a command's keys, or `None` if it has no key.
 pub(crate) async fn of_command(session: &mut Session, words: &[String]) -> Result<Option<u16>> {
-    let asked = cmd("COMMAND").arg("GETKEYS").arg(words).to_owned();
+    let get_keys = cmd("COMMAND").arg("GETKEYS").arg(words).to_owned();
     let Some(Value::Array(keys)) =
-        session.ask_each("finding the keys of a command", vec![asked], &["ERR"]).await?.pop()
+        session.query_each("finding the keys of a command", vec![get_keys], &["ERR"]).await?.pop()
     else {
         return Ok(None);
     };

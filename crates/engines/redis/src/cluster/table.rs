@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 pub(crate) struct Entry {
     pub id: String,
-    /// 0 for a node whose address another one has now.
+    /// The port is 0 if another node has taken over this node's address.
     pub port: u16,
     flags: Vec<String>,
     primary: String,
@@ -18,7 +18,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// `id address:port@bus,hostname flags primary ping pong epoch link slots…`
+    /// Parses `id address:port@bus,hostname flags primary ping pong epoch link slots…`.
     fn parse(line: &str) -> Option<Entry> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [id, address, flags, primary, _, _, epoch, _, slots @ ..] = &words[..] else {
@@ -49,55 +49,64 @@ impl Entry {
         })
     }
 
-    fn has(&self, flag: &str) -> bool {
-        self.flags.iter().any(|own| own == flag)
+    fn has_flag(&self, flag: &str) -> bool {
+        self.flags.iter().any(|present| present == flag)
     }
 
-    pub fn is_own(&self) -> bool {
-        self.has("myself")
+    pub fn is_myself(&self) -> bool {
+        self.has_flag("myself")
     }
 
     pub fn is_primary(&self) -> bool {
-        self.has("master")
+        self.has_flag("master")
     }
 
-    pub fn answers(&self) -> bool {
-        !["fail", "fail?", "noaddr"].iter().any(|flag| self.has(flag))
+    /// Whether the node has an address and is not suspected to have failed.
+    pub fn is_reachable(&self) -> bool {
+        !["fail", "fail?", "noaddr"].iter().any(|flag| self.has_flag(flag))
     }
 
-    pub fn open(&self) -> HashSlots {
+    /// Returns the slots that are in the importing or migrating state.
+    pub fn open_slots(&self) -> HashSlots {
         self.importing.iter().chain(self.migrating.iter()).collect()
     }
 }
 
-/// The node's own entry comes first. Nodes that it has only begun to greet are left out.
+/// The entries of all nodes, starting with the node's own. Nodes that are still in their handshake
+/// are left out.
 pub(crate) struct Table(Vec<Entry>);
 
 impl Table {
     pub async fn read(session: &mut Session) -> Result<Table> {
         Table::parse(
-            &session.ask::<String>("listing the nodes", redis::cmd("CLUSTER").arg("NODES")).await?,
+            &session
+                .query::<String>("listing the nodes", redis::cmd("CLUSTER").arg("NODES"))
+                .await?,
         )
     }
 
     pub fn parse(text: &str) -> Result<Table> {
-        let unreadable = |what: &str| {
+        let unreadable = |text: &str| {
             Error::failed(
                 ErrorCode::UnexpectedAnswer,
-                format!("CLUSTER NODES answered \"{}\"", sanitize(what)),
+                format!("CLUSTER NODES answered \"{}\"", sanitize(text)),
             )
         };
         let lines =
             text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("vars "));
-        let mut all = lines
+        let mut entries = lines
             .map(|line| Entry::parse(line).ok_or_else(|| unreadable(line)))
             .collect::<Result<Vec<_>>>()?;
-        all.retain(|entry| !entry.has("handshake"));
-        all.sort_by_key(|entry| !entry.is_own());
-        if all.first().is_some_and(Entry::is_own) { Ok(Table(all)) } else { Err(unreadable(text)) }
+        entries.retain(|entry| !entry.has_flag("handshake"));
+        entries.sort_by_key(|entry| !entry.is_myself());
+        if entries.first().is_some_and(Entry::is_myself) {
+            Ok(Table(entries))
+        } else {
+            Err(unreadable(text))
+        }
     }
 
-    pub fn own(&self) -> &Entry {
+    pub fn myself(&self) -> &Entry {
         &self.0[0]
     }
 
@@ -112,30 +121,33 @@ impl Table {
     pub fn slots_of_own_shard(&self) -> HashSlots {
         self.0
             .iter()
-            .find(|entry| entry.id == self.own().primary)
-            .unwrap_or(self.own())
+            .find(|entry| entry.id == self.myself().primary)
+            .unwrap_or(self.myself())
             .slots
             .clone()
     }
 
-    /// Nodes that were removed or rebuilt. `is_planned` says whether the cluster has a node with
-    /// that port.
-    pub fn former(&self, is_planned: impl Fn(u16) -> bool) -> impl Iterator<Item = &Entry> {
-        let is_replaced =
-            |entry: &Entry| self.0.iter().any(|other| other.port == entry.port && other.answers());
+    /// Returns the nodes that were removed or rebuilt. `is_planned` says whether the cluster has a
+    /// node with that port.
+    pub fn former_nodes(&self, is_planned: impl Fn(u16) -> bool) -> impl Iterator<Item = &Entry> {
+        let is_replaced = |entry: &Entry| {
+            self.0.iter().any(|other| other.port == entry.port && other.is_reachable())
+        };
         let is_gone = move |entry: &Entry| {
-            entry.has("noaddr")
-                || !entry.answers() && (!is_planned(entry.port) || is_replaced(entry))
+            entry.has_flag("noaddr")
+                || !entry.is_reachable() && (!is_planned(entry.port) || is_replaced(entry))
         };
         self.others().iter().filter(move |entry| {
-            is_gone(entry) && entry.slots.is_empty() && entry.id != self.own().primary
+            is_gone(entry) && entry.slots.is_empty() && entry.id != self.myself().primary
         })
     }
 
-    /// A sum of who has which slots, and of the roles of the nodes that answer.
+    /// Returns a digest of the owners of all slots and the roles of the reachable nodes. Nodes that
+    /// agree have the same digest.
     pub fn view(&self) -> String {
-        let counts = self.0.iter().filter(|entry| entry.answers() || !entry.slots.is_empty());
-        let mut lines: Vec<_> = counts
+        let relevant =
+            self.0.iter().filter(|entry| entry.is_reachable() || !entry.slots.is_empty());
+        let mut lines: Vec<_> = relevant
             .map(|entry| format!("{} {} {}\n", entry.id, entry.primary, entry.slots))
             .collect();
         lines.sort();
@@ -161,13 +173,13 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
     #[test]
     fn slots_and_open_moves_are_read() {
         let table = Table::parse(NODES).unwrap();
-        let own = table.own();
+        let own = table.myself();
         assert_eq!(
             (own.id.as_str(), own.port, own.epoch, own.slots.to_string()),
             ("a", 19101, 7, "0-8191".into())
         );
         assert_eq!(
-            (own.importing.to_string(), own.open().to_string()),
+            (own.importing.to_string(), own.open_slots().to_string()),
             ("9000".into(), "5,9000".into())
         );
     }
@@ -176,7 +188,7 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
     fn a_node_that_is_only_down_is_not_forgotten() {
         let table = Table::parse(NODES).unwrap();
         assert_eq!(
-            table.former(|port| port != 19105).map(|entry| &*entry.id).collect::<Vec<_>>(),
+            table.former_nodes(|port| port != 19105).map(|entry| &*entry.id).collect::<Vec<_>>(),
             ["d", "e"]
         );
     }

@@ -5,6 +5,7 @@
 use mainstay_drivers::{Result, console::ConsoleSink};
 use mainstay_model::console::{ConsoleDone, ConsoleOutput};
 
+/// The names that the suggested `mainstay` commands contain.
 pub(super) struct CommandGuardContext {
     pub cluster: String,
     pub node: String,
@@ -17,46 +18,49 @@ Type one command per line. Put words with spaces in quotes; \"\\n\" and \"\\x00\
   Ctrl-C         cancels a waiting command, and kills a script that has not written data
   exit, quit     closes the terminal";
 
-pub(super) async fn help(to: &mut dyn ConsoleSink) -> Result<()> {
-    to.send(ConsoleOutput::Text { text: HELP.into() }).await?;
-    to.send(ConsoleOutput::Done(ConsoleDone::default())).await
+pub(super) async fn help(sink: &mut dyn ConsoleSink) -> Result<()> {
+    sink.send(ConsoleOutput::Text { text: HELP.into() }).await?;
+    sink.send(ConsoleOutput::Done(ConsoleDone::default())).await
 }
 
-/// What can be ended by `SCRIPT KILL` or `FUNCTION KILL`.
+/// Whether `SCRIPT KILL` or `FUNCTION KILL` can end the command.
 pub(super) fn is_script(name: &str) -> bool {
     ["eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro"].contains(&name)
 }
 
-/// The command and what it begins with.
-fn begin(words: &[Vec<u8>]) -> (String, String) {
+/// Returns the command's name and its first argument, in lower case.
+fn name_and_subcommand(words: &[Vec<u8>]) -> (String, String) {
     let lower = |word: Option<&Vec<u8>>| {
-        word.map(|w| String::from_utf8_lossy(w).to_ascii_lowercase()).unwrap_or_default()
+        word.map(|bytes| String::from_utf8_lossy(bytes).to_ascii_lowercase()).unwrap_or_default()
     };
     (lower(words.first()), lower(words.get(1)))
 }
 
-/// Everything of a kind, whatever it is called.
-pub(super) fn deletes(words: &[Vec<u8>]) -> bool {
-    let (name, sub) = begin(words);
-    matches!((name.as_str(), sub.as_str()), ("flushall" | "flushdb", _) | ("function", "flush"))
+/// Whether the command deletes all keys or all functions.
+pub(super) fn is_destructive(words: &[Vec<u8>]) -> bool {
+    let (name, subcommand) = name_and_subcommand(words);
+    matches!(
+        (name.as_str(), subcommand.as_str()),
+        ("flushall" | "flushdb", _) | ("function", "flush")
+    )
 }
 
-/// Why a command is not sent, and what does it instead.
-pub(super) fn refuses(about: &CommandGuardContext, words: &[Vec<u8>]) -> Option<String> {
-    let (name, sub) = begin(words);
-    let CommandGuardContext { cluster, node } = about;
+/// Returns why a command is refused and what to use instead, or `None` if it is allowed.
+pub(super) fn refusal_reason(context: &CommandGuardContext, words: &[Vec<u8>]) -> Option<String> {
+    let (name, subcommand) = name_and_subcommand(words);
+    let CommandGuardContext { cluster, node } = context;
     let instead = |verb: String| {
         Some(format!("{} is not allowed here; use `mainstay {verb}`", name.to_uppercase()))
     };
     match name.as_str() {
         "config" => instead(format!("cluster settings {cluster}")),
-        "acl" if !matches!(sub.as_str(), "whoami" | "cat" | "help" | "genpass") => {
+        "acl" if !matches!(subcommand.as_str(), "whoami" | "cat" | "help" | "genpass") => {
             instead(format!("db-user create {cluster} NAME --access …"))
         }
         "replicaof" | "slaveof" | "failover" => instead(format!("node promote {cluster} NODE")),
         "shutdown" => instead(format!("cluster stop {cluster}")),
         "save" | "bgsave" | "bgrewriteaof" => instead(format!("backup create {cluster}")),
-        "cluster" if !matches!(sub.as_str(), "info" | "keyslot") => {
+        "cluster" if !matches!(subcommand.as_str(), "info" | "keyslot") => {
             instead(format!("node list {cluster}"))
         }
         "migrate" | "restore-asking" => Some(format!(
@@ -74,13 +78,15 @@ pub(super) fn refuses(about: &CommandGuardContext, words: &[Vec<u8>]) -> Option<
             "subscriptions never end; use your own client (PUBLISH and PUBSUB work here)".into(),
         ),
         "auth" | "hello" | "reset" => Some("a terminal always uses the cluster's user".into()),
-        "client" if matches!(sub.as_str(), "reply" | "tracking" | "caching") => Some(format!(
-            "CLIENT {} is not allowed in a terminal, because it changes the format of the answers",
-            sub.to_uppercase()
-        )),
-        "client" if matches!(sub.as_str(), "kill" | "pause" | "unpause") => Some(format!(
+        "client" if matches!(subcommand.as_str(), "reply" | "tracking" | "caching") => {
+            Some(format!(
+                "CLIENT {} is not allowed in a terminal, because it changes the format of the answers",
+                subcommand.to_uppercase()
+            ))
+        }
+        "client" if matches!(subcommand.as_str(), "kill" | "pause" | "unpause") => Some(format!(
             "CLIENT {} could interrupt a failover; to control who can connect, use `mainstay cluster allow {cluster}`",
-            sub.to_uppercase()
+            subcommand.to_uppercase()
         )),
         _ => None,
     }
@@ -92,7 +98,10 @@ mod tests {
 
     fn refused(line: &str) -> Option<String> {
         let words = super::super::words::split(line).unwrap();
-        refuses(&CommandGuardContext { cluster: "shop".into(), node: "shop-1".into() }, &words)
+        refusal_reason(
+            &CommandGuardContext { cluster: "shop".into(), node: "shop-1".into() },
+            &words,
+        )
     }
 
     #[test]
@@ -105,7 +114,11 @@ mod tests {
             ("del k", false),
             ("set flushall 1", false),
         ] {
-            assert_eq!(deletes(&super::super::words::split(line).unwrap()), is_asked, "{line}");
+            assert_eq!(
+                is_destructive(&super::super::words::split(line).unwrap()),
+                is_asked,
+                "{line}"
+            );
         }
     }
 
@@ -128,8 +141,8 @@ mod tests {
             ("client reply off", "CLIENT REPLY"),
             ("client kill id 3", "cluster allow shop"),
         ] {
-            let why = refused(line).unwrap_or_else(|| panic!("{line}"));
-            assert!(why.contains(part), "{line}: {why}");
+            let reason = refused(line).unwrap_or_else(|| panic!("{line}"));
+            assert!(reason.contains(part), "{line}: {reason}");
         }
         for fine in [
             "get config",

@@ -10,7 +10,7 @@ mod words;
 
 use crate::{
     RedisFamily, cluster,
-    connect::{admin, admin_at},
+    connect::{admin_session, peer_admin_session},
     names::socket,
 };
 use async_trait::async_trait;
@@ -42,10 +42,10 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-const LOGIN: Duration = Duration::from_secs(5);
-const REDIRECTS: usize = 5;
-/// Commands that look as if they were about all keys.
-const OF_ONE_SHARD: [&str; 7] =
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_REDIRECTS: usize = 5;
+/// Commands that seem to cover the whole cluster, but reach only one shard.
+const SINGLE_SHARD_COMMANDS: [&str; 7] =
     ["dbsize", "flushall", "flushdb", "function", "keys", "scan", "script"];
 
 #[async_trait]
@@ -55,20 +55,20 @@ impl Console for RedisFamily {
     }
 
     async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
-        let late = |_| {
+        let timed_out = |_| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
                 format!("node {} does not answer", node.plan.name),
             )
         };
-        tokio::time::timeout(LOGIN, open(self, node)).await.map_err(late)?
+        tokio::time::timeout(LOGIN_TIMEOUT, open(self, node)).await.map_err(timed_out)?
     }
 }
 
 async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn ConsoleSession>> {
-    let info = admin(node).await?.info().await?;
-    let mut link = Link::log_in(node, None).await?;
-    let id = link.id(node).await?;
+    let info = admin_session(node).await?.info().await?;
+    let mut connection = Connection::log_in(node, None).await?;
+    let id = connection.client_id(node).await?;
     let opened = ConsoleOpened {
         node: node.plan.name.clone(),
         engine: node.plan.engine.clone(),
@@ -81,27 +81,34 @@ async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn ConsoleSessio
         language: ConsoleLanguage::Commands,
         writable: info.role() == Some(NodeRole::Primary),
     };
-    let handle = Arc::new(Handle {
+    let interrupter = Arc::new(CommandInterrupter {
         node: node.clone(),
-        at: Mutex::new((None, id)),
+        client: Mutex::new((None, id)),
         runs_script: AtomicBool::new(false),
     });
-    let about = guard::CommandGuardContext {
+    let guard_context = guard::CommandGuardContext {
         cluster: node.plan.cluster_name.to_string(),
         node: node.plan.name.clone(),
     };
-    Ok(Box::new(RedisConsole { link, opened, about, handle, database: 0, queues: false }))
+    Ok(Box::new(RedisConsole {
+        connection,
+        opened,
+        guard_context,
+        interrupter,
+        database: 0,
+        is_in_multi: false,
+    }))
 }
 
 /// A connection of the cluster's user.
-struct Link {
+struct Connection {
     reader: Reader<BufReader<Box<dyn AsyncRead + Send + Unpin>>>,
     writer: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
-impl Link {
-    /// At `other`, or without one at the node itself.
-    async fn log_in(node: &Node, other: Option<&ClusterPeer>) -> Result<Link> {
+impl Connection {
+    /// Logs in on `peer`, or else on the node itself.
+    async fn log_in(node: &Node, peer: Option<&ClusterPeer>) -> Result<Connection> {
         let unreachable = |e| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
@@ -111,38 +118,38 @@ impl Link {
         let (reader, writer): (
             Box<dyn AsyncRead + Send + Unpin>,
             Box<dyn AsyncWrite + Send + Unpin>,
-        ) = match other {
+        ) = match peer {
             None => {
                 let (reader, writer) =
                     UnixStream::connect(socket(node)).await.map_err(unreachable)?.into_split();
                 (Box::new(reader), Box::new(writer))
             }
-            Some(other) => {
-                let (reader, writer) = TcpStream::connect((other.address, other.port))
+            Some(peer) => {
+                let (reader, writer) = TcpStream::connect((peer.address, peer.port))
                     .await
                     .map_err(unreachable)?
                     .into_split();
                 (Box::new(reader), Box::new(writer))
             }
         };
-        let mut link = Link { reader: Reader::new(BufReader::new(reader)), writer };
+        let mut connection = Connection { reader: Reader::new(BufReader::new(reader)), writer };
         let user = &node.plan.accounts.user;
-        match link.ask(&["AUTH", &user.user, user.password.reveal()]).await? {
+        match connection.query(&["AUTH", &user.user, user.password.reveal()]).await? {
             ConsoleValue::Status(_) => {}
             _ => {
-                let why = format!(
+                let message = format!(
                     "node {} rejected the login of its user; set a new password with `mainstay cluster rotate`",
                     node.plan.name
                 );
-                return Err(Error::failed(ErrorCode::EngineLogin, why));
+                return Err(Error::failed(ErrorCode::EngineLogin, message));
             }
         }
-        link.ask(&["CLIENT", "SETNAME", "mainstay-terminal"]).await?;
-        Ok(link)
+        connection.query(&["CLIENT", "SETNAME", "mainstay-terminal"]).await?;
+        Ok(connection)
     }
 
-    async fn id(&mut self, node: &Node) -> Result<i64> {
-        match self.ask(&["CLIENT", "ID"]).await? {
+    async fn client_id(&mut self, node: &Node) -> Result<i64> {
+        match self.query(&["CLIENT", "ID"]).await? {
             ConsoleValue::Integer(id) => Ok(id),
             _ => Err(Error::failed(
                 ErrorCode::EngineRefused,
@@ -151,36 +158,36 @@ impl Link {
         }
     }
 
-    async fn ask(&mut self, words: &[&str]) -> Result<ConsoleValue> {
-        let words: Vec<Vec<u8>> = words.iter().map(|w| w.as_bytes().to_vec()).collect();
-        Ok(self.say(&words, false).await?.0)
+    async fn query(&mut self, words: &[&str]) -> Result<ConsoleValue> {
+        let words: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
+        Ok(self.exchange(&words, false).await?.0)
     }
 
-    /// The answer, and a sentence where not all of it is shown.
-    async fn say(
+    /// Sends a command. Returns the reply, and a notice if it is truncated.
+    async fn exchange(
         &mut self,
         words: &[Vec<u8>],
         is_full: bool,
     ) -> Result<(ConsoleValue, Option<String>)> {
-        let mut out = format!("*{}\r\n", words.len()).into_bytes();
+        let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
-            out.extend(format!("${}\r\n", word.len()).into_bytes());
-            out.extend(word);
-            out.extend(b"\r\n");
+            request.extend(format!("${}\r\n", word.len()).into_bytes());
+            request.extend(word);
+            request.extend(b"\r\n");
         }
-        self.writer.write_all(&out).await.map_err(reply::lost)?;
+        self.writer.write_all(&request).await.map_err(reply::connection_lost)?;
         self.reader.read(is_full).await
     }
 }
 
 struct RedisConsole {
-    link: Link,
+    connection: Connection,
     opened: ConsoleOpened,
-    about: guard::CommandGuardContext,
-    handle: Arc<Handle>,
+    guard_context: guard::CommandGuardContext,
+    interrupter: Arc<CommandInterrupter>,
     database: u32,
-    /// Between `MULTI` and `EXEC`.
-    queues: bool,
+    /// Whether the session is between `MULTI` and `EXEC`.
+    is_in_multi: bool,
 }
 
 #[async_trait]
@@ -192,11 +199,11 @@ impl ConsoleSession for RedisConsole {
     fn prompt(&self) -> ConsolePrompt {
         let database =
             if self.database == 0 { String::new() } else { format!("[{}]", self.database) };
-        let queues = if self.queues { "(TX)" } else { "" };
+        let transaction = if self.is_in_multi { "(TX)" } else { "" };
         ConsolePrompt {
-            text: format!("{}{database}{queues}> ", self.opened.node),
+            text: format!("{}{database}{transaction}> ", self.opened.node),
             more: false,
-            in_transaction: self.queues,
+            in_transaction: self.is_in_multi,
             confirm: None,
         }
     }
@@ -208,32 +215,32 @@ impl ConsoleSession for RedisConsole {
     fn clear_input(&mut self) {}
 
     fn is_destructive(&self, statement: &str) -> bool {
-        words::split(statement).is_ok_and(|words| guard::deletes(&words))
+        words::split(statement).is_ok_and(|words| guard::is_destructive(&words))
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
+    async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
         let words = match words::split(statement) {
             Ok(words) => words,
-            Err(why) => return to.send(ConsoleOutput::refused(why)).await,
+            Err(reason) => return sink.send(ConsoleOutput::refused(reason)).await,
         };
         let name = String::from_utf8_lossy(&words[0]).to_ascii_lowercase();
         match name.as_str() {
             "exit" | "quit" => return Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
-            "help" if words.len() == 1 => return guard::help(to).await,
+            "help" if words.len() == 1 => return guard::help(sink).await,
             _ => {}
         }
-        if let Some(why) = guard::refuses(&self.about, &words) {
-            return to.send(ConsoleOutput::refused(why)).await;
+        if let Some(reason) = guard::refusal_reason(&self.guard_context, &words) {
+            return sink.send(ConsoleOutput::refused(reason)).await;
         }
-        let begun = Instant::now();
-        self.handle.runs_script.store(guard::is_script(&name), Ordering::Release);
-        let said = self.send(&words, to.wants_full_output()).await;
-        self.handle.runs_script.store(false, Ordering::Release);
-        let (value, cut) = said?;
-        self.note(&name, &words, &value);
+        let started = Instant::now();
+        self.interrupter.runs_script.store(guard::is_script(&name), Ordering::Release);
+        let result = self.send(&words, sink.wants_full_output()).await;
+        self.interrupter.runs_script.store(false, Ordering::Release);
+        let (value, cut) = result?;
+        self.update_prompt_state(&name, &words, &value);
         if let ConsoleValue::Error(message) = value {
             let code = message.split_whitespace().next().map(String::from);
-            return to
+            return sink
                 .send(ConsoleOutput::Error(ConsoleError {
                     message,
                     code,
@@ -241,83 +248,87 @@ impl ConsoleSession for RedisConsole {
                 }))
                 .await;
         }
-        if cluster::is_member(&self.handle.node) && OF_ONE_SHARD.contains(&name.as_str()) {
+        if cluster::is_member(&self.interrupter.node)
+            && SINGLE_SHARD_COMMANDS.contains(&name.as_str())
+        {
             let text = format!(
                 "this reached only the shard of {}; for another shard, open a terminal on one of its nodes",
                 self.opened.node
             );
-            to.send(ConsoleOutput::Notice { text }).await?;
+            sink.send(ConsoleOutput::Notice { text }).await?;
         }
-        to.send(ConsoleOutput::Reply { value }).await?;
-        to.send(ConsoleOutput::Done(ConsoleDone {
+        sink.send(ConsoleOutput::Reply { value }).await?;
+        sink.send(ConsoleOutput::Done(ConsoleDone {
             cut,
-            seconds: begun.elapsed().as_secs_f64(),
+            seconds: started.elapsed().as_secs_f64(),
             ..ConsoleDone::default()
         }))
         .await
     }
 
-    /// A server says nothing between commands to one that did not subscribe.
+    /// Returns only when the connection ends. A server sends nothing between commands to a client
+    /// that has not subscribed.
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
-        self.link.reader.closed().await
+        self.connection.reader.closed().await
     }
 
     fn interrupter(&self) -> Arc<dyn Interrupter> {
-        self.handle.clone()
+        self.interrupter.clone()
     }
 }
 
 impl RedisConsole {
-    /// A terminal that may write follows a key to its shard and stays there, as `redis-cli -c`
-    /// does.
+    /// Sends a command. A writable terminal follows a redirection to the key's shard and stays
+    /// there, as `redis-cli -c` does.
     async fn send(
         &mut self,
         words: &[Vec<u8>],
         is_full: bool,
     ) -> Result<(ConsoleValue, Option<String>)> {
-        let mut said = self.link.say(words, is_full).await?;
-        let node = self.handle.node.clone();
-        for _ in 0..REDIRECTS {
-            let ConsoleValue::Error(message) = &said.0 else { break };
-            let Some((kind @ ("MOVED" | "ASK"), place)) =
-                message.split_once(' ').filter(|_| self.opened.writable && !self.queues)
+        let mut result = self.connection.exchange(words, is_full).await?;
+        let node = self.interrupter.node.clone();
+        for _ in 0..MAX_REDIRECTS {
+            let ConsoleValue::Error(message) = &result.0 else { break };
+            let Some((kind @ ("MOVED" | "ASK"), address)) =
+                message.split_once(' ').filter(|_| self.opened.writable && !self.is_in_multi)
             else {
                 break;
             };
-            let Some(port) = place.rsplit(':').next().and_then(|port| port.parse().ok()) else {
+            let Some(port) = address.rsplit(':').next().and_then(|port| port.parse().ok()) else {
                 break;
             };
-            let other = cluster::node_at(&node, port);
-            if other.is_none() && port != node.plan.port {
+            let peer = cluster::peer_with_port(&node, port);
+            if peer.is_none() && port != node.plan.port {
                 break;
             }
-            let Ok(Ok(mut link)) = tokio::time::timeout(LOGIN, Link::log_in(&node, other)).await
+            let Ok(Ok(mut connection)) =
+                tokio::time::timeout(LOGIN_TIMEOUT, Connection::log_in(&node, peer)).await
             else {
                 break;
             };
-            let id = link.id(&node).await?;
+            let id = connection.client_id(&node).await?;
             if kind == "ASK" {
-                link.ask(&["ASKING"]).await?;
+                connection.query(&["ASKING"]).await?;
             }
-            *self.handle.at.lock() = (other.cloned(), id);
-            (self.link, self.opened.node) =
-                (link, other.map_or(&node.plan.name, |other| &other.name).clone());
-            said = self.link.say(words, is_full).await?;
+            *self.interrupter.client.lock() = (peer.cloned(), id);
+            self.connection = connection;
+            self.opened.node = peer.map_or(&node.plan.name, |peer| &peer.name).clone();
+            result = self.connection.exchange(words, is_full).await?;
         }
-        Ok(said)
+        Ok(result)
     }
 
-    /// What the prompt shows.
-    fn note(&mut self, name: &str, words: &[Vec<u8>], value: &ConsoleValue) {
-        let good = !matches!(value, ConsoleValue::Error(_));
+    /// Tracks the transaction and the selected database, which the prompt shows.
+    fn update_prompt_state(&mut self, name: &str, words: &[Vec<u8>], value: &ConsoleValue) {
+        let succeeded = !matches!(value, ConsoleValue::Error(_));
         match name {
-            "multi" if good => self.queues = true,
+            "multi" if succeeded => self.is_in_multi = true,
             // An `EXEC` that fails has ended the transaction too.
-            "exec" | "discard" => self.queues = false,
-            "select" if good && !self.queues => {
+            "exec" | "discard" => self.is_in_multi = false,
+            "select" if succeeded && !self.is_in_multi => {
                 self.database = words
                     .get(1)
-                    .and_then(|w| String::from_utf8_lossy(w).parse().ok())
+                    .and_then(|word| String::from_utf8_lossy(word).parse().ok())
                     .unwrap_or(self.database);
             }
             _ => {}
@@ -325,44 +336,45 @@ impl RedisConsole {
     }
 }
 
-/// A way to the command that runs.
-struct Handle {
+/// Interrupts the running command from another connection.
+struct CommandInterrupter {
     node: Node,
-    /// The other node that the terminal was sent to, and the ID of its connection.
-    at: Mutex<(Option<ClusterPeer>, i64)>,
+    /// The peer that the terminal was redirected to, if any, and the client ID of its connection.
+    client: Mutex<(Option<ClusterPeer>, i64)>,
     runs_script: AtomicBool,
 }
 
 #[async_trait]
-impl Interrupter for Handle {
-    /// One that waits (`BLPOP`, `WAIT`) is let go; a script is killed as its user may do, where it
-    /// has not written. Everything else is over before anybody could ask.
+impl Interrupter for CommandInterrupter {
+    /// Unblocks a blocking command (`BLPOP`, `WAIT`), or kills a script as the cluster's user,
+    /// which works only if it has not written. All other commands end too soon to be interrupted.
     async fn interrupt(&self) -> Result<()> {
-        let (other, id) = self.at.lock().clone();
+        let (peer, id) = self.client.lock().clone();
         if self.runs_script.load(Ordering::Acquire) {
-            return self.kill_script(other.as_ref()).await;
+            return self.kill_script(peer.as_ref()).await;
         }
-        let mut session = match &other {
-            Some(other) => admin_at(&self.node, other).await?,
-            None => admin(&self.node).await?,
+        let mut session = match &peer {
+            Some(peer) => peer_admin_session(&self.node, peer).await?,
+            None => admin_session(&self.node).await?,
         };
         let mut unblock = cmd("CLIENT");
         unblock.arg("UNBLOCK").arg(id).arg("ERROR");
-        session.ask::<i64>("cancelling a command", &unblock).await.map(drop)
+        session.query::<i64>("cancelling a command", &unblock).await.map(drop)
     }
 }
 
-impl Handle {
-    async fn kill_script(&self, other: Option<&ClusterPeer>) -> Result<()> {
-        let asking = async {
-            let mut link = Link::log_in(&self.node, other).await?;
-            // A server that runs a script listens only when it has run for a while.
+impl CommandInterrupter {
+    async fn kill_script(&self, peer: Option<&ClusterPeer>) -> Result<()> {
+        let killing = async {
+            let mut connection = Connection::log_in(&self.node, peer).await?;
+            // A server that runs a script accepts commands only after `busy-reply-threshold`.
             for kind in ["SCRIPT", "FUNCTION"] {
-                link.ask(&[kind, "KILL"]).await?;
+                connection.query(&[kind, "KILL"]).await?;
             }
             Ok(())
         };
-        let late = |_| Error::timed_out("the server does not answer while the script is running");
-        tokio::time::timeout(Duration::from_secs(10), asking).await.map_err(late)?
+        let timed_out =
+            |_| Error::timed_out("the server does not answer while the script is running");
+        tokio::time::timeout(Duration::from_secs(10), killing).await.map_err(timed_out)?
     }
 }

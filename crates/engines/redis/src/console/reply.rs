@@ -9,48 +9,50 @@ use mainstay_model::{
 use std::{io, pin::Pin};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
-/// Lists in lists. Deeper ones are read, and not shown.
-const DEPTH: usize = 16;
-/// A script can make lists of any depth; this much is read at all.
-const DEEPEST: usize = 128;
-/// Values of an answer in full, and they have [`MAX_SHOWN_BYTES`] in all: it goes to the client in
-/// one message.
-const FULL_VALUES: usize = 50_000;
-/// A line that is longer is none of this protocol.
-const LINE: usize = 64 << 10;
+/// Lists that are nested more deeply are read, but not shown.
+const MAX_SHOWN_DEPTH: usize = 16;
+/// Lists that are nested more deeply are an error. A script can return any depth.
+const MAX_DEPTH: usize = 128;
+/// The most values of a reply that is shown in full. Together they have at most
+/// [`MAX_SHOWN_BYTES`], because the reply goes to the client in one message.
+const MAX_FULL_VALUES: usize = 50_000;
+/// A longer line is not valid RESP.
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 pub(super) struct Reader<R> {
-    from: R,
+    stream: R,
     budget: Budget,
 }
 
-/// What of one answer may still be shown.
+/// How much of one reply may still be shown.
 #[derive(Default)]
 struct Budget {
     values: usize,
     bytes: usize,
-    /// Bytes of one value.
-    value: usize,
+    /// The most bytes of one value.
+    value_bytes: usize,
     shown: u64,
     seen: u64,
-    cut: bool,
+    is_truncated: bool,
 }
 
 impl Budget {
+    /// Counts a value of this size, and returns whether it may be shown.
     fn take(&mut self, bytes: usize) -> bool {
         self.seen += 1;
-        if self.cut || self.values == 0 || bytes > self.bytes {
-            self.cut = true;
+        if self.is_truncated || self.values == 0 || bytes > self.bytes {
+            self.is_truncated = true;
             return false;
         }
-        (self.values, self.bytes) = (self.values - 1, self.bytes - bytes);
+        self.values -= 1;
+        self.bytes -= bytes;
         self.shown += 1;
         true
     }
 
-    fn sentence(&self) -> Option<String> {
-        self.cut.then(|| match self.shown == self.seen {
-            true => format!("truncated: a value is larger than {} KiB", self.value >> 10),
+    fn truncation_notice(&self) -> Option<String> {
+        self.is_truncated.then(|| match self.shown == self.seen {
+            true => format!("truncated: a value is larger than {} KiB", self.value_bytes >> 10),
             false => format!(
                 "truncated: {} of {} values are shown; request fewer",
                 self.shown, self.seen
@@ -59,55 +61,55 @@ impl Budget {
     }
 }
 
-pub(super) fn lost(e: io::Error) -> Error {
-    let why = if e.kind() == io::ErrorKind::UnexpectedEof {
+pub(super) fn connection_lost(e: io::Error) -> Error {
+    let reason = if e.kind() == io::ErrorKind::UnexpectedEof {
         "the connection was closed".into()
     } else {
         e.to_string()
     };
-    Error::unavailable(ErrorCode::EngineLost, why)
+    Error::unavailable(ErrorCode::EngineLost, reason)
 }
 
-fn strange() -> Error {
+fn protocol_error() -> Error {
     Error::unavailable(ErrorCode::EngineLost, "the server's answer is not readable")
 }
 
-/// Reading itself, boxed because lists hold lists.
-type Reading<'a> = Pin<Box<dyn Future<Output = Result<Option<ConsoleValue>>> + Send + 'a>>;
+/// The future that reads one value. It is boxed, because lists contain lists.
+type ValueFuture<'a> = Pin<Box<dyn Future<Output = Result<Option<ConsoleValue>>> + Send + 'a>>;
 
 impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
-    pub fn new(from: R) -> Self {
-        Reader { from, budget: Budget::default() }
+    pub fn new(stream: R) -> Self {
+        Reader { stream, budget: Budget::default() }
     }
 
-    /// One answer, and a sentence where not all of it is shown. In full no value is shortened
-    /// without that sentence.
+    /// Reads one reply. Returns it, and a notice if it is truncated. With `is_full`, no value is
+    /// shortened without that notice.
     pub async fn read(&mut self, is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
-        let (values, value) = if is_full {
-            (FULL_VALUES, MAX_SHOWN_BYTES)
+        let (values, value_bytes) = if is_full {
+            (MAX_FULL_VALUES, MAX_SHOWN_BYTES)
         } else {
             (MAX_SHOWN_ROWS, MAX_VALUE_CHARS)
         };
-        self.budget = Budget { values, bytes: MAX_SHOWN_BYTES, value, ..Budget::default() };
-        let value = self.value(0).await?.unwrap_or(ConsoleValue::Nil);
-        Ok((value, self.budget.sentence()))
+        self.budget = Budget { values, bytes: MAX_SHOWN_BYTES, value_bytes, ..Budget::default() };
+        let value = self.read_value(0).await?.unwrap_or(ConsoleValue::Nil);
+        Ok((value, self.budget.truncation_notice()))
     }
 
-    /// Resolves with the end of the connection.
+    /// Waits until the connection ends, and returns that as an error.
     pub async fn closed(&mut self) -> Result<ConsoleOutput> {
-        match self.from.fill_buf().await {
-            Ok([]) => Err(lost(io::ErrorKind::UnexpectedEof.into())),
-            Ok(_) => Err(strange()),
-            Err(e) => Err(lost(e)),
+        match self.stream.fill_buf().await {
+            Ok([]) => Err(connection_lost(io::ErrorKind::UnexpectedEof.into())),
+            Ok(_) => Err(protocol_error()),
+            Err(e) => Err(connection_lost(e)),
         }
     }
 
-    /// `None` where there is no room left to show it.
-    fn value(&mut self, depth: usize) -> Reading<'_> {
+    /// Reads one value. Returns `None` if the budget has no room to show it.
+    fn read_value(&mut self, depth: usize) -> ValueFuture<'_> {
         Box::pin(async move {
-            let line = self.line().await?;
-            let (kind, rest) = line.split_at_checked(1).ok_or_else(strange)?;
-            let number = || rest.parse::<i64>().map_err(|_| strange());
+            let line = self.read_line().await?;
+            let (kind, rest) = line.split_at_checked(1).ok_or_else(protocol_error)?;
+            let number = || rest.parse::<i64>().map_err(|_| protocol_error());
             match kind {
                 "+" => Ok(self.budget.take(rest.len()).then(|| ConsoleValue::Status(rest.into()))),
                 "-" => Ok(self.budget.take(rest.len()).then(|| ConsoleValue::Error(rest.into()))),
@@ -117,79 +119,91 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
                 }
                 "$" => match number()? {
                     -1 => Ok(self.budget.take(0).then_some(ConsoleValue::Nil)),
-                    n => self.text(usize::try_from(n).map_err(|_| strange())?).await,
+                    n => {
+                        self.read_bulk_string(usize::try_from(n).map_err(|_| protocol_error())?)
+                            .await
+                    }
                 },
                 "*" => match number()? {
                     -1 => Ok(self.budget.take(0).then_some(ConsoleValue::Nil)),
-                    n => self.list(usize::try_from(n).map_err(|_| strange())?, depth).await,
+                    n => {
+                        self.read_list(usize::try_from(n).map_err(|_| protocol_error())?, depth)
+                            .await
+                    }
                 },
-                _ => Err(strange()),
+                _ => Err(protocol_error()),
             }
         })
     }
 
-    async fn line(&mut self) -> Result<String> {
+    async fn read_line(&mut self) -> Result<String> {
         let mut bytes = Vec::new();
-        let n =
-            (&mut self.from).take(LINE as u64).read_until(b'\n', &mut bytes).await.map_err(lost)?;
+        let n = (&mut self.stream)
+            .take(MAX_LINE_BYTES as u64)
+            .read_until(b'\n', &mut bytes)
+            .await
+            .map_err(connection_lost)?;
         match bytes.strip_suffix(b"\r\n") {
             Some(line) => Ok(String::from_utf8_lossy(line).into_owned()),
-            None if n == LINE => Err(strange()),
-            None => Err(lost(io::ErrorKind::UnexpectedEof.into())),
+            None if n == MAX_LINE_BYTES => Err(protocol_error()),
+            None => Err(connection_lost(io::ErrorKind::UnexpectedEof.into())),
         }
     }
 
-    async fn list(&mut self, length: usize, depth: usize) -> Result<Option<ConsoleValue>> {
+    async fn read_list(&mut self, length: usize, depth: usize) -> Result<Option<ConsoleValue>> {
         let mut items = Vec::new();
-        if depth >= DEEPEST {
+        if depth >= MAX_DEPTH {
             return Err(Error::unavailable(
                 ErrorCode::EngineLost,
                 "the answer has too many nested lists",
             ));
         }
-        if depth >= DEPTH {
-            self.budget.cut = true;
+        if depth >= MAX_SHOWN_DEPTH {
+            self.budget.is_truncated = true;
         }
         for _ in 0..length {
-            items.extend(self.value(depth + 1).await?);
+            items.extend(self.read_value(depth + 1).await?);
         }
-        let shown = length == 0 || !items.is_empty() || !self.budget.cut;
+        let shown = length == 0 || !items.is_empty() || !self.budget.is_truncated;
         Ok(shown.then_some(ConsoleValue::List(items)))
     }
 
-    async fn text(&mut self, length: usize) -> Result<Option<ConsoleValue>> {
-        let held = length.min(self.budget.value);
-        let mut bytes = vec![0; held];
-        self.from.read_exact(&mut bytes).await.map_err(lost)?;
-        self.pass_over(length - held).await?;
+    async fn read_bulk_string(&mut self, length: usize) -> Result<Option<ConsoleValue>> {
+        let kept_bytes = length.min(self.budget.value_bytes);
+        let mut bytes = vec![0; kept_bytes];
+        self.stream.read_exact(&mut bytes).await.map_err(connection_lost)?;
+        self.discard(length - kept_bytes).await?;
         let mut end = [0; 2];
-        self.from.read_exact(&mut end).await.map_err(lost)?;
+        self.stream.read_exact(&mut end).await.map_err(connection_lost)?;
         if &end != b"\r\n" {
-            return Err(strange());
+            return Err(protocol_error());
         }
-        let fits = self.budget.take(held);
-        self.budget.cut |= held < length && self.budget.value > MAX_VALUE_CHARS;
-        Ok(fits.then(|| shown(bytes, length)))
+        let fits = self.budget.take(kept_bytes);
+        self.budget.is_truncated |=
+            kept_bytes < length && self.budget.value_bytes > MAX_VALUE_CHARS;
+        Ok(fits.then(|| to_console_value(bytes, length)))
     }
 
-    async fn pass_over(&mut self, mut left: usize) -> Result<()> {
-        while left > 0 {
-            let some = self.from.fill_buf().await.map_err(lost)?.len().min(left);
-            if some == 0 {
-                return Err(lost(io::ErrorKind::UnexpectedEof.into()));
+    async fn discard(&mut self, mut remaining: usize) -> Result<()> {
+        while remaining > 0 {
+            let available =
+                self.stream.fill_buf().await.map_err(connection_lost)?.len().min(remaining);
+            if available == 0 {
+                return Err(connection_lost(io::ErrorKind::UnexpectedEof.into()));
             }
-            self.from.consume(some);
-            left -= some;
+            self.stream.consume(available);
+            remaining -= available;
         }
         Ok(())
     }
 }
 
-fn shown(mut bytes: Vec<u8>, length: usize) -> ConsoleValue {
+/// Converts the first `bytes` of a string of this `length` to text, or to escaped bytes.
+fn to_console_value(mut bytes: Vec<u8>, length: usize) -> ConsoleValue {
     let more =
         if bytes.len() < length { format!("… ({length} bytes in total)") } else { String::new() };
     if !more.is_empty() {
-        // Not in the middle of a character.
+        // Do not cut within a character.
         let whole = std::str::from_utf8(&bytes).map_or_else(
             |e| if e.error_len().is_none() { e.valid_up_to() } else { bytes.len() },
             str::len,
@@ -198,12 +212,12 @@ fn shown(mut bytes: Vec<u8>, length: usize) -> ConsoleValue {
     }
     match String::from_utf8(bytes) {
         Ok(text) => ConsoleValue::Text(text + &more),
-        Err(e) => ConsoleValue::Bytes(escaped(e.as_bytes()) + &more),
+        Err(e) => ConsoleValue::Bytes(escape(e.as_bytes()) + &more),
     }
 }
 
-/// As `redis-cli` shows bytes, without the quotes.
-fn escaped(bytes: &[u8]) -> String {
+/// Escapes bytes as `redis-cli` does, without the quotes.
+fn escape(bytes: &[u8]) -> String {
     let mut out = String::new();
     for byte in bytes {
         match byte {

@@ -1,17 +1,17 @@
 //! Splits a typed command into words at spaces, except inside quotes. Double quotes allow the
 //! escapes of `redis-cli`, so that any bytes can be typed; single quotes allow only `\'`.
 
-/// Words of a command.
-const MOST: usize = 4096;
+/// The most words that a command can have.
+const MAX_WORDS: usize = 4096;
 
 pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, &'static str> {
     let mut words = Vec::new();
     let mut rest = line.trim().as_bytes();
     while !rest.is_empty() {
-        let (word, left) = word(rest)?;
+        let (word, left) = read_word(rest)?;
         words.push(word);
         rest = left.trim_ascii_start();
-        if words.len() > MOST {
+        if words.len() > MAX_WORDS {
             return Err("a command can have at most 4096 words");
         }
     }
@@ -21,12 +21,13 @@ pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, &'static str> {
     }
 }
 
-fn word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
+/// Reads the first word. Returns it, and the rest of the line.
+fn read_word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
     let mut word = Vec::new();
     while let Some((first, tail)) = rest.split_first() {
         match first {
             b'"' | b'\'' => {
-                rest = quoted(*first, tail, &mut word)?;
+                rest = read_quoted(*first, tail, &mut word)?;
                 if rest.first().is_some_and(|c| !c.is_ascii_whitespace()) {
                     return Err(
                         "a closing quote must be followed by a space or the end of the line",
@@ -43,7 +44,12 @@ fn word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
     Ok((word, rest))
 }
 
-fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], &'static str> {
+/// Appends the text up to the closing quote to `word`, and returns the rest of the line.
+fn read_quoted<'a>(
+    quote: u8,
+    mut rest: &'a [u8],
+    word: &mut Vec<u8>,
+) -> Result<&'a [u8], &'static str> {
     loop {
         rest = match rest {
             [] => return Err("a quote is missing at the end"),
@@ -84,20 +90,20 @@ mod tests {
 
     #[test]
     fn words_are_what_was_typed() {
-        let of = |line: &str| {
+        let split_text = |line: &str| {
             split(line).map(|words| {
                 words.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect::<Vec<_>>()
             })
         };
-        assert_eq!(of("  SET  a   b ").unwrap(), ["SET", "a", "b"]);
+        assert_eq!(split_text("  SET  a   b ").unwrap(), ["SET", "a", "b"]);
         assert_eq!(
-            of(r#"set 'a b' "c \"d\"\n" '' "ä""#).unwrap(),
+            split_text(r#"set 'a b' "c \"d\"\n" '' "ä""#).unwrap(),
             ["set", "a b", "c \"d\"\n", "", "ä"]
         );
         assert_eq!(split(r#"set k "\x00\xff\xzz""#).unwrap()[2], b"\x00\xffxzz");
-        assert_eq!(of(r"echo 'it\'s \n'").unwrap(), ["echo", r"it's \n"]);
+        assert_eq!(split_text(r"echo 'it\'s \n'").unwrap(), ["echo", r"it's \n"]);
         for bad in ["", "get 'a", "get \"a", "get 'a'b", "'' a", "get \"a\\"] {
-            assert!(of(bad).is_err(), "{bad}");
+            assert!(split_text(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! A backup: the server's own snapshot, one file for each thread and a summary. Its point is the
-//! moment at which it begins.
+//! Backs up and restores Dragonfly. A backup is the server's own snapshot, with one file for each
+//! thread and a summary. It has the data of the moment at which it begins.
 
 use super::{
     Dragonfly,
@@ -8,7 +8,7 @@ use super::{
     memory,
     server::{info, keys_read, save},
 };
-use crate::{connect::admin, info::Info, key_counts::counted};
+use crate::{connect::admin_session, info::Info, key_counts::check_key_counts};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -25,72 +25,75 @@ use mainstay_engine_support::{
 use mainstay_model::backup::{BackupMetadata, Check};
 use std::path::{Path, PathBuf};
 
-/// The number of keys that a backup has at least, in all databases.
+/// The name of the metadata entry with the minimum number of keys in a backup, in all databases.
 const SAVED_KEYS: &str = "snapshot_keys";
-/// What the server logs for a hash or set whose last member expires during a snapshot. It counts
+/// The log message for a hash or set whose last member expires during a snapshot. The server counts
 /// such a key as saved, but does not write it.
-const SKIPPED: &str = "SaveEntry skipped empty";
+const SKIPPED_KEY_MESSAGE: &str = "SaveEntry skipped empty";
 
 #[async_trait]
 impl Backups for Dragonfly {
     fn check_restore_target(
         &self,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         target: &TargetCluster<'_>,
     ) -> Result<Vec<String>> {
-        memory::check_restore_target(facts.memory_bytes.unwrap_or(0), target.settings)
+        memory::check_restore_target(metadata.memory_bytes.unwrap_or(0), target.settings)
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         let staged = StagingDirectory::new(node).await?;
-        let mut session = admin(node).await?;
-        let mut facts = facts_now(node);
+        let mut session = admin_session(node).await?;
+        let mut metadata = facts_now(node);
         remove_backup_files(node).await?;
         let before = info(&mut session).await?;
-        (facts.role, facts.start) = (before.role(), position(&mut session, &before).await?);
-        let log_before = log(node).await;
+        metadata.role = before.role();
+        metadata.start = position(&mut session, &before).await?;
+        let log_before = read_log(node).await;
         while_it_grows(save(node, BACKUP), &node.paths.data, progress).await?;
         for file in backup_files(node)? {
             unblocked::rename(node.paths.data.join(&file), staged.0.join(&file)).await?;
         }
         let after = info(&mut session).await?;
-        (facts.stop, facts.memory_bytes) =
-            (position(&mut session, &after).await?, after.number("used_memory"));
-        facts.history = facts.stop.as_ref().map(|stop| stop.history.clone()).unwrap_or_default();
+        metadata.stop = position(&mut session, &after).await?;
+        metadata.memory_bytes = after.number("used_memory");
+        metadata.history =
+            metadata.stop.as_ref().map(|stop| stop.history.clone()).unwrap_or_default();
         if let Some(log_before) = log_before
-            && let Some(log_after) = log(node).await
+            && let Some(log_after) = read_log(node).await
             && let Some(keys) = saved_keys(&after, &log_before, &log_after)
         {
-            facts.exact.insert(SAVED_KEYS.into(), keys);
+            metadata.exact.insert(SAVED_KEYS.into(), keys);
         }
         // The counts of each database are not exact: the server resets its count of changes when a
         // snapshot ends, so changes during it are unknown.
         for (db, keys) in after.keyspace() {
-            facts.estimates.extend([
+            metadata.estimates.extend([
                 (format!("keys.db{db}"), keys.keys),
                 (format!("expires.db{db}"), keys.expires),
             ]);
         }
-        staged.source(facts)
+        staged.source(metadata)
     }
 
-    async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+    async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        not_newer(node, metadata)?;
         let checked = checksummed_source::verify(&node.paths.data).await?;
-        config::begin_empty(node).await?;
+        config::init_empty_primary(node).await?;
         give_to(node, &node.paths.data).await.map(|()| vec![checked])
     }
 
-    /// The snapshot is written again, by as many threads as this node has.
-    async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let restored = info(&mut admin(node).await?).await?;
+    /// Also saves the snapshot again, with as many files as this node has threads.
+    async fn check_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
+        let restored = info(&mut admin_session(node).await?).await?;
         // A log that was rotated since the load lacks the number, which is no sign of damage.
-        let read = log(node).await.as_deref().and_then(keys_read);
-        let mut checks = vec![match facts.exact.get(SAVED_KEYS).zip(read) {
+        let read = read_log(node).await.as_deref().and_then(keys_read);
+        let mut checks = vec![match metadata.exact.get(SAVED_KEYS).zip(read) {
             Some((saved, read)) => compare_keys(*saved, read, restored.keys()),
-            None => counted(&restored, facts, 0),
+            None => check_key_counts(&restored, metadata, 0),
         }];
-        // The backup is intact all the same, and the node starts with it.
+        // Data above the memory limit is only a warning: the backup is intact, and the node starts
+        // with it.
         let used = restored.number("used_memory").unwrap_or(0);
         let excess = memory::excess(used, &node.plan.settings);
         checks.extend(excess.map(|excess| Check::new("memory", true, excess)));
@@ -105,7 +108,7 @@ impl Backups for Dragonfly {
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
         remove_backup_files(node).await?;
-        remove_file(&node.paths.data.join(config::NEW)).await
+        remove_file(&node.paths.data.join(config::NEW_MARKER)).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -123,17 +126,17 @@ impl Backups for Dragonfly {
     }
 }
 
-async fn log(node: &Node) -> Option<String> {
+async fn read_log(node: &Node) -> Option<String> {
     let file = config::service(node).spec.log_file;
     let bytes = unblocked::read(file).await.ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The server counts the keys of its last snapshot by their type. `None` if a scheduled snapshot
-/// has followed the backup already, or if the log was rotated during the backup.
+/// Returns the number of keys in the backup, from the server's counts by type. `None` if a
+/// scheduled snapshot has followed the backup already, or if the log was rotated during the backup.
 fn saved_keys(info: &Info, log_before: &str, log_after: &str) -> Option<u64> {
     let is_backup = info.text("last_saved_file")?.ends_with(&format!("{BACKUP}-summary.dfs"));
-    let skipped = log_after.strip_prefix(log_before)?.matches(SKIPPED).count() as u64;
+    let skipped = log_after.strip_prefix(log_before)?.matches(SKIPPED_KEY_MESSAGE).count() as u64;
     let total: u64 = ["string", "list", "set", "zset", "hash", "stream", "other"]
         .into_iter()
         .filter_map(|kind| info.number::<u64>(&format!("rdb_{kind}")))
@@ -142,13 +145,13 @@ fn saved_keys(info: &Info, log_before: &str, log_after: &str) -> Option<u64> {
 }
 
 fn compare_keys(saved: u64, read: u64, present: u64) -> Check {
-    const NAME: &str = "key_counts";
+    const CHECK_NAME: &str = "key_counts";
     if read < saved {
         let detail = format!("{read} keys were loaded, but the backup had {saved}");
-        return Check::new(NAME, false, detail);
+        return Check::new(CHECK_NAME, false, detail);
     }
     let expired = read.saturating_sub(present);
-    Check::new(NAME, true, format!("{present} keys; {expired} expired since the backup"))
+    Check::new(CHECK_NAME, true, format!("{present} keys; {expired} expired since the backup"))
 }
 
 fn backup_files(node: &Node) -> Result<Vec<String>> {

@@ -1,4 +1,4 @@
-//! The process of a node, its parameters and its files.
+//! The parameters, flag files and process of a Dragonfly node.
 
 use super::memory::{self, MAX_MEMORY};
 use crate::{
@@ -17,27 +17,26 @@ use mainstay_engine_support::{
 use mainstay_model::engine::{Parameter, ParameterKind};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-/// What the files of a node's own snapshot begin with.
+/// The prefix of the files of a node's own snapshot.
 pub(crate) const SNAPSHOT: &str = "dump";
-/// The same in a backup.
+/// The prefix of the files of a backup.
 pub(crate) const BACKUP: &str = "backup";
-/// In the data directory: flags that share the data's fate. Without the file the server does not
-/// start.
-pub(super) const ROLE: &str = "role.flags";
-/// In the data directory of a primary that has no snapshot yet.
-pub(super) const NEW: &str = "new";
-/// Neither `REPLTAKEOVER` nor `CLIENT`, with its `PAUSE` and `KILL`, counts as administration.
-/// Rights cannot name subcommands.
-pub(super) const USER_COMMANDS: &str =
-    "+@ALL -@ADMIN -REPLTAKEOVER -CLIENT +ROLE +LASTSAVE +SLOWLOG";
+/// A flag file in the data directory, so that it is lost together with the data. The server does
+/// not start without it.
+pub(super) const ROLE_FILE: &str = "role.flags";
+/// A marker file in the data directory of a primary that has no snapshot yet.
+pub(super) const NEW_MARKER: &str = "new";
+/// The ACL rules of the cluster's user. Neither `REPLTAKEOVER` nor `CLIENT`, with its `PAUSE` and
+/// `KILL`, is in `@ADMIN`, and Dragonfly's rules cannot name subcommands.
+pub(super) const USER_RULES: &str = "+@ALL -@ADMIN -REPLTAKEOVER -CLIENT +ROLE +LASTSAVE +SLOWLOG";
 /// The flag that says when the server writes its snapshots.
-pub(super) const SCHEDULE: &str = "snapshot_cron";
-const MINUTES: &str = "snapshot_minutes";
+pub(super) const SCHEDULE_FLAG: &str = "snapshot_cron";
+const SNAPSHOT_MINUTES: &str = "snapshot_minutes";
 const DEFAULT_MINUTES: &str = "1";
 /// The value of a setting that stands for an empty flag.
 const NONE: &str = "none";
 /// No parameter begins with this, so it marks the settings that [`with_flags`] adds.
-const FLAG: &str = "--";
+const FLAG_PREFIX: &str = "--";
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Boolean, Integer, OneOf, Size};
@@ -67,7 +66,7 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "Memory limit, at least 256MB. A node has at most one thread for each 256MB. 0 lets the server choose.",
         ),
         parameter(
-            MINUTES,
+            SNAPSHOT_MINUTES,
             Integer { min: 1, max: 30, unit: None },
             DEFAULT_MINUTES,
             "Minutes between snapshots. A crash loses the writes since the last one.",
@@ -75,19 +74,21 @@ pub(super) fn parameters() -> Vec<Parameter> {
     ]
 }
 
+/// Returns the path of the summary file of the snapshot with this prefix.
 pub(super) fn summary(node: &Node, name: &str) -> PathBuf {
     node.paths.data.join(format!("{name}-summary.dfs"))
 }
 
-pub(super) async fn begin_empty(node: &Node) -> Result<()> {
+/// Prepares the data directory of a primary that may start without a snapshot.
+pub(super) async fn init_empty_primary(node: &Node) -> Result<()> {
     node.put_dir(&node.paths.data).await?;
-    node.put_files(vec![private_file(node.paths.data.join(NEW), "")]).await?;
+    node.put_files(vec![private_file(node.paths.data.join(NEW_MARKER), "")]).await?;
     write_role(node, None).await
 }
 
-/// The value of [`SCHEDULE`] for these settings.
+/// Returns the value of [`SCHEDULE_FLAG`] for these settings.
 pub(super) fn schedule(settings: &BTreeMap<String, String>) -> String {
-    format!("*/{} * * * *", settings.get(MINUTES).map_or(DEFAULT_MINUTES, String::as_str))
+    format!("*/{} * * * *", settings.get(SNAPSHOT_MINUTES).map_or(DEFAULT_MINUTES, String::as_str))
 }
 
 /// Returns a node whose [`service`] has these flags in place of the usual ones. They do not count
@@ -95,40 +96,38 @@ pub(super) fn schedule(settings: &BTreeMap<String, String>) -> String {
 pub(super) fn with_flags(node: &Node, flags: Vec<(&str, String)>) -> Node {
     let mut node = node.clone();
     for (name, value) in flags {
-        node.plan.settings.insert(format!("{FLAG}{name}"), value);
+        node.plan.settings.insert(format!("{FLAG_PREFIX}{name}"), value);
     }
     node
 }
 
 pub(crate) async fn write_role(node: &Node, upstream: Option<&ClusterPeer>) -> Result<()> {
-    let path = node.paths.data.join(ROLE);
-    let follows = upstream
+    let path = node.paths.data.join(ROLE_FILE);
+    let flags = upstream
         .map(|upstream| format!("--replicaof={}:{}\n", upstream.address, upstream.port))
         .unwrap_or_default();
     node.put_dir(&node.paths.data).await?;
-    node.put_files(vec![private_file(path, follows)]).await
+    node.put_files(vec![private_file(path, flags)]).await
 }
 
 pub(super) fn access_file(node: &Node) -> FileSpec {
     let accounts = &node.plan.accounts;
     let users = [
-        (USER, &accounts.user.password, format!("~* &* {USER_COMMANDS}")),
+        (USER, &accounts.user.password, format!("~* &* {USER_RULES}")),
         (ADMIN, &accounts.admin, "~* &* +@ALL".into()),
         (REPLICATION, &accounts.replication, "+DFLY +PING +REPLCONF".into()),
     ];
     private_file(
         node.paths.run.join("users.acl"),
         users
-            .map(|(name, password, rights)| {
-                format!("USER {name} ON {} {rights}\n", hashed(password))
-            })
+            .map(|(name, password, rules)| format!("USER {name} ON {} {rules}\n", hashed(password)))
             .concat(),
     )
 }
 
 pub(crate) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
-    let all = parameters();
+    let known_parameters = parameters();
     let access = access_file(node);
     let served = node.exposure == Exposure::Served;
     let mut flags: BTreeMap<&str, String> = BTreeMap::from([
@@ -139,10 +138,10 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         ("bind", plan.address.to_string()),
         ("port", if served { plan.port } else { 0 }.to_string()),
         ("proactor_threads", memory::threads(node).to_string()),
-        // The primary would else list the address that the connection comes from.
+        // Otherwise the primary lists the address that the connection comes from.
         ("replica_announce_ip", plan.address.to_string()),
         ("aclfile", arg(&access.path)),
-        // A server that cannot read its accounts would else let everybody in.
+        // Otherwise a server that cannot read its ACL file would accept any client.
         ("requirepass", hex::encode(derived(node, "nobody"))),
         ("masteruser", REPLICATION.into()),
         ("masterauth", plan.accounts.replication.reveal().into()),
@@ -152,9 +151,9 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         ("logtostderr", "true".into()),
     ]);
     // An isolated instance must not evict what was restored.
-    for (parameter, value) in start_parameters::wanted(&all, node).filter(|_| served) {
+    for (parameter, value) in start_parameters::wanted(&known_parameters, node).filter(|_| served) {
         let (name, value) = match (&*parameter.name, &parameter.kind) {
-            (MINUTES, _) => (SCHEDULE, schedule(&plan.settings)),
+            (SNAPSHOT_MINUTES, _) => (SCHEDULE_FLAG, schedule(&plan.settings)),
             (name, ParameterKind::Boolean) => (name, (value == "on").to_string()),
             (name, _) if value == NONE => (name, String::new()),
             (name, _) => (name, start_parameters::plain(parameter, value)),
@@ -162,23 +161,28 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         flags.insert(name, value);
     }
     for (name, value) in &plan.settings {
-        flags.extend(name.strip_prefix(FLAG).map(|name| (name, value.clone())));
+        flags.extend(name.strip_prefix(FLAG_PREFIX).map(|name| (name, value.clone())));
     }
     let main = private_file(
         node.paths.run.join("server.flags"),
         flags.iter().map(|(name, value)| format!("--{name}={value}\n")).collect::<String>(),
     );
     let spec = InstanceSpec {
-        // A primary ends by itself when a replica takes over, and must not come back as one.
+        // A primary exits when a replica takes over, and must not be restarted as a primary.
         restarts: 0,
         ..node.instance_spec(
             super::NAME,
-            // The later file wins. An earlier release has put the number of threads into the first.
-            vec![format!("--flagfile={},{}", arg(&node.paths.data.join(ROLE)), arg(&main.path))],
+            // The later file overrides the first, into which an earlier release wrote the number of
+            // threads.
+            vec![format!(
+                "--flagfile={},{}",
+                arg(&node.paths.data.join(ROLE_FILE)),
+                arg(&main.path)
+            )],
             if served { "dragonfly.log" } else { "isolated.log" },
         )
     };
     let mut files = vec![main, access];
-    files.extend(served.then(|| start_parameters::file(&all, node)));
+    files.extend(served.then(|| start_parameters::file(&known_parameters, node)));
     ServiceSpec { files, spec, ready_within: Duration::from_secs(30) }
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     RedisFamily, WIRE,
-    connect::{admin, admin_if_running},
+    connect::{admin_session, admin_session_if_running},
     names::USER,
     sizing,
 };
@@ -65,13 +65,13 @@ impl Engine for Dragonfly {
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        programs(runtime, extra, (NAME, &["--version"]), version_in).await
+        programs(runtime, extra, (NAME, &["--version"]), parse_version).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         let observing = probe::observe(node, now);
         match tokio::time::timeout(mainstay_drivers::engine::PROBE_TIMEOUT, observing).await {
-            Ok(Ok(seen)) => seen,
+            Ok(Ok(observation)) => observation,
             Ok(Err(e)) if e.code == ErrorCode::EngineUnreachable => without_server(node, now).await,
             Ok(Err(e)) => NodeObservation::unknown(now, e.message),
             Err(_) => NodeObservation::unknown(now, "the server does not answer"),
@@ -80,10 +80,10 @@ impl Engine for Dragonfly {
 
     async fn after_start(&self, node: &Node) -> Result<()> {
         startup::finish(node).await?;
-        if files::exists(node.paths.data.join(config::NEW)) {
+        if files::exists(node.paths.data.join(config::NEW_MARKER)) {
             save(node, config::SNAPSHOT).await?;
         }
-        remove_file(&node.paths.data.join(config::NEW)).await
+        remove_file(&node.paths.data.join(config::NEW_MARKER)).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -131,7 +131,7 @@ impl SettingsManager for Dragonfly {
         let settings = &node.plan.settings;
         let in_force = start_parameters::in_force(node).await?;
         let Some(limit) = memory::lowered(&in_force, settings) else { return Ok(None) };
-        let info = info(&mut admin(node).await?).await?;
+        let info = info(&mut admin_session(node).await?).await?;
         if let Err(refusal) = memory::check_lowered(&info, limit) {
             return Ok(Some(refusal.message));
         }
@@ -143,7 +143,7 @@ impl SettingsManager for Dragonfly {
     async fn configure(&self, node: &Node) -> Result<ConfigureOutcome> {
         let in_force = start_parameters::in_force(node).await?;
         if let Some(limit) = memory::lowered(&in_force, &node.plan.settings)
-            && let Some(mut session) = admin_if_running(node).await?
+            && let Some(mut session) = admin_session_if_running(node).await?
         {
             memory::check_lowered(&info(&mut session).await?, limit)?;
         }
@@ -157,19 +157,20 @@ impl SettingsManager for Dragonfly {
 
 #[async_trait]
 impl ManagedServer for Dragonfly {
-    /// Without a snapshot the server would start empty, and say nothing.
+    /// Refuses to start a primary without its snapshot, because the server would start empty
+    /// without an error.
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         let data = &node.paths.data;
         let summary = config::summary(node, config::SNAPSHOT);
-        let role = files::read_to_string(data.join(config::ROLE))
-            .map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
+        let role = files::read_to_string(data.join(config::ROLE_FILE))
+            .map_err(|_| data_lost(node, &data.join(config::ROLE_FILE)))?;
         let is_served = node.exposure == Exposure::Served;
         if is_served {
             snapshot_files::complete(node).await?;
         }
         let role = if role.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
         if role == NodeRole::Primary
-            && !files::exists(data.join(config::NEW))
+            && !files::exists(data.join(config::NEW_MARKER))
             && !files::is_file(&summary)
         {
             return Err(data_lost(node, &summary));
@@ -187,10 +188,10 @@ impl ManagedServer for Dragonfly {
     }
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        if files::is_file(node.paths.data.join(config::ROLE)) {
+        if files::is_file(node.paths.data.join(config::ROLE_FILE)) {
             Ok(())
         } else {
-            config::begin_empty(node).await
+            config::init_empty_primary(node).await
         }
     }
 }
@@ -208,8 +209,8 @@ impl AccountManager for Dragonfly {
         Credentials { user: USER.into(), password, database: None }
     }
 
-    /// The file comes first: a restart in between must not bring an old password back. `ACL LOAD`
-    /// would end all sessions.
+    /// Writes the file first, so that a restart in between cannot bring an old password back. `ACL
+    /// LOAD` is not used, as it would end all sessions.
     async fn ensure(&self, node: &Node) -> Result<()> {
         node.put_files(vec![config::access_file(node)]).await?;
         let password = format!(">{}", node.plan.accounts.user.password.reveal());
@@ -217,29 +218,30 @@ impl AccountManager for Dragonfly {
             node,
             ["ON", "resetpass", &password]
                 .into_iter()
-                .chain(config::USER_COMMANDS.split(' '))
+                .chain(config::USER_RULES.split(' '))
                 .collect(),
         )
         .await
     }
 
-    /// Open sessions lose their rights too.
+    /// Also takes all commands away from open sessions.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         set_user(node, vec!["OFF", "-@ALL"]).await
     }
 }
 
 async fn set_user(node: &Node, rules: Vec<&str>) -> Result<()> {
-    admin(node)
+    admin_session(node)
         .await?
-        .ask("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules))
+        .query("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules))
         .await
 }
 
-/// `dragonfly v1.37.1-ab12`, with colours where it has them. Before 1.37 a replica forgets its
-/// position when it loses its primary, and could not be promoted.
-fn version_in(said: &str) -> Option<String> {
-    let digits = said.split('v').map(|rest| {
+/// Reads the version from `dragonfly v1.37.1-ab12`, which may contain colour codes. Versions before
+/// 1.37 are ignored: their replicas forget their position when they lose the primary, and could not
+/// be promoted.
+fn parse_version(output: &str) -> Option<String> {
+    let digits = output.split('v').map(|rest| {
         rest.chars().take_while(|c| c.is_ascii_digit() || *c == '.').collect::<String>()
     });
     digits
@@ -252,11 +254,11 @@ fn version_in(said: &str) -> Option<String> {
 mod tests {
     #[test]
     fn the_version_is_found_between_colours() {
-        let said = [
+        let outputs = [
             "dragonfly \x1b[0;32mv1.37.1-ab12\x1b[m\nbuild time: 1",
             "dragonfly v1.36.0-ab",
             "dragonfly dev",
         ];
-        assert_eq!(said.map(super::version_in), [Some("1.37.1".into()), None, None]);
+        assert_eq!(outputs.map(super::parse_version), [Some("1.37.1".into()), None, None]);
     }
 }

@@ -1,5 +1,5 @@
-//! The planned promotion: clients lose their rights, the replica catches up and takes over, and the
-//! old primary ends by itself.
+//! Planned switchover: clients lose their permissions, the replica catches up and takes over, and
+//! the old primary exits by itself.
 //!
 //! `CLIENT PAUSE` is not used, as a takeover waits for paused commands. Positions count records of
 //! the journal, not bytes.
@@ -10,7 +10,7 @@ use super::{
     startup,
 };
 use crate::{
-    connect::{Session, admin, admin_within},
+    connect::{Session, admin_session, admin_session_with_timeout},
     info::Info,
 };
 use async_trait::async_trait;
@@ -20,6 +20,7 @@ use mainstay_drivers::{
     engine::{AccountManager, ClusterPeer, FailoverControl, Node, WritesStopped},
     files::unblocked,
     runtime::StopMode,
+    wait::Wait,
 };
 use mainstay_engine_support::{served_instance, staged::STILL};
 use mainstay_model::{
@@ -28,17 +29,16 @@ use mainstay_model::{
 };
 use redis::cmd;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 const TAKEOVER_SECONDS: u32 = 10;
 
-/// `None` for a replica that has not received all data yet.
+/// Reads the node's position. `None` for a replica that has not received all data yet.
 pub(super) async fn position(session: &mut Session, info: &Info) -> Result<Option<WalPosition>> {
     if info.role() != Some(NodeRole::Primary) {
         return Ok(replica_position(info));
     }
     let records: u64 = session
-        .ask::<Vec<u64>>("reading its position", cmd("DFLY").arg("REPLICAOFFSET"))
+        .query::<Vec<u64>>("reading its position", cmd("DFLY").arg("REPLICAOFFSET"))
         .await?
         .iter()
         .sum();
@@ -64,14 +64,14 @@ fn incomplete(node: &Node) -> Error {
 #[async_trait]
 impl FailoverControl for Dragonfly {
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
-        let flags = unblocked::read_to_string(node.paths.data.join(config::ROLE)).await?;
+        let flags = unblocked::read_to_string(node.paths.data.join(config::ROLE_FILE)).await?;
         let role =
             if flags.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
         Ok(Some(NodeDiskState { role, data: DataOnDisk::Snapshot }))
     }
 
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         let info = info(&mut session).await?;
         position(&mut session, &info).await?.ok_or_else(|| incomplete(node))
     }
@@ -92,44 +92,46 @@ impl FailoverControl for Dragonfly {
         timeout: Duration,
     ) -> Result<()> {
         let name = &node.plan.name;
-        let deadline = Instant::now() + timeout;
-        let mut session = admin(node).await?;
+        let mut wait = Wait::new(timeout, Duration::from_millis(5));
+        let mut session = admin_session(node).await?;
         loop {
             let info = info(&mut session).await?;
-            match replica_position(&info).and_then(|held| held.bytes_behind(wanted)) {
-                // It has taken over already.
-                _ if info.role() == Some(NodeRole::Primary) => return Ok(()),
-                Some(0) => return Ok(()),
-                None => {
-                    return Err(Error::conflict(
-                        ErrorCode::OtherHistory,
-                        format!("{name} does not have the primary's data; rebuild it"),
-                    ));
-                }
-                Some(missing) if Instant::now() >= deadline => {
-                    return Err(Error::timed_out(format!(
-                        "{name} is still missing {missing} writes after {timeout:?}; check its load"
-                    )));
-                }
-                Some(_) => sleep(Duration::from_millis(5)).await,
+            if info.role() == Some(NodeRole::Primary) {
+                // The node has taken over already.
+                return Ok(());
+            }
+            let behind = replica_position(&info).and_then(|reached| reached.bytes_behind(wanted));
+            let Some(missing) = behind else {
+                return Err(Error::conflict(
+                    ErrorCode::OtherHistory,
+                    format!("{name} does not have the primary's data; rebuild it"),
+                ));
+            };
+            if missing == 0 {
+                return Ok(());
+            }
+            if !wait.tick().await {
+                return Err(Error::timed_out(format!(
+                    "{name} is still missing {missing} writes after {timeout:?}; check its load"
+                )));
             }
         }
     }
 
-    /// The role is written last: before that, a restart would bring back an older snapshot as the
-    /// primary's data.
+    /// Writes the role last, after a new snapshot. Otherwise a restart would bring back an older
+    /// snapshot as the primary's data.
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
-        let mut session = admin_within(node, STILL).await?;
+        let mut session = admin_session_with_timeout(node, STILL).await?;
         let info = info(&mut session).await?;
         if info.role() == Some(NodeRole::Replica) {
             info.position().ok_or_else(|| incomplete(node))?;
             let takeover = cmd("REPLTAKEOVER").arg(TAKEOVER_SECONDS).arg("SAVE").clone();
-            // The old primary takes no writes any more, so nothing is lost without it.
+            // The old primary accepts no more writes, so a promotion without it loses nothing.
             if !info.is("master_link_status", "up")
-                || session.ask::<()>("taking over", &takeover).await.is_err()
+                || session.query::<()>("taking over", &takeover).await.is_err()
             {
                 session
-                    .ask::<()>("becoming primary", cmd("REPLICAOF").arg("NO").arg("ONE"))
+                    .query::<()>("becoming primary", cmd("REPLICAOF").arg("NO").arg("ONE"))
                     .await?;
             }
         }
@@ -140,21 +142,21 @@ impl FailoverControl for Dragonfly {
 
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         config::write_role(node, Some(upstream)).await?;
-        if let Ok(mut session) = admin(node).await
+        if let Ok(mut session) = admin_session(node).await
             && let Ok(info) = info(&mut session).await
             && info.role() == Some(NodeRole::Replica)
         {
-            let is_there = info.is("master_host", &upstream.address.to_string())
+            let follows_already = info.is("master_host", &upstream.address.to_string())
                 && info.is("master_link_status", "up");
             let follow =
                 cmd("REPLICAOF").arg(upstream.address.to_string()).arg(upstream.port).clone();
-            return if is_there {
+            return if follows_already {
                 Ok(())
             } else {
-                session.ask("following its primary", &follow).await
+                session.query("following its primary", &follow).await
             };
         }
-        // An old primary may be ending right now.
+        // Stop an old primary, which may be exiting right now. It starts again as a replica.
         node.runtime.stop(&served_instance(node), StopMode::Graceful).await
     }
 }

@@ -1,4 +1,4 @@
-//! How `maxmemory` and the plan size a server.
+//! Sizes a Dragonfly server from `maxmemory` and the plan.
 //!
 //! Unlike Redis, the server refuses to load data that took over 5 % more than its limit, from a
 //! snapshot or from a primary. Data can grow when it is loaded, so a full server may write a
@@ -17,23 +17,24 @@ use mainstay_model::{
 use std::collections::BTreeMap;
 
 pub(super) const MAX_MEMORY: &str = "maxmemory";
-/// With a lower `maxmemory` for each thread, the server exits.
+/// The server exits if `maxmemory` is less than this for each thread.
 const THREAD_BYTES: u64 = 256 << 20;
 
 type Settings = BTreeMap<String, String>;
 
-/// `None` if the server chooses its limit.
+/// Returns `maxmemory` in bytes, or `None` if the server chooses its limit.
 pub(super) fn limit(settings: &Settings) -> Option<u64> {
     parse_size(settings.get(MAX_MEMORY)?).filter(|limit| *limit > 0)
 }
 
-/// A replica neither refuses nor evicts what its primary sends, so its limit only decides whether
-/// it accepts a copy. A far higher one would turn defragmentation off, which begins at 70 % of it.
+/// Returns the limit for a replica. It neither refuses nor evicts what its primary sends, so its
+/// limit only decides whether it accepts a full copy. A far higher limit would turn off
+/// defragmentation, which begins at 70 % of it.
 pub(super) fn replica_limit(limit: u64) -> u64 {
     limit / 2 * 3
 }
 
-/// One for each processor of the plan, as far as `maxmemory` allows.
+/// Returns the number of threads: one for each processor of the plan, as far as `maxmemory` allows.
 pub(super) fn threads(node: &Node) -> u64 {
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
     let planned = node.plan.limits.map_or(u64::MAX, |limits| limits.cpus);
@@ -43,8 +44,8 @@ pub(super) fn threads(node: &Node) -> u64 {
 
 pub(super) fn validate(settings: &Settings) -> Result<()> {
     if limit(settings).is_some_and(|limit| limit < THREAD_BYTES) {
-        let why = "maxmemory must be 0 or at least 256MB: Dragonfly does not start with less";
-        return Err(Error::invalid("settings.maxmemory", why));
+        let message = "maxmemory must be 0 or at least 256MB: Dragonfly does not start with less";
+        return Err(Error::invalid("settings.maxmemory", message));
     }
     Ok(())
 }
@@ -60,25 +61,25 @@ pub(super) fn recommended(share: &ResourceShare) -> Vec<RecommendedSetting> {
     }]
 }
 
-/// The limit of `wanted`, if it is lower than the one in force.
+/// Returns the limit of `wanted`, if it is lower than the one in force.
 pub(super) fn lowered(in_force: &Settings, wanted: &Settings) -> Option<u64> {
-    limit(wanted).filter(|wanted| limit(in_force).is_none_or(|now| *wanted < now))
+    limit(wanted).filter(|wanted| limit(in_force).is_none_or(|current| *wanted < current))
 }
 
-/// An error if the data of the server with this `INFO` does not fit the new limit.
+/// Fails if the data of the server with this `INFO` does not fit the new limit.
 pub(super) fn check_lowered(info: &Info, limit: u64) -> Result<()> {
     let Some(used) = info.number::<u64>("used_memory").filter(|used| *used > limit) else {
         return Ok(());
     };
-    let why = format!(
+    let message = format!(
         "maxmemory cannot be lowered to {}, because the data takes {} of memory; delete keys first, or choose a higher limit",
         approximate_size(limit),
         approximate_size(used)
     );
-    Err(Error::invalid("settings.maxmemory", why).with_code(ErrorCode::DoesNotFit))
+    Err(Error::invalid("settings.maxmemory", message).with_code(ErrorCode::DoesNotFit))
 }
 
-/// What becomes of restored data of this size, if it exceeds the limit.
+/// Returns a warning if restored data of this size exceeds the limit.
 pub(super) fn excess(used: u64, settings: &Settings) -> Option<String> {
     let limit = limit(settings).filter(|limit| used > *limit)?;
     let effect = if evicts(settings) {
@@ -96,12 +97,12 @@ pub(super) fn excess(used: u64, settings: &Settings) -> Option<String> {
 /// Returns warnings, or an error if no replica could copy data of this size.
 pub(super) fn check_restore_target(used: u64, settings: &Settings) -> Result<Vec<String>> {
     if let Some(limit) = limit(settings).filter(|limit| used > replica_limit(*limit)) {
-        let why = format!(
+        let message = format!(
             "the backup needs {} of memory, but the cluster's maxmemory is {}; raise it, or choose a larger plan",
             approximate_size(used),
             approximate_size(limit)
         );
-        return Err(Error::conflict(ErrorCode::DoesNotFit, why));
+        return Err(Error::conflict(ErrorCode::DoesNotFit, message));
     }
     Ok(excess(used, settings).into_iter().collect())
 }

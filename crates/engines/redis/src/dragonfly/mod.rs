@@ -1,7 +1,7 @@
-//! Dragonfly speaks the protocol of Redis, and has its own ways to store and to replicate.
+//! Dragonfly speaks the protocol of Redis, but has its own persistence and replication.
 //!
-//! It has no append-only file: a node that starts again has its last snapshot. So a replica stops
-//! following a primary that has restarted, rather than give up newer data.
+//! It has no append-only file, so a restarted node has only its last snapshot. Therefore a replica
+//! stops following a primary that has restarted, instead of discarding its newer data.
 
 mod backups;
 pub(crate) mod config;

@@ -1,7 +1,7 @@
 //! Observes a running server with `INFO ALL`: its role, its connections and its limits.
 
 use super::{config, failover, server::info, startup};
-use crate::{connect::admin, info::Info, limits};
+use crate::{connect::admin_session, info::Info, limits};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{migrating::said, start_parameters};
 use mainstay_model::{
@@ -12,7 +12,7 @@ use mainstay_model::{
 };
 
 pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
-    let mut session = admin(node).await?;
+    let mut session = admin_session(node).await?;
     let info = info(&mut session).await?;
     let unknown = NodeObservation { role: info.role(), ..NodeObservation::unknown(now, "") };
     if !info.is("loading", "0") {
@@ -49,7 +49,7 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
         position,
         link_up,
         detail: detail.map(Into::into),
-        post_start_problem: problem.map(|why| format!("{}: {why}", node.plan.name)),
+        post_start_problem: problem.map(|problem| format!("{}: {problem}", node.plan.name)),
         connections: clients(&info),
         replicas: info.replicas(),
         health: HealthFindings {
@@ -63,26 +63,27 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
     })
 }
 
-/// Only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success. Times are
-/// whole seconds.
+/// Describes the last snapshot if it has failed. This compares times, in whole seconds, because
+/// only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success.
 fn failed_snapshot(info: &Info) -> Option<String> {
-    let failed = info.number::<u64>("last_failed_save").filter(|at| *at > 0)?;
+    let failed_at = info.number::<u64>("last_failed_save").filter(|time| *time > 0)?;
     let error = said(info.text("last_error").unwrap_or_default());
-    let sentence =
+    let message =
         format!("its last snapshot failed ({error}), so a restart would lose data; check the disk");
-    (failed >= info.number("last_success_save").unwrap_or(0)).then_some(sentence)
+    (failed_at >= info.number("last_success_save").unwrap_or(0)).then_some(message)
 }
 
-/// All connections but the one that asks.
+/// Counts all connections except the probe's own.
 fn connections(info: &Info) -> Option<u64> {
     Some(info.number::<u64>("connected_clients")?.saturating_sub(1))
 }
 
-/// A replica has one connection for each thread of its primary, and one for commands.
+/// Counts the connections of clients. A replica has one connection for each thread of its primary,
+/// and one for commands.
 fn clients(info: &Info) -> Option<u64> {
     let number = |name: &str| info.number::<u64>(name).unwrap_or(0);
-    let of_replicas = number("connected_slaves") * (number("thread_count") + 1);
-    Some(connections(info)?.saturating_sub(of_replicas))
+    let replica_connections = number("connected_slaves") * (number("thread_count") + 1);
+    Some(connections(info)?.saturating_sub(replica_connections))
 }
 
 fn all_limits(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
@@ -92,8 +93,8 @@ fn all_limits(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
     connections.into_iter().chain(memory_limit(info, cluster)).collect()
 }
 
-/// The server also refuses writes, even as a cache, while its process takes over 1.25 times the
-/// limit.
+/// Returns the memory limit. The server also refuses writes, even as a cache, while its process
+/// takes over 1.25 times the limit.
 fn memory_limit(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
     let limit = limits::memory(info, cluster)?;
     let resident = info.number::<u64>("used_memory_rss").unwrap_or(0);

@@ -1,6 +1,8 @@
+//! Repairs a snapshot whose files were only partly renamed.
+//!
 //! The server writes a snapshot to temporary files, and then renames them one by one, the summary
 //! last. After a crash in between, it would load only the files that have the ID of the summary,
-//! and say nothing of the others.
+//! and ignore the others without an error.
 
 use super::config::{self, SNAPSHOT};
 use crate::rdb::header_fields;
@@ -12,15 +14,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The first field of a file, after the nine bytes of its format: the name, and the length of the
-/// ID.
+/// The start of a file's first field, after the nine bytes of its format: the field's name, and the
+/// length of the ID.
 const ID_FIELD: &[u8] = b"\xfa\x0bsnapshot-id\x20";
 const FORMAT_BYTES: usize = 9;
 const ID_BYTES: usize = 32;
-/// A summary has no keys, but all cached scripts stand between its fields.
+/// How much of a summary is read. It has no keys, but all cached scripts are stored between its
+/// fields.
 const SUMMARY_BYTES: u64 = 256 << 20;
 
-/// Finishes an interrupted renaming. An error if the files are of different snapshots after that.
+/// Finishes an interrupted renaming, and fails if the files still belong to different snapshots.
 /// Does nothing while the server runs.
 pub(super) async fn complete(node: &Node) -> Result<()> {
     if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
@@ -30,16 +33,16 @@ pub(super) async fn complete(node: &Node) -> Result<()> {
     finish_renaming(data)?;
     remove_surplus(node)?;
     let Some(foreign) = foreign_file(data)? else { return Ok(()) };
-    let sentence = format!(
+    let message = format!(
         "{} is not started, because {} belongs to another snapshot than the summary and its keys would be missing; promote a replica \
          or restore a backup",
         node.plan.name,
         foreign.display()
     );
-    Err(Error::failed(ErrorCode::DataLost, sentence))
+    Err(Error::failed(ErrorCode::DataLost, message))
 }
 
-/// The memory that the server used when it wrote the node's snapshot.
+/// Returns the memory that the server used when it wrote the node's snapshot.
 pub(super) fn recorded_memory(node: &Node) -> Option<u64> {
     summary_number(node, "used-mem")
 }
@@ -51,8 +54,8 @@ fn summary_number(node: &Node, field: &str) -> Option<u64> {
     header_fields(&summary).get(field)?.parse().ok()
 }
 
-/// Each thread writes one file. A server with fewer threads than before leaves the last files of an
-/// older snapshot, which are removed here.
+/// Removes the files of an older snapshot that had more threads. Each thread writes one file, so a
+/// server with fewer threads does not replace them all.
 fn remove_surplus(node: &Node) -> Result<()> {
     let Some(threads) = summary_number(node, "shard-count") else { return Ok(()) };
     let summary = snapshot_id(&config::summary(node, SNAPSHOT));
@@ -70,7 +73,8 @@ fn remove_surplus(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// The file of the first thread is renamed first, and only when all files are complete.
+/// Renames the temporary files of the newest snapshot. The server renames the file of the first
+/// thread first, and only when all files are complete.
 fn finish_renaming(data: &Path) -> Result<()> {
     let Some(newest) = snapshot_id(&data.join(format!("{SNAPSHOT}-0000.dfs"))) else {
         return Ok(());
@@ -83,6 +87,7 @@ fn finish_renaming(data: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Returns a file that belongs to another snapshot than the summary.
 fn foreign_file(data: &Path) -> Result<Option<PathBuf>> {
     let Some(summary) = snapshot_id(&data.join(format!("{SNAPSHOT}-summary.dfs"))) else {
         return Ok(None);
@@ -92,7 +97,7 @@ fn foreign_file(data: &Path) -> Result<Option<PathBuf>> {
         .find(|file| snapshot_id(file).is_some_and(|id| id != summary)))
 }
 
-/// The summary comes last.
+/// Lists the snapshot's files that have this ending, with the summary last.
 fn snapshot_files(data: &Path, ending: &str) -> Result<Vec<PathBuf>> {
     let prefix = format!("{SNAPSHOT}-");
     let names =
@@ -117,7 +122,8 @@ mod tests {
 
     #[test]
     fn an_interrupted_renaming_is_finished_and_a_mixed_snapshot_is_found() {
-        // The snapshots of the two threads' files and of the summary; `-` is no file.
+        // Each letter is the snapshot ID of a file: of two threads, then of the summary. `-` means
+        // no file.
         for (named, temporary, expected, is_mixed) in [
             ("aaa", "---", "aaa", false),
             ("aaa", "bbb", "aaa", false),

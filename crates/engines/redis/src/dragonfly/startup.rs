@@ -10,7 +10,7 @@ use super::{
     snapshot_files,
 };
 use crate::{
-    connect::{Session, admin_within},
+    connect::{Session, admin_session_with_timeout},
     info::Info,
 };
 use mainstay_drivers::{
@@ -21,8 +21,8 @@ use mainstay_engine_support::{staged::STILL, start_parameters};
 use mainstay_model::node::NodeRole;
 use redis::cmd;
 
-/// Without a name, the server writes no snapshot when it stops.
-const FILE_NAME: &str = "dbfilename";
+/// The flag with the snapshot's name. If it is empty, the server writes no snapshot when it stops.
+const FILE_NAME_FLAG: &str = "dbfilename";
 
 /// Returns the served node with the flags for its start.
 pub(super) fn adjusted(node: &Node, role: NodeRole) -> Node {
@@ -33,7 +33,7 @@ pub(super) fn adjusted(node: &Node, role: NodeRole) -> Node {
             limit.zip(snapshot_files::recorded_memory(node)).map(|(limit, used)| limit.max(used))
         }
         NodeRole::Replica => {
-            flags.extend([(config::SCHEDULE, String::new()), (FILE_NAME, String::new())]);
+            flags.extend([(config::SCHEDULE_FLAG, String::new()), (FILE_NAME_FLAG, String::new())]);
             limit.map(memory::replica_limit)
         }
     };
@@ -41,7 +41,8 @@ pub(super) fn adjusted(node: &Node, role: NodeRole) -> Node {
     config::with_flags(node, flags)
 }
 
-/// The flags that the server still has from its start, each with the value that it should have now.
+/// Returns the flags that the server still has from its start, each with the value that it should
+/// have now.
 pub(super) async fn pending(
     node: &Node,
     session: &mut Session,
@@ -62,11 +63,11 @@ pub(super) async fn pending(
         flags.push((MAX_MEMORY, limit.to_string()));
     }
     let name: Vec<String> =
-        session.ask("reading its settings", cmd("CONFIG").arg("GET").arg(FILE_NAME)).await?;
+        session.query("reading its settings", cmd("CONFIG").arg("GET").arg(FILE_NAME_FLAG)).await?;
     if name.last().is_some_and(String::is_empty) {
         // The name comes last, because it shows that both were set.
-        flags.push((config::SCHEDULE, config::schedule(&in_force)));
-        flags.push((FILE_NAME, SNAPSHOT.into()));
+        flags.push((config::SCHEDULE_FLAG, config::schedule(&in_force)));
+        flags.push((FILE_NAME_FLAG, SNAPSHOT.into()));
     }
     Ok(flags)
 }
@@ -74,11 +75,11 @@ pub(super) async fn pending(
 /// Gives a server that has its data the flags for serving it.
 pub(super) async fn finish(node: &Node) -> Result<()> {
     // A change of the schedule waits for a snapshot that is being written.
-    let mut session = admin_within(node, STILL).await?;
+    let mut session = admin_session_with_timeout(node, STILL).await?;
     let info = info(&mut session).await?;
     for (name, value) in pending(node, &mut session, &info).await? {
-        let doing = format!("setting {name}");
-        session.ask::<()>(&doing, cmd("CONFIG").arg("SET").arg(name).arg(value)).await?;
+        let action = format!("setting {name}");
+        session.query::<()>(&action, cmd("CONFIG").arg("SET").arg(name).arg(value)).await?;
     }
     Ok(())
 }

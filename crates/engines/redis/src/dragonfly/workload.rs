@@ -2,7 +2,7 @@
 //! names neither users nor commands.
 
 use super::Dragonfly;
-use crate::{RedisFamily, connect::admin, names::USER};
+use crate::{RedisFamily, connect::admin_session, names::USER};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -16,11 +16,11 @@ use mainstay_model::{
 use redis::cmd;
 use std::collections::HashMap;
 
-/// What Mainstay and replicas send all the time, beside the commands that they send to Redis.
-const ROUTINE: [&str; 2] = ["dfly", "save"];
+/// Commands that Mainstay and replicas send all the time, in addition to those for Redis.
+const INTERNAL_COMMANDS: [&str; 2] = ["dfly", "save"];
 
-/// From a line of `CLIENT LIST`. `None` for Mainstay's own sessions and for those of replication.
-fn session(node: &Node, line: &str) -> Option<DbSession> {
+/// Parses a line of `CLIENT LIST`. `None` for the sessions of Mainstay and of replicas.
+fn parse_client(node: &Node, line: &str) -> Option<DbSession> {
     let fields: HashMap<&str, &str> =
         line.split(' ').filter_map(|field| field.split_once('=')).collect();
     let text = |name: &str| {
@@ -54,9 +54,11 @@ fn session(node: &Node, line: &str) -> Option<DbSession> {
 #[async_trait]
 impl WorkloadInspector for Dragonfly {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
-        let list: String =
-            admin(node).await?.ask("listing the clients", cmd("CLIENT").arg("LIST")).await?;
-        Ok(list.lines().filter_map(|line| session(node, line)).collect())
+        let list: String = admin_session(node)
+            .await?
+            .query("listing the clients", cmd("CLIENT").arg("LIST"))
+            .await?;
+        Ok(list.lines().filter_map(|line| parse_client(node, line)).collect())
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
@@ -64,12 +66,12 @@ impl WorkloadInspector for Dragonfly {
             return Ok(false);
         }
         if !terminates {
-            let why = "Dragonfly cannot cancel a command; terminate the session instead";
-            return Err(Error::invalid("session", why));
+            let message = "Dragonfly cannot cancel a command; terminate the session instead";
+            return Err(Error::invalid("session", message));
         }
-        let mut session = admin(node).await?;
+        let mut session = admin_session(node).await?;
         session
-            .ask::<()>("ending the session", cmd("CLIENT").arg("KILL").arg("ID").arg(id))
+            .query::<()>("ending the session", cmd("CLIENT").arg("KILL").arg("ID").arg(id))
             .await?;
         Ok(true)
     }
@@ -77,7 +79,7 @@ impl WorkloadInspector for Dragonfly {
     async fn statement_stats(&self, node: &Node) -> Result<StatementStats> {
         let mut stats = RedisFamily::REDIS.statement_stats(node).await?;
         if let StatementStats::Recorded { all, .. } = &mut stats {
-            all.retain(|command| !ROUTINE.contains(&command.id.as_str()));
+            all.retain(|command| !INTERNAL_COMMANDS.contains(&command.id.as_str()));
         }
         Ok(stats)
     }

@@ -1,11 +1,11 @@
 //! Preflight checks for a migration. Each check that finds a problem says how to fix it.
 
 use super::{
-    DEMANDED, copy::memory, demand, left_out::extensions, login, setting, to_dragonfly,
-    tracking::Tracking,
+    MIN_REPLICAS_SETTING, copy::used_memory, left_out::extensions, login, set_min_replicas,
+    setting, to_dragonfly, tracking::Tracking,
 };
 use crate::{
-    connect::{Session, admin},
+    connect::{Session, admin_session},
     info::Info,
     values::{Server, is_7_or_later},
 };
@@ -23,44 +23,47 @@ pub(super) async fn check(
     node: &Node,
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
-    let mut target = admin(node).await?;
-    let mut survey = only(vec![match target.info().await?.keys() {
+    let mut target = admin_session(node).await?;
+    let mut preflight = only(vec![match target.info().await?.keys() {
         0 => MigrationCheck::ok("target", "the cluster has no keys"),
-        n => MigrationCheck::stop(
+        keys => MigrationCheck::stop(
             "target",
-            format!("the cluster has {}", pluralize(n, "key")),
+            format!("the cluster has {}", pluralize(keys, "key")),
             "create a new cluster for the migration",
         ),
     }]);
-    let Some(source) = source else { return Ok(survey) };
-    match tokio::time::timeout(WITHIN, ask(node, &mut target, source, &mut survey)).await {
-        Ok(Err(e)) if e.code.is_about_source() => survey.checks.push(no_login(e)),
-        Ok(asked) => asked?,
-        Err(_) => survey.checks.push(silent()),
+    let Some(source) = source else { return Ok(preflight) };
+    match tokio::time::timeout(WITHIN, check_source(node, &mut target, source, &mut preflight))
+        .await
+    {
+        Ok(Err(e)) if e.code.is_about_source() => preflight.checks.push(no_login(e)),
+        Ok(result) => result?,
+        Err(_) => preflight.checks.push(silent()),
     }
-    Ok(survey)
+    Ok(preflight)
 }
 
-async fn ask(
+/// Adds the checks that need the source.
+async fn check_source(
     node: &Node,
     target: &mut Session,
-    source: &SourceDatabase,
-    survey: &mut MigrationPreflight,
+    source_database: &SourceDatabase,
+    preflight: &mut MigrationPreflight,
 ) -> Result<()> {
-    let mut from = login::session(source).await?;
-    let info = from.info().await?;
-    let checks = &mut survey.checks;
+    let mut source = login::session(source_database).await?;
+    let source_info = source.info().await?;
+    let checks = &mut preflight.checks;
     checks.push(MigrationCheck::ok(
         "login",
         format!(
             "the source has {}; all of its databases are copied",
-            pluralize(info.keys(), "key")
+            pluralize(source_info.keys(), "key")
         ),
     ));
-    let ours = target.info().await?;
-    let is_from_dragonfly = ours.is_dragonfly() && info.is_dragonfly();
-    if info.is("cluster_enabled", "1")
-        && !(is_from_dragonfly && to_dragonfly::has_one_shard(&mut from).await?)
+    let target_info = target.info().await?;
+    let is_from_dragonfly = target_info.is_dragonfly() && source_info.is_dragonfly();
+    if source_info.is("cluster_enabled", "1")
+        && !(is_from_dragonfly && to_dragonfly::has_one_shard(&mut source).await?)
     {
         checks.push(MigrationCheck::stop(
             "mode",
@@ -69,7 +72,7 @@ async fn ask(
         ));
         return Ok(());
     }
-    if info.role() == Some(NodeRole::Replica) || info.is("role", "replica") {
+    if source_info.role() == Some(NodeRole::Replica) || source_info.is("role", "replica") {
         checks.push(MigrationCheck::stop(
             "primary",
             "the source is a replica",
@@ -77,30 +80,30 @@ async fn ask(
         ));
     }
     if !is_from_dragonfly {
-        checks.push(format(&mut from, target, &info).await?);
+        checks.push(check_version(&mut source, target, &source_info).await?);
     }
-    let mut lacking = extensions(&info, &ours);
-    if ours.is_dragonfly() {
-        lacking.extend(to_dragonfly::left_out(&mut from, &info, &ours).await?);
+    let mut lacking = extensions(&source_info, &target_info);
+    if target_info.is_dragonfly() {
+        lacking.extend(to_dragonfly::left_out(&mut source, &source_info, &target_info).await?);
     }
-    checks.extend(lacking.into_iter().map(|found| {
+    checks.extend(lacking.into_iter().map(|detail| {
         MigrationCheck::warning(
             "extensions",
-            found,
+            detail,
             "make sure that the applications do not need that",
         )
     }));
-    checks.extend(fits(target, &info).await?);
+    checks.extend(check_capacity(target, &source_info).await?);
     checks.push(room(
-        memory(&info),
+        used_memory(&source_info),
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
     if is_from_dragonfly {
-        survey.bytes = memory(&info);
-        return to_dragonfly::check_source(&mut from, &info, survey).await;
+        preflight.bytes = used_memory(&source_info);
+        return to_dragonfly::check_source(&mut source, &source_info, preflight).await;
     }
-    match stoppable(&mut from).await {
-        Ok(before) => survey.source_state = Some(before),
+    match check_writes_can_stop(&mut source).await {
+        Ok(min_replicas) => preflight.source_state = Some(min_replicas),
         Err(e) => {
             let fix = "log in as a user with the right +config, or stop the applications and load an RDB file with --file";
             checks.push(MigrationCheck::stop(
@@ -110,20 +113,20 @@ async fn ask(
             ));
         }
     }
-    let offset = Server::new(from).await?.clock_offset / 1000;
-    if offset > 0 && is_7_or_later(&info) {
-        let found = format!(
-            "the source's clock differs from this host's by {offset} s, so keys will expire that much earlier or later"
+    let offset_seconds = Server::new(source).await?.clock_offset / 1000;
+    if offset_seconds > 0 && is_7_or_later(&source_info) {
+        let detail = format!(
+            "the source's clock differs from this host's by {offset_seconds} s, so keys will expire that much earlier or later"
         );
-        survey.checks.push(MigrationCheck::warning(
+        preflight.checks.push(MigrationCheck::warning(
             "clock",
-            found,
+            detail,
             "synchronise both clocks, for example with NTP",
         ));
     }
-    let tracking = Tracking::open(source).await;
-    survey.supports_live = tracking.is_ok();
-    survey.checks.push(match tracking {
+    let tracking = Tracking::open(source_database).await;
+    preflight.supports_live = tracking.is_ok();
+    preflight.checks.push(match tracking {
         Ok(_) => {
             MigrationCheck::ok("live replication", "applications can keep writing during the copy")
         }
@@ -133,44 +136,45 @@ async fn ask(
             "it needs version 6 or later, and the right +client|tracking",
         ),
     });
-    survey.bytes = memory(&info);
+    preflight.bytes = used_memory(&source_info);
     Ok(())
 }
 
-/// How many replicas the source demands now, if we may change that.
-async fn stoppable(from: &mut Session) -> Result<String> {
-    if setting(from, "min-replicas-max-lag").await? == "0" {
+/// Checks that the source's writes can be stopped, and returns its current `min-replicas-to-write`.
+async fn check_writes_can_stop(source: &mut Session) -> Result<String> {
+    if setting(source, "min-replicas-max-lag").await? == "0" {
         return Err(mainstay_model::Error::failed(
             ErrorCode::SourceRefused,
             "min-replicas-max-lag is 0; set it to 10",
         ));
     }
-    let before = setting(from, DEMANDED).await?;
-    demand(from, &before).await?;
-    Ok(before)
+    let current = setting(source, MIN_REPLICAS_SETTING).await?;
+    set_min_replicas(source, &current).await?;
+    Ok(current)
 }
 
-/// A dumped value ends with the version of its format and a checksum.
-fn format_of(value: &[u8]) -> Option<u16> {
+/// Returns the RDB version of a dumped value, which ends with that version and a checksum.
+fn rdb_version_of(value: &[u8]) -> Option<u16> {
     let end: &[u8; 10] = value.last_chunk()?;
     Some(u16::from_le_bytes([end[0], end[1]]))
 }
 
-/// Anything that the source has dumped; `None` if it has nothing to copy.
-async fn sample(from: &mut Session, info: &Info) -> Result<Option<Vec<u8>>> {
+/// Returns any dump from the source, or `None` if it has nothing to copy.
+async fn sample_dump(source: &mut Session, info: &Info) -> Result<Option<Vec<u8>>> {
     if is_7_or_later(info) {
-        return from.ask("reading the functions", cmd("FUNCTION").arg("DUMP")).await;
+        return source.query("reading the functions", cmd("FUNCTION").arg("DUMP")).await;
     }
     let Some(database) = info.keyspace().into_keys().next() else { return Ok(None) };
-    from.ask::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
-    let key: Option<Vec<u8>> = from.ask("reading a key", &cmd("RANDOMKEY")).await?;
-    from.ask("reading a key", cmd("DUMP").arg(key.unwrap_or_default())).await
+    source.query::<()>("selecting a database", cmd("SELECT").arg(database)).await?;
+    let key: Option<Vec<u8>> = source.query("reading a key", &cmd("RANDOMKEY")).await?;
+    source.query("reading a key", cmd("DUMP").arg(key.unwrap_or_default())).await
 }
 
-/// The numbers of formats say nothing across Redis and Valkey, so the cluster is asked: it gets an
-/// empty string in that format, which has expired and is not stored.
-async fn reads_format(target: &mut Session, format: u16) -> Result<bool> {
-    let mut dump = [[0, 0], format.to_le_bytes()].concat();
+/// Whether the target can restore dumps of this RDB version. Version numbers are not comparable
+/// between Redis and Valkey, so the target gets an empty string of that version, which has expired
+/// and is not stored.
+async fn reads_rdb_version(target: &mut Session, rdb_version: u16) -> Result<bool> {
+    let mut dump = [[0, 0], rdb_version.to_le_bytes()].concat();
     dump.extend(crc64(0, &dump).to_le_bytes());
     let restore = cmd("RESTORE")
         .arg(format!("mainstay:{}", mainstay_model::OperationId::new()))
@@ -178,16 +182,21 @@ async fn reads_format(target: &mut Session, format: u16) -> Result<bool> {
         .arg(dump)
         .arg("ABSTTL")
         .to_owned();
-    Ok(target.ask_each("trying the source's format", vec![restore], &["ERR"]).await?
+    Ok(target.query_each("trying the source's format", vec![restore], &["ERR"]).await?
         == [redis::Value::Okay])
 }
 
-async fn format(from: &mut Session, target: &mut Session, info: &Info) -> Result<MigrationCheck> {
+/// Checks that the target can read the source's values.
+async fn check_version(
+    source: &mut Session,
+    target: &mut Session,
+    info: &Info,
+) -> Result<MigrationCheck> {
     let (engine, version) = info
         .text("valkey_version")
         .map_or(("Redis", info.text("redis_version")), |version| ("Valkey", Some(version)));
-    let source = format!("{engine} {}", said(version.unwrap_or("of an unknown version")));
-    let sample = match sample(from, info).await {
+    let source_version = format!("{engine} {}", said(version.unwrap_or("of an unknown version")));
+    let sample = match sample_dump(source, info).await {
         Err(e) if !e.is_transient() => {
             return Ok(MigrationCheck::stop(
                 "reading",
@@ -195,41 +204,43 @@ async fn format(from: &mut Session, target: &mut Session, info: &Info) -> Result
                 "give the user the rights ~* +@read +function|dump",
             ));
         }
-        read => read?,
+        result => result?,
     };
-    Ok(match sample.as_deref().and_then(format_of) {
-        Some(format) if !reads_format(target, format).await? => {
-            let found = format!("the source is {source}, whose values the cluster cannot read");
+    Ok(match sample.as_deref().and_then(rdb_version_of) {
+        Some(rdb_version) if !reads_rdb_version(target, rdb_version).await? => {
+            let detail =
+                format!("the source is {source_version}, whose values the cluster cannot read");
             MigrationCheck::stop(
                 "version",
-                found,
-                &format!("create a cluster with {source} or a later {engine}"),
+                detail,
+                &format!("create a cluster with {source_version} or a later {engine}"),
             )
         }
-        _ => MigrationCheck::ok("version", format!("the source is {source}")),
+        _ => MigrationCheck::ok("version", format!("the source is {source_version}")),
     })
 }
 
-async fn fits(target: &mut Session, source: &Info) -> Result<Vec<MigrationCheck>> {
+/// Checks that the target has enough memory and databases.
+async fn check_capacity(target: &mut Session, source: &Info) -> Result<Vec<MigrationCheck>> {
     let limit = target.info().await?.number::<u64>("maxmemory").unwrap_or_default();
-    let needed = memory(source) / 10 * 12;
-    let found = format!("{} MB are needed", needed.div_ceil(1 << 20));
+    let needed = used_memory(source) / 10 * 12;
+    let detail = format!("{} MB are needed", needed.div_ceil(1 << 20));
     let mut checks = vec![match limit == 0 || needed <= limit {
-        true => MigrationCheck::ok("memory", found),
+        true => MigrationCheck::ok("memory", detail),
         false => MigrationCheck::stop(
             "memory",
-            format!("{found}, the cluster may use {}", limit >> 20),
+            format!("{detail}, the cluster may use {}", limit >> 20),
             "raise its setting maxmemory",
         ),
     }];
     let databases: u32 = setting(target, "databases").await?.parse().unwrap_or_default();
     if let Some(last) = source.keyspace().into_keys().next_back().filter(|last| *last >= databases)
     {
-        let found =
+        let detail =
             format!("the source uses database {last}, and the cluster has {databases} databases");
         checks.push(MigrationCheck::stop(
             "databases",
-            found,
+            detail,
             "move its keys to a database with a lower number, with SWAPDB",
         ));
     }

@@ -1,12 +1,12 @@
 //! Copies all keys of a server, and then again each key that the server reports as changed.
 
 use super::{
-    login::{self, ANSWER},
+    login::{self, REPLY_TIMEOUT},
     tracking::Tracking,
 };
 use crate::{
     comparison::stream_state,
-    connect::{Session, admin_within},
+    connect::{Session, admin_session_with_timeout},
     info::Info,
     values::{Key, Server},
 };
@@ -17,86 +17,91 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Keys at a time.
-pub(super) const BATCH: usize = 100;
-/// What is reported as missing while the first pass is not over: more than a cutover starts with.
-const FAR: u64 = 64 << 20;
-/// The size of a dump from which it is remembered.
-const LARGE: usize = 16 << 10;
+/// The number of keys in one pipeline.
+pub(super) const BATCH_KEYS: usize = 100;
+/// The least lag that is reported while the copy is not close to the source. It is too much for a
+/// cutover to start.
+const FAR_BEHIND_BYTES: u64 = 64 << 20;
+/// The size from which a dump counts as large.
+const LARGE_DUMP_BYTES: usize = 16 << 10;
 
 pub(super) struct Copy {
-    pub from: Server,
-    pub to: Server,
+    pub source: Server,
+    pub target: Server,
     pub tracking: Option<Tracking>,
-    /// What was copied since the content was compared; `None` if it never was.
+    /// The keys that were copied since the last comparison. `None` if there has been none.
     pub unverified: Option<HashSet<Key>>,
-    /// Sizes of large dumps, by database and key.
+    /// The sizes of large dumps, by database and key.
     pub large: HashMap<(u32, Key), usize>,
     pub streams: BTreeMap<u32, HashSet<Key>>,
-    /// The selected one.
+    /// The database that is selected on both servers.
     pub database: u32,
-    /// The databases that the first pass has still to read, and where it is in the first of them.
+    /// The databases that the first pass has not finished. `cursor` is its position in the first of
+    /// them.
     unread: BTreeSet<u32>,
     cursor: u64,
 }
 
 impl Copy {
-    /// Changes nothing.
-    pub async fn between(from: Session, node: &Node) -> Result<Copy> {
-        let from = Server::new(from).await?;
-        let to = Server::new(admin_within(node, ANSWER).await?).await?;
-        let (large, streams, unread) = Default::default();
+    /// Connects to the target node, and changes nothing yet.
+    pub async fn connect(source: Session, node: &Node) -> Result<Copy> {
+        let source = Server::new(source).await?;
+        let target = Server::new(admin_session_with_timeout(node, REPLY_TIMEOUT).await?).await?;
         Ok(Copy {
-            from,
-            to,
+            source,
+            target,
             tracking: None,
             unverified: None,
-            large,
-            streams,
+            large: HashMap::new(),
+            streams: BTreeMap::new(),
             database: 0,
-            unread,
+            unread: BTreeSet::new(),
             cursor: 0,
         })
     }
 
-    pub async fn following(source: &SourceDatabase, node: &Node) -> Result<Copy> {
+    /// Empties the target, and starts a copy that tracks the changes at the source.
+    pub async fn start_live(source: &SourceDatabase, node: &Node) -> Result<Copy> {
         let tracking = Some(Tracking::open(source).await?);
         let mut copy =
-            Copy { tracking, ..Copy::between(login::session(source).await?, node).await? };
+            Copy { tracking, ..Copy::connect(login::session(source).await?, node).await? };
         copy.begin().await.map(|()| copy)
     }
 
-    /// From a server that takes no writes.
-    pub async fn once(&mut self, progress: &Progress) -> Result<()> {
+    /// Copies everything from a source that accepts no writes.
+    pub async fn copy_once(&mut self, progress: &Progress) -> Result<()> {
         self.begin().await?;
         self.catch_up(None, progress).await?;
         self.copy_functions().await
     }
 
+    /// Empties the target, and starts the first pass again.
     async fn begin(&mut self) -> Result<()> {
-        flush(&mut self.to.session).await?;
-        (self.unverified, self.large, self.streams) = Default::default();
-        self.unread = databases(&mut self.from).await?;
+        flush(&mut self.target.session).await?;
+        self.unverified = None;
+        self.large = HashMap::new();
+        self.streams = BTreeMap::new();
+        self.unread = databases(&mut self.source).await?;
         Ok(())
     }
 
-    /// Until the cluster has all that the source had a moment ago, or for so long. Returns about
-    /// how many bytes it lacks.
+    /// Copies until the target has all that the source had a moment ago. The first pass is
+    /// interrupted after `time_limit`. Returns an estimate of the bytes that the target lacks.
     pub async fn catch_up(
         &mut self,
-        at_most: Option<Duration>,
+        time_limit: Option<Duration>,
         progress: &Progress,
     ) -> Result<u64> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             while let Some(&database) = self.unread.first() {
-                if at_most.is_some_and(|at_most| begun.elapsed() > at_most) {
-                    let theirs = memory(&self.from.session.info().await?);
-                    let ours = memory(&self.to.session.info().await?);
-                    return Ok(theirs.saturating_sub(ours).max(FAR));
+                if time_limit.is_some_and(|time_limit| started.elapsed() > time_limit) {
+                    let source_bytes = used_memory(&self.source.session.info().await?);
+                    let target_bytes = used_memory(&self.target.session.info().await?);
+                    return Ok(source_bytes.saturating_sub(target_bytes).max(FAR_BEHIND_BYTES));
                 }
                 self.select(database).await?;
-                let (cursor, keys) = scan(&mut self.from, self.cursor).await?;
+                let (cursor, keys) = scan(&mut self.source, self.cursor).await?;
                 progress.add(self.copy(&keys).await?);
                 self.cursor = cursor;
                 if cursor == 0 {
@@ -106,87 +111,93 @@ impl Copy {
             let Some(tracking) = &mut self.tracking else { return Ok(0) };
             let changes = tracking.changes(std::mem::take).await?;
             if !changes.is_everything {
-                // As much again may have changed meanwhile, in as long a time as this took.
-                let copying = Instant::now();
+                // If this copy takes long, as many keys may have changed again by its end.
+                let copy_started = Instant::now();
                 let bytes = self.copy_everywhere(changes.keys.into_iter().collect()).await?;
-                return Ok(if copying.elapsed() < Duration::from_secs(1) {
+                return Ok(if copy_started.elapsed() < Duration::from_secs(1) {
                     0
                 } else {
-                    bytes.max(FAR)
+                    bytes.max(FAR_BEHIND_BYTES)
                 });
             }
             self.begin().await?;
         }
     }
 
-    /// What changes without a report, from a source that takes no more writes. To copy a small
-    /// stream again is faster than to ask about its groups.
+    /// Copies what changes without an invalidation message, consumer groups and functions, from a
+    /// source that accepts no more writes. Copying a small stream again is faster than comparing
+    /// its groups.
     pub async fn copy_unreported(&mut self) -> Result<()> {
         for (database, streams) in self.streams.clone() {
             self.select(database).await?;
             let mut changed = vec![];
             for key in streams {
                 if self.large.contains_key(&(database, key.clone())) {
-                    let from = &mut self.from.session;
-                    let to = &mut self.to.session;
-                    let (theirs, ours) =
-                        tokio::try_join!(stream_state(from, &key), stream_state(to, &key))?;
-                    if theirs == ours {
+                    let source = &mut self.source.session;
+                    let target = &mut self.target.session;
+                    let (source_state, target_state) =
+                        tokio::try_join!(stream_state(source, &key), stream_state(target, &key))?;
+                    if source_state == target_state {
                         continue;
                     }
                 }
                 changed.push(key);
             }
             self.copy(&changed).await?;
-            self.note_unverified(changed);
+            self.mark_unverified(changed);
         }
         self.copy_functions().await
     }
 
+    /// Copies the keys in every database, because invalidation messages do not name the database.
     async fn copy_everywhere(&mut self, keys: Vec<Key>) -> Result<u64> {
         let mut bytes = 0;
         for database in self.databases().await? {
             self.select(database).await?;
             bytes += self.copy(&keys).await?;
         }
-        self.note_unverified(keys);
+        self.mark_unverified(keys);
         Ok(bytes)
     }
 
-    fn note_unverified(&mut self, keys: Vec<Key>) {
+    fn mark_unverified(&mut self, keys: Vec<Key>) {
         if let Some(unverified) = &mut self.unverified {
             unverified.extend(keys);
         }
     }
 
-    /// Those with keys on either side.
+    /// Returns the databases that have keys on either server.
     pub async fn databases(&mut self) -> Result<BTreeSet<u32>> {
-        Ok(&databases(&mut self.from).await? | &databases(&mut self.to).await?)
+        Ok(&databases(&mut self.source).await? | &databases(&mut self.target).await?)
     }
 
     pub async fn select(&mut self, database: u32) -> Result<()> {
         self.database = database;
-        tokio::try_join!(self.from.select(database), self.to.select(database)).map(drop)
+        tokio::try_join!(self.source.select(database), self.target.select(database)).map(drop)
     }
 
-    /// These keys are in the cluster what they are at the source now: also gone. Returns the size
-    /// of their values.
+    /// Copies the keys, and deletes those that the source no longer has. Returns the size of their
+    /// values.
     async fn copy(&mut self, keys: &[Key]) -> Result<u64> {
         let mut bytes = 0;
-        for batch in keys.chunks(BATCH) {
-            let values = self.from.read(batch).await?;
-            self.to.write(batch, &values).await?;
+        for batch in keys.chunks(BATCH_KEYS) {
+            let values = self.source.read(batch).await?;
+            self.target.write(batch, &values).await?;
             for (key, value) in batch.iter().zip(values) {
                 let (is_stream, size) =
                     value.map_or((false, 0), |value| (value.kind == "stream", value.dump.len()));
                 let streams = self.streams.entry(self.database).or_default();
-                let place = (self.database, key.clone());
-                let _ = if is_stream { streams.insert(key.clone()) } else { streams.remove(key) };
-                let _ = if size >= LARGE {
-                    self.large.insert(place, size)
+                if is_stream {
+                    streams.insert(key.clone());
                 } else {
-                    self.large.remove(&place)
-                };
+                    streams.remove(key);
+                }
+                let database_and_key = (self.database, key.clone());
+                if size >= LARGE_DUMP_BYTES {
+                    self.large.insert(database_and_key, size);
+                } else {
+                    self.large.remove(&database_and_key);
+                }
                 bytes += size as u64;
             }
         }
@@ -194,14 +205,17 @@ impl Copy {
     }
 
     async fn copy_functions(&mut self) -> Result<()> {
-        if !self.from.is_7_or_later || self.to.is_dragonfly {
+        if !self.source.is_7_or_later || self.target.is_dragonfly {
             return Ok(());
         }
-        let all: Vec<u8> =
-            self.from.session.ask("reading the functions", cmd("FUNCTION").arg("DUMP")).await?;
-        self.to
+        let functions: Vec<u8> =
+            self.source.session.query("reading the functions", cmd("FUNCTION").arg("DUMP")).await?;
+        self.target
             .session
-            .ask("writing the functions", cmd("FUNCTION").arg("RESTORE").arg(all).arg("FLUSH"))
+            .query(
+                "writing the functions",
+                cmd("FUNCTION").arg("RESTORE").arg(functions).arg("FLUSH"),
+            )
             .await
     }
 }
@@ -209,21 +223,28 @@ impl Copy {
 pub(super) async fn scan(server: &mut Server, cursor: u64) -> Result<(u64, Vec<Key>)> {
     server
         .session
-        .ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(10 * BATCH))
+        .query("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(10 * BATCH_KEYS))
         .await
 }
 
-/// Evicted keys are counted from here on.
+/// Deletes all keys and functions, and resets the statistics, so that evictions are counted from
+/// now on.
 pub(super) async fn flush(session: &mut Session) -> Result<()> {
-    let mut all = pipe();
-    all.cmd("FLUSHALL").arg("ASYNC").cmd("FUNCTION").arg("FLUSH").cmd("CONFIG").arg("RESETSTAT");
-    session.ask_all("deleting the keys", &all).await
+    let mut pipeline = pipe();
+    pipeline
+        .cmd("FLUSHALL")
+        .arg("ASYNC")
+        .cmd("FUNCTION")
+        .arg("FLUSH")
+        .cmd("CONFIG")
+        .arg("RESETSTAT");
+    session.query_pipeline("deleting the keys", &pipeline).await
 }
 
 async fn databases(server: &mut Server) -> Result<BTreeSet<u32>> {
     Ok(server.session.info().await?.keyspace().into_keys().collect())
 }
 
-pub(super) fn memory(info: &Info) -> u64 {
+pub(super) fn used_memory(info: &Info) -> u64 {
     info.number("used_memory").unwrap_or_default()
 }

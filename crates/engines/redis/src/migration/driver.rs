@@ -1,17 +1,17 @@
 //! Implements `Migrator` and `LiveMigration` with the modules beside this one.
 
 use super::{
-    DEMANDED, check,
+    MIN_REPLICAS_SETTING, check,
     copy::{self, Copy},
-    demand, file,
+    file,
     left_out::left_out,
-    login, setting,
+    login, set_min_replicas, setting,
     to_dragonfly::{self, PAUSED, UNPAUSE, persist},
     verify::{Pass, compare_counts, refuse_evictions},
 };
 use crate::{
     RedisFamily,
-    connect::{Session, admin, admin_within},
+    connect::{Session, admin_session, admin_session_with_timeout},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -29,24 +29,25 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-const TOO_MANY: &str = "100000";
+/// A value of `min-replicas-to-write` that no source can meet, so that it refuses writes.
+const TOO_MANY_REPLICAS: &str = "100000";
 
-/// How long one question about the lag works on it.
-const ROUND: Duration = Duration::from_secs(15);
+/// How long one request for the lag continues the first pass.
+const CATCH_UP_TIME: Duration = Duration::from_secs(15);
 
-/// With more keys changed since, a comparison is out of date.
-const MOST_UNVERIFIED: usize = 1_000_000;
+/// A comparison is out of date when more keys than this have changed since.
+const MAX_UNVERIFIED_KEYS: usize = 1_000_000;
 
-/// The copies that follow a source, by the name of their migration. After a restart of Mainstay, a
-/// copy begins anew.
-static FOLLOWING: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>>> =
+/// The live copies, by the name of their migration. After a restart of Mainstay, a copy starts
+/// over.
+static LIVE_COPIES: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>>> =
     Mutex::new(BTreeMap::new());
 
-/// From the moment when the source stopped taking writes.
+/// The state of the source at the moment when it stopped accepting writes.
 #[derive(Default, Serialize, Deserialize)]
 struct WriteStopMark {
     evicted: Option<u64>,
-    /// What the cutover could not compare.
+    /// Notes on what the cutover could not compare.
     notes: Vec<String>,
 }
 
@@ -55,7 +56,7 @@ impl WriteStopMark {
         if to_dragonfly::is_source(node, source).await? {
             to_dragonfly::pause(source).await?;
         } else {
-            demand(source, TOO_MANY).await?;
+            set_min_replicas(source, TOO_MANY_REPLICAS).await?;
         }
         Ok(WriteStopMark { evicted: source.info().await?.number("evicted_keys"), notes: vec![] })
     }
@@ -85,9 +86,9 @@ impl Migrator for RedisFamily {
         source: &SourceDatabase,
         progress: &Progress,
     ) -> Result<Vec<String>> {
-        let mut copy = Copy::between(login::session(source).await?, node).await?;
-        cancellable(progress, "copying the keys", copy.once(progress)).await?;
-        refuse_evictions(&copy.to.session.info().await?)?;
+        let mut copy = Copy::connect(login::session(source).await?, node).await?;
+        cancellable(progress, "copying the keys", copy.copy_once(progress)).await?;
+        refuse_evictions(&copy.target.session.info().await?)?;
         persist(node, progress).await.map(|()| vec![])
     }
 
@@ -109,12 +110,12 @@ impl Migrator for RedisFamily {
     }
 
     async fn count_target(&self, node: &Node) -> Result<MigratedData> {
-        arrived(&mut admin(node).await?, vec![]).await
+        count_migrated(&mut admin_session(node).await?, vec![]).await
     }
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
         file::remove(node).await?;
-        copy::flush(&mut admin_within(node, login::ANSWER).await?).await?;
+        copy::flush(&mut admin_session_with_timeout(node, login::REPLY_TIMEOUT).await?).await?;
         persist(node, &Progress::default()).await
     }
 
@@ -125,28 +126,32 @@ impl Migrator for RedisFamily {
         mark: &str,
         quickly: bool,
     ) -> Result<MigratedData> {
-        let mut from = login::session(source).await?;
-        let is_read_only = if to_dragonfly::is_source(node, &mut from).await? {
+        let mut session = login::session(source).await?;
+        let is_read_only = if to_dragonfly::is_source(node, &mut session).await? {
             to_dragonfly::is_paused(source).await?
         } else {
-            setting(&mut from, DEMANDED).await? == TOO_MANY
+            setting(&mut session, MIN_REPLICAS_SETTING).await? == TOO_MANY_REPLICAS
         };
         if !is_read_only {
             return Err(source_changed());
         }
         // A migration that an older version began has no mark.
         let WriteStopMark { evicted, mut notes } = serde_json::from_str(mark).unwrap_or_default();
-        let mut copy = Copy::between(from, node).await?;
+        let mut copy = Copy::connect(session, node).await?;
         if !quickly {
             let mut pass = Pass::since(evicted);
             copy.compare_all(&mut pass, &Progress::default()).await?;
             notes = pass.notes();
             notes.extend(
-                left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?,
+                left_out(&mut copy.source.session, &mut copy.target.session, &source.user).await?,
             );
         }
-        compare_counts(&copy.from.session.info().await?, &copy.to.session.info().await?, evicted)?;
-        arrived(&mut copy.to.session, notes).await
+        compare_counts(
+            &copy.source.session.info().await?,
+            &copy.target.session.info().await?,
+            evicted,
+        )?;
+        count_migrated(&mut copy.target.session, notes).await
     }
 
     fn live(&self) -> Option<&dyn LiveMigration> {
@@ -162,18 +167,18 @@ impl AllowSourceWrites for RedisFamily {
         source: &SourceDatabase,
         before: Option<&str>,
     ) -> Result<()> {
-        let by_hand = self.allow_writes_command(node, source, before);
+        let command = self.allow_writes_command(node, source, before);
         let allowed = async {
-            let mut from = login::session(source).await?;
+            let mut session = login::session(source).await?;
             if before == Some(PAUSED) {
-                to_dragonfly::unpause(&mut from).await
+                to_dragonfly::unpause(&mut session).await
             } else {
-                demand(&mut from, before.unwrap_or("0")).await
+                set_min_replicas(&mut session, before.unwrap_or("0")).await
             }
         };
         allowed.await.map_err(|e| {
             e.context(format!(
-                "the source is still read-only; to allow writes there, run: {by_hand}"
+                "the source is still read-only; to allow writes there, run: {command}"
             ))
         })
     }
@@ -187,7 +192,7 @@ impl AllowSourceWrites for RedisFamily {
         if before == Some(PAUSED) {
             return UNPAUSE.into();
         }
-        format!("CONFIG SET {DEMANDED} {}", before.unwrap_or("0"))
+        format!("CONFIG SET {MIN_REPLICAS_SETTING} {}", before.unwrap_or("0"))
     }
 }
 
@@ -208,8 +213,8 @@ impl LiveMigration for RedisFamily {
 
     async fn lag(&self, node: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
         let catching_up = with_copy(node, source, name, async |copy| {
-            copy.unverified.take_if(|unverified| unverified.len() > MOST_UNVERIFIED);
-            copy.catch_up(Some(ROUND), &Progress::default()).await
+            copy.unverified.take_if(|unverified| unverified.len() > MAX_UNVERIFIED_KEYS);
+            copy.catch_up(Some(CATCH_UP_TIME), &Progress::default()).await
         });
         catching_up.await
     }
@@ -224,14 +229,14 @@ impl LiveMigration for RedisFamily {
         let verifying = with_copy(node, source, name, async |copy| {
             let mut notes = copy.verify(progress).await?;
             notes.extend(
-                left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?,
+                left_out(&mut copy.source.session, &mut copy.target.session, &source.user).await?,
             );
-            arrived(&mut copy.to.session, notes).await
+            count_migrated(&mut copy.target.session, notes).await
         });
         Ok(LiveVerification { arrived: verifying.await?, mark: String::new() })
     }
 
-    /// The copy itself knows what was compared.
+    /// Ignores the mark of the verification, because the copy tracks what was compared.
     async fn cut_over(
         &self,
         node: &Node,
@@ -245,19 +250,19 @@ impl LiveMigration for RedisFamily {
             if copy.unverified.is_none() {
                 copy.verify(&progress).await?;
             }
-            let mark = WriteStopMark::stop_writes(node, &mut copy.from.session).await?;
+            let mark = WriteStopMark::stop_writes(node, &mut copy.source.session).await?;
             WriteStopMark { notes: copy.finish().await?, ..mark }.text()
         });
         handing_over.await
     }
 
     async fn detach(&self, _node: &Node, name: &str) -> Result<()> {
-        FOLLOWING.lock().remove(name);
+        LIVE_COPIES.lock().remove(name);
         Ok(())
     }
 
-    /// The source forgets whom it tells of changes when the connection ends. This is the first step
-    /// after the cutover, so a snapshot here does not lengthen the pause.
+    /// The source needs no cleanup, as tracking ends with the connection. The target is saved here,
+    /// because this is the first step after the cutover, so a snapshot does not lengthen the pause.
     async fn clean_up_source(
         &self,
         node: &Node,
@@ -269,24 +274,25 @@ impl LiveMigration for RedisFamily {
     }
 }
 
-/// A copy that failed or was interrupted may have missed changes, so it is not used again.
+/// Runs `work` on the migration's live copy, which is started if necessary. A copy that failed or
+/// was interrupted may have missed changes, so it is not used again.
 async fn with_copy<T>(
     node: &Node,
     source: &SourceDatabase,
     name: &str,
     work: impl AsyncFnOnce(&mut Copy) -> Result<T>,
 ) -> Result<T> {
-    let place = FOLLOWING.lock().entry(name.into()).or_default().clone();
-    let mut place = place.lock().await;
-    let mut copy = match place.take() {
+    let slot = LIVE_COPIES.lock().entry(name.into()).or_default().clone();
+    let mut slot = slot.lock().await;
+    let mut copy = match slot.take() {
         Some(copy) => copy,
-        None => Copy::following(source, node).await?,
+        None => Copy::start_live(source, node).await?,
     };
-    let done = work(&mut copy).await?;
-    *place = Some(copy);
-    Ok(done)
+    let result = work(&mut copy).await?;
+    *slot = Some(copy);
+    Ok(result)
 }
 
-async fn arrived(cluster: &mut Session, notes: Vec<String>) -> Result<MigratedData> {
+async fn count_migrated(cluster: &mut Session, notes: Vec<String>) -> Result<MigratedData> {
     Ok(MigratedData { tables: 0, rows: Some(cluster.info().await?.keys()), notes })
 }

@@ -3,13 +3,13 @@
 
 use super::{
     copy::Copy,
-    login::ANSWER,
+    login::REPLY_TIMEOUT,
     to_dragonfly,
     verify::{Pass, compare_counts},
 };
 use crate::{
     config::{isolated_files, service},
-    connect::{Session, admin_within},
+    connect::{Session, admin_session_with_timeout},
     flavour::Flavour,
     key_counts::hashes_not_loaded,
     keydb::lost_member_expiries,
@@ -31,9 +31,11 @@ use mainstay_engine_support::{
 use mainstay_model::{Error, text::pluralize};
 use std::{io::Write, path::Path, time::Duration};
 
-const MAKE: &str = "make an RDB file from the server that has the data: redis-cli --rdb dump.rdb";
+const RDB_FILE_HINT: &str =
+    "make an RDB file from the server that has the data: redis-cli --rdb dump.rdb";
 
-fn reader(node: &Node) -> (Node, InstanceId) {
+/// Returns the node and the instance ID of the temporary server that loads the file.
+fn reader_instance(node: &Node) -> (Node, InstanceId) {
     let paths = NodePaths { data: node.paths.root.join("migration"), ..node.paths.clone() };
     (
         Node { paths, exposure: Exposure::Isolated, ..node.clone() },
@@ -48,17 +50,19 @@ pub(super) async fn load(
     progress: &Progress,
 ) -> Result<Vec<String>> {
     remove(node).await?;
-    let (reader, instance) = reader(node);
+    let (reader, instance) = reader_instance(node);
     node.put_dir(&reader.paths.data).await?;
     let is_dragonfly = to_dragonfly::is_target(node);
     let snapshot =
         if is_dragonfly { to_dragonfly::file(&reader) } else { reader.paths.data.join(DUMP) };
-    let from = dump.to_owned();
-    let to = snapshot.clone();
-    let told = progress.clone();
-    let mut notes = tokio::task::spawn_blocking(move || unpack(&from, &to, is_dragonfly, &told))
-        .await
-        .map_err(Error::internal)??;
+    let dump_path = dump.to_owned();
+    let snapshot_path = snapshot.clone();
+    let unpack_progress = progress.clone();
+    let mut notes = tokio::task::spawn_blocking(move || {
+        unpack(&dump_path, &snapshot_path, is_dragonfly, &unpack_progress)
+    })
+    .await
+    .map_err(Error::internal)??;
     notes.extend(lost_member_expiries(snapshot).await?);
     give_to(node, &reader.paths.data).await?;
     let (session, expired) = if is_dragonfly {
@@ -66,20 +70,21 @@ pub(super) async fn load(
     } else {
         start_reader(flavour, &reader, &instance, progress).await?
     };
-    let mut copy = Copy::between(session, node).await?;
+    let mut copy = Copy::connect(session, node).await?;
     let mut pass = Pass::default();
     notes.extend(
         (expired > 0).then(|| format!("{} of the file had expired", pluralize(expired, "key"))),
     );
-    copy.once(progress).await?;
+    copy.copy_once(progress).await?;
     copy.compare_all(&mut pass, progress).await?;
-    let file = copy.from.session.info().await?;
-    let cluster = copy.to.session.info().await?;
+    let file = copy.source.session.info().await?;
+    let cluster = copy.target.session.info().await?;
     compare_counts(&file, &cluster, None)?;
     if cluster.keys() == 0 && cluster.number::<u64>("number_of_functions").unwrap_or(0) == 0 {
-        let why =
+        let reason =
             if expired > 0 { "all keys of the file have expired" } else { "the file has no keys" };
-        return Err(Error::invalid("file", format!("{why}, so nothing was loaded")).with_hint(MAKE));
+        return Err(Error::invalid("file", format!("{reason}, so nothing was loaded"))
+            .with_hint(RDB_FILE_HINT));
     }
     Ok([notes, pass.notes()].concat())
 }
@@ -94,7 +99,7 @@ async fn start_reader(
     let service = service(flavour, reader);
     reader.put_files(service.files).await?;
     reader.runtime.ensure_running(instance, &service.spec).await?;
-    let mut session = loaded(reader, instance, progress).await?;
+    let mut session = wait_until_loaded(reader, instance, progress).await?;
     let file = session.info().await?;
     let log = unblocked::read(&service.spec.log_file).await.unwrap_or_default();
     let expired = file.number::<u64>("rdb_last_load_keys_expired").unwrap_or(0)
@@ -102,81 +107,88 @@ async fn start_reader(
     Ok((session, expired))
 }
 
-/// Returns what is doubtful about the file.
+/// Decompresses the dump to `snapshot` and verifies it. Returns warnings about the file.
 fn unpack(
     dump: &Path,
-    to: &Path,
+    snapshot: &Path,
     is_for_dragonfly: bool,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let mut from = unpacked(dump)?;
-    let mut to = files::create(to)?;
-    let mut judge = RdbVerifier::default();
+    let mut input = unpacked(dump)?;
+    let mut output = files::create(snapshot)?;
+    let mut verifier = RdbVerifier::default();
     let mut buffer = vec![0; 1 << 20];
     loop {
-        let piece = from.read(&mut buffer).map(|n| &buffer[..n]).map_err(unreadable)?;
+        let piece = input.read(&mut buffer).map(|n| &buffer[..n]).map_err(unreadable)?;
         if piece.is_empty() || progress.is_cancelled() {
             break;
         }
-        judge.feed(piece);
-        to.write_all(piece)?;
+        verifier.feed(piece);
+        output.write_all(piece)?;
         progress.add(piece.len() as u64);
     }
     if is_for_dragonfly {
-        to_dragonfly::check_file(&judge)?;
+        to_dragonfly::check_file(&verifier)?;
     }
-    let note = match judge.verdict() {
-        Err(_) if judge.begins_log() => {
-            let why = "the file is an append-only file, and only RDB files are loaded; start a server with it";
-            return Err(Error::invalid("file", why).with_hint(MAKE));
+    let note = match verifier.verdict() {
+        Err(_) if verifier.is_aof_base() => {
+            let reason = "the file is an append-only file, and only RDB files are loaded; start a server with it";
+            return Err(Error::invalid("file", reason).with_hint(RDB_FILE_HINT));
         }
-        Ok(_) if judge.begins_log() => {
+        Ok(_) if verifier.is_aof_base() => {
             "the file is the base of an append-only file, so it lacks the writes in the .incr.aof files beside it"
         }
         Err(NO_CHECKSUM) => {
             "the file has no checksum, so damage within its values cannot be noticed"
         }
-        Err(why) if !judge.ends_with_mark() => {
+        Err(reason) if !verifier.ends_with_marker() => {
             return Err(Error::invalid(
                 "file",
-                format!("the file is not a complete RDB file: {why}"),
+                format!("the file is not a complete RDB file: {reason}"),
             )
-            .with_hint(MAKE));
+            .with_hint(RDB_FILE_HINT));
         }
         _ => return Ok(vec![]),
     };
     Ok(vec![note.into()])
 }
 
-/// Progress stands still if the server does, and the operation then ends the wait.
-async fn loaded(reader: &Node, instance: &InstanceId, progress: &Progress) -> Result<Session> {
-    let mut read = 0;
+/// Waits until the server has loaded the file, and returns a session. If the server stalls, so does
+/// `progress`, and the operation then ends the wait.
+async fn wait_until_loaded(
+    reader: &Node,
+    instance: &InstanceId,
+    progress: &Progress,
+) -> Result<Session> {
+    let mut reported_bytes = 0;
     while reader.runtime.inspect(instance).await?.state == InstanceState::Running {
-        if let Ok(mut session) = admin_within(reader, ANSWER).await {
+        if let Ok(mut session) = admin_session_with_timeout(reader, REPLY_TIMEOUT).await {
             let info = session.info().await?;
             if info.is("loading", "0") {
                 return Ok(session);
             }
-            let now = info.number("loading_loaded_bytes").unwrap_or(read).max(read);
-            progress.add(now - std::mem::replace(&mut read, now));
+            let loaded_bytes =
+                info.number("loading_loaded_bytes").unwrap_or(reported_bytes).max(reported_bytes);
+            progress.add(loaded_bytes - std::mem::replace(&mut reported_bytes, loaded_bytes));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let log = reader.runtime.logs(instance, 8).await.unwrap_or_default();
-    let why: Vec<&str> = log.iter().filter_map(|line| Some(line.split_once(" # ")?.1)).collect();
-    let sentence = format!(
+    let warnings: Vec<&str> =
+        log.iter().filter_map(|line| Some(line.split_once(" # ")?.1)).collect();
+    let message = format!(
         "version {} cannot load this file: {}",
         reader.installed.version,
-        said(&why.join("; "))
+        said(&warnings.join("; "))
     );
-    Err(Error::invalid("file", sentence).with_hint(
+    Err(Error::invalid("file", message).with_hint(
         "use the engine and version that wrote it: Valkey cannot read files of Redis 7.4 and later, nor Redis those of Valkey 9",
     ))
 }
 
-/// Also what a crash has left.
+/// Removes the temporary server and its files, also those that a crash has left.
 pub(super) async fn remove(node: &Node) -> Result<()> {
-    let (reader, instance) = reader(node);
+    let (reader, instance) = reader_instance(node);
     node.runtime.remove(&instance).await?;
     for file in isolated_files(&reader) {
         remove_file(&file).await?;

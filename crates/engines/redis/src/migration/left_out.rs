@@ -10,16 +10,17 @@ use redis::cmd;
 /// Settings that change what applications see.
 const SETTINGS: [&str; 2] = ["maxmemory-policy", "notify-keyspace-events"];
 
-/// A sentence each. `user` is the migration's own at the source.
+/// Returns one note for each thing that is not copied. `user` is the migration's own user at the
+/// source.
 pub(super) async fn left_out(
-    from: &mut Session,
-    to: &mut Session,
+    source: &mut Session,
+    target: &mut Session,
     user: &str,
 ) -> Result<Vec<String>> {
-    let theirs = from.info().await?;
-    let ours = to.info().await?;
+    let source_info = source.info().await?;
+    let target_info = target.info().await?;
     let mut notes = vec![];
-    match from.ask::<Vec<String>>("listing the users", cmd("ACL").arg("USERS")).await {
+    match source.query::<Vec<String>>("listing the users", cmd("ACL").arg("USERS")).await {
         Ok(users) => {
             let others: Vec<_> = users
                 .iter()
@@ -37,17 +38,17 @@ pub(super) async fn left_out(
                 .into(),
         ),
     }
-    if ours.is_dragonfly() {
-        notes.extend(to_dragonfly::left_out(from, &theirs, &ours).await?);
+    if target_info.is_dragonfly() {
+        notes.extend(to_dragonfly::left_out(source, &source_info, &target_info).await?);
     }
     // Dragonfly has these settings under other names, or not at all.
-    let settings: &[&str] = if ours.is_dragonfly() { &[] } else { &SETTINGS };
+    let settings: &[&str] = if target_info.is_dragonfly() { &[] } else { &SETTINGS };
     for name in settings {
-        match (setting(from, name).await, setting(to, name).await?) {
-            (Ok(there), here) if there == here => {}
-            (Ok(there), here) => notes.push(format!(
-                "the setting {name} is \"{}\" at the source, \"{here}\" in the cluster",
-                sanitize(&there)
+        match (setting(source, name).await, setting(target, name).await?) {
+            (Ok(source_value), target_value) if source_value == target_value => {}
+            (Ok(source_value), target_value) => notes.push(format!(
+                "the setting {name} is \"{}\" at the source, \"{target_value}\" in the cluster",
+                sanitize(&source_value)
             )),
             (Err(e), _) if e.is_transient() => return Err(e),
             (Err(_), _) => notes.push(format!(
@@ -56,31 +57,31 @@ pub(super) async fn left_out(
         }
     }
     if let Some(scripts) =
-        theirs.number::<u64>("number_of_cached_scripts").filter(|scripts| *scripts > 0)
+        source_info.number::<u64>("number_of_cached_scripts").filter(|scripts| *scripts > 0)
     {
         notes.push(format!(
             "the script cache is not copied ({}); applications load a script again after NOSCRIPT",
             pluralize(scripts, "script")
         ));
     }
-    notes.extend(extensions(&theirs, &ours));
+    notes.extend(extensions(&source_info, &target_info));
     Ok(notes)
 }
 
-/// What the source's server can store and the cluster's cannot.
-pub(super) fn extensions(theirs: &Info, ours: &Info) -> Vec<String> {
-    let modules: Vec<_> = theirs
+/// Returns notes on what the source's server can store and the target's cannot.
+pub(super) fn extensions(source: &Info, target: &Info) -> Vec<String> {
+    let modules: Vec<_> = source
         .modules()
-        .filter(|name| ours.modules().all(|own| own != *name))
+        .filter(|name| target.modules().all(|present| present != *name))
         .map(sanitize)
         .collect();
-    let lacking =
+    let effect =
         "their indexes are not copied, and a key of one of their types fails the migration";
     let lacking = (!modules.is_empty()).then(|| {
-        format!("the cluster lacks the source's modules {}: {lacking}", modules.join(", "))
+        format!("the cluster lacks the source's modules {}: {effect}", modules.join(", "))
     });
-    let of_keydb = "the source is KeyDB: expiry times that were set with EXPIREMEMBER are not copied, so such members stay for ever";
-    lacking.into_iter().chain(theirs.text("mvcc_depth").map(|_| of_keydb.into())).collect()
+    let keydb_note = "the source is KeyDB: expiry times that were set with EXPIREMEMBER are not copied, so such members stay for ever";
+    lacking.into_iter().chain(source.text("mvcc_depth").map(|_| keydb_note.into())).collect()
 }
 
 #[cfg(test)]
@@ -89,13 +90,13 @@ mod tests {
 
     #[test]
     fn modules_that_the_cluster_lacks_and_keydb_are_named() {
-        let ours = Info::parse("module:name=lua,ver=1\r\n");
-        let theirs = Info::parse(
+        let target = Info::parse("module:name=lua,ver=1\r\n");
+        let source = Info::parse(
             "module:name=search,ver=8\r\nmodule:name=lua,ver=1\r\nmodule:name=ReJSON,ver=2\r\nmvcc_depth:0\r\n",
         );
-        let found = extensions(&theirs, &ours);
+        let found = extensions(&source, &target);
         assert!(found[0].contains("modules search, ReJSON:"), "{found:?}");
         assert!(found[1].contains("EXPIREMEMBER"), "{found:?}");
-        assert!(extensions(&ours, &theirs).is_empty());
+        assert!(extensions(&target, &source).is_empty());
     }
 }

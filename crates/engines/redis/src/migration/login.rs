@@ -12,20 +12,21 @@ use redis::{AsyncConnectionConfig, ProtocolVersion, RedisConnectionInfo, aio::As
 use std::{fmt::Display, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
-const CONNECT: Duration = Duration::from_secs(5);
-/// Large values take their time.
-pub(super) const ANSWER: Duration = Duration::from_secs(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout is long, because large values take long to transfer.
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) async fn session(source: &SourceDatabase) -> Result<Session> {
     open(source, ProtocolVersion::RESP2, AsyncConnectionConfig::new()).await
 }
 
-/// One that the server may send messages to.
-pub(super) async fn listening(
+/// Opens a RESP3 session whose push messages go to `on_push`.
+pub(super) async fn session_with_push(
     source: &SourceDatabase,
-    to: impl AsyncPushSender,
+    on_push: impl AsyncPushSender,
 ) -> Result<Session> {
-    open(source, ProtocolVersion::RESP3, AsyncConnectionConfig::new().set_push_sender(to)).await
+    open(source, ProtocolVersion::RESP3, AsyncConnectionConfig::new().set_push_sender(on_push))
+        .await
 }
 
 async fn open(
@@ -40,24 +41,26 @@ async fn open(
     if !source.password.reveal().is_empty() {
         login = login.set_password(source.password.reveal());
     }
-    let config = config.set_response_timeout(Some(ANSWER));
+    let config = config.set_response_timeout(Some(REPLY_TIMEOUT));
     let opening = async {
         let stream =
             TcpStream::connect((source.address, source.port)).await.map_err(unreachable)?;
         stream.set_nodelay(true)?;
         if source.tls == SourceTls::Off {
-            return Session::over(SOURCE, stream, &login, config).await;
+            return Session::log_in(SOURCE, stream, &login, config).await;
         }
         let stream =
             source_tls::connect(source, &source.host, stream).await.map_err(unreachable)?;
-        Session::over(SOURCE, stream, &login, config).await
+        Session::log_in(SOURCE, stream, &login, config).await
     };
-    timeout(CONNECT, opening).await.unwrap_or_else(|_| Err(unreachable("no answer to the login")))
+    timeout(CONNECT_TIMEOUT, opening)
+        .await
+        .unwrap_or_else(|_| Err(unreachable("no answer to the login")))
 }
 
-fn unreachable(why: impl Display) -> Error {
+fn unreachable(reason: impl Display) -> Error {
     Error::unavailable(
         ErrorCode::SourceUnreachable,
-        format!("{SOURCE} cannot be reached: {}", said(&why.to_string())),
+        format!("{SOURCE} cannot be reached: {}", said(&reason.to_string())),
     )
 }

@@ -34,9 +34,10 @@ pub(crate) fn profile() -> MigrationProfile {
     }
 }
 
+/// Reads one setting with `CONFIG GET`.
 pub(crate) async fn setting(session: &mut Session, name: &str) -> Result<String> {
     let mut found: BTreeMap<String, String> =
-        session.ask(&format!("reading {name}"), cmd("CONFIG").arg("GET").arg(name)).await?;
+        session.query(&format!("reading {name}"), cmd("CONFIG").arg("GET").arg(name)).await?;
     found.remove(name).ok_or_else(|| {
         Error::failed(
             ErrorCode::SourceRefused,
@@ -45,10 +46,13 @@ pub(crate) async fn setting(session: &mut Session, name: &str) -> Result<String>
     })
 }
 
-const DEMANDED: &str = "min-replicas-to-write";
+const MIN_REPLICAS_SETTING: &str = "min-replicas-to-write";
 
-async fn demand(session: &mut Session, replicas: &str) -> Result<()> {
+async fn set_min_replicas(session: &mut Session, replicas: &str) -> Result<()> {
     session
-        .ask(&format!("setting {DEMANDED}"), cmd("CONFIG").arg("SET").arg(DEMANDED).arg(replicas))
+        .query(
+            &format!("setting {MIN_REPLICAS_SETTING}"),
+            cmd("CONFIG").arg("SET").arg(MIN_REPLICAS_SETTING).arg(replicas),
+        )
         .await
 }

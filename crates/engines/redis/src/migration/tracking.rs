@@ -1,7 +1,7 @@
-//! Which keys have changed at the source.
+//! Tracks which keys have changed at the source.
 //!
-//! Reports come by `CLIENT TRACKING`, which needs no setting at the source. They do not say in
-//! which database a key is, and they leave out what consumer groups and `SWAPDB` do.
+//! `CLIENT TRACKING` sends invalidation messages, and needs no setting at the source. The messages
+//! do not name a key's database, and none are sent for consumer groups or `SWAPDB`.
 
 use super::login;
 use crate::{connect::Session, info::Info, values::Key};
@@ -13,13 +13,13 @@ use std::{collections::HashSet, convert::Infallible, sync::Arc};
 #[derive(Default)]
 pub(super) struct ChangedKeys {
     pub keys: HashSet<Key>,
-    /// A database was emptied, or two were swapped.
+    /// Whether all keys may have changed, because a database was flushed or two were swapped.
     pub is_everything: bool,
 }
 
 impl ChangedKeys {
-    fn note(&mut self, report: PushInfo) {
-        match (report.kind, report.data.into_iter().next()) {
+    fn record(&mut self, message: PushInfo) {
+        match (message.kind, message.data.into_iter().next()) {
             (PushKind::Invalidate, Some(Value::Array(keys))) => {
                 self.keys.extend(keys.into_iter().filter_map(|key| {
                     if let Value::BulkString(key) = key { Some(key) } else { None }
@@ -31,40 +31,40 @@ impl ChangedKeys {
     }
 }
 
-/// A session at the source that hears of every change.
+/// A session at the source that receives an invalidation message for every changed key.
 pub(super) struct Tracking {
     session: Session,
     changes: Arc<Mutex<ChangedKeys>>,
-    swaps: u64,
+    swap_count: u64,
 }
 
 impl Tracking {
     pub async fn open(source: &SourceDatabase) -> Result<Tracking> {
         let changes = Arc::new(Mutex::new(ChangedKeys::default()));
-        let heard = changes.clone();
-        let hear = move |report| {
-            heard.lock().note(report);
+        let received = changes.clone();
+        let on_push = move |message| {
+            received.lock().record(message);
             Ok::<_, Infallible>(())
         };
-        let mut session = login::listening(source, hear).await?;
+        let mut session = login::session_with_push(source, on_push).await?;
         session
-            .ask::<()>("asking for changes", cmd("CLIENT").arg("TRACKING").arg("ON").arg("BCAST"))
+            .query::<()>("asking for changes", cmd("CLIENT").arg("TRACKING").arg("ON").arg("BCAST"))
             .await?;
-        Ok(Tracking { swaps: swaps(&mut session).await?, session, changes })
+        Ok(Tracking { swap_count: count_swaps(&mut session).await?, session, changes })
     }
 
-    /// Lends all changes up to now that nobody has taken. The server sends reports after the
-    /// answers of the same moment, hence the second question.
-    pub async fn changes<T>(&mut self, with: impl FnOnce(&mut ChangedKeys) -> T) -> Result<T> {
-        self.session.ask::<()>("asking for changes", &cmd("PING")).await?;
-        let swaps = swaps(&mut self.session).await?;
+    /// Passes all changes up to now that were not taken yet to `inspect`. The server sends
+    /// invalidations after the replies of the same moment, so this makes two round trips.
+    pub async fn changes<T>(&mut self, inspect: impl FnOnce(&mut ChangedKeys) -> T) -> Result<T> {
+        self.session.query::<()>("asking for changes", &cmd("PING")).await?;
+        let swap_count = count_swaps(&mut self.session).await?;
         let mut changes = self.changes.lock();
-        changes.is_everything |= std::mem::replace(&mut self.swaps, swaps) != swaps;
-        Ok(with(&mut changes))
+        changes.is_everything |= std::mem::replace(&mut self.swap_count, swap_count) != swap_count;
+        Ok(inspect(&mut changes))
     }
 }
 
-async fn swaps(session: &mut Session) -> Result<u64> {
-    let text: String = session.ask("asking for changes", cmd("INFO").arg("commandstats")).await?;
+async fn count_swaps(session: &mut Session) -> Result<u64> {
+    let text: String = session.query("asking for changes", cmd("INFO").arg("commandstats")).await?;
     Ok(Info::parse(&text).calls("swapdb"))
 }

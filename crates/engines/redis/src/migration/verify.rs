@@ -1,13 +1,13 @@
 //! Compares a copy with its source, key by key.
 //!
-//! While the source takes writes, a key may differ only if the source has reported a change of it
-//! that was not copied yet. Such a key is compared after its next copy, the last time when the
-//! source takes no more writes.
+//! While the source accepts writes, a key may differ only if the source has reported a change of it
+//! that was not copied yet. Such a key is compared after its next copy, and for the last time when
+//! the source accepts no more writes.
 
-use super::copy::{BATCH, Copy, scan};
+use super::copy::{BATCH_KEYS, Copy, scan};
 use crate::{
     comparison::Comparison,
-    info::{Info, Keys},
+    info::{Info, KeyCounts},
     values::{Key, no_room},
 };
 use mainstay_drivers::{Result, progress::Progress};
@@ -18,21 +18,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How often a comparison begins anew, and how often it goes on to the keys that have changed
+/// How often a comparison starts over, and how often it continues with the keys that have changed
 /// during it.
-const ROUNDS: usize = 3;
-/// What the last comparison may add to the pause of a cutover, and how many bytes of large values
-/// it reads at most.
-const PAUSE: Duration = Duration::from_millis(400);
+const MAX_ROUNDS: usize = 3;
+/// The time that the last comparison may add to the pause of a cutover. `PAUSE_BYTES` limits the
+/// large values that it reads.
+const PAUSE_TIME: Duration = Duration::from_millis(400);
 const PAUSE_BYTES: usize = 1 << 20;
 
 /// One comparison of all keys, or of some.
 #[derive(Default)]
 pub(super) struct Pass {
     comparison: Comparison,
-    /// How many keys the source had evicted when it stopped taking writes. It goes on evicting.
+    /// How many keys the source had evicted when it stopped accepting writes. It continues to
+    /// evict.
     evicted_before: Option<u64>,
-    /// Keys that only the cluster has because of that.
+    /// The number of keys that only the target has because of such evictions.
     evicted: u64,
 }
 
@@ -51,37 +52,38 @@ impl Pass {
 }
 
 impl Copy {
-    /// For a source that takes writes. Returns what could not be compared.
+    /// Compares the copy with a source that accepts writes. Returns notes on what could not be
+    /// compared.
     pub async fn verify(&mut self, progress: &Progress) -> Result<Vec<String>> {
-        let live = || {
+        let live_pass = || {
             let mut pass = Pass::default();
             pass.comparison.skips_groups = true;
             pass
         };
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             self.unverified = None;
             self.catch_up(None, progress).await?;
-            let mut pass = live();
+            let mut pass = live_pass();
             self.compare_all(&mut pass, progress).await?;
             self.unverified = Some(HashSet::new());
-            for _ in 0..ROUNDS {
+            for _ in 0..MAX_ROUNDS {
                 self.catch_up(None, progress).await?;
                 let Some(changed) = self.unverified.as_mut().map(std::mem::take) else { break };
-                self.compare_everywhere(&mut live(), &Vec::from_iter(changed)).await?;
+                self.compare_everywhere(&mut live_pass(), &Vec::from_iter(changed)).await?;
             }
             if self.unverified.is_some() {
                 return Ok(pass.notes());
             }
         }
-        let why = "a database of the source was emptied or swapped during each comparison";
+        let reason = "a database of the source was emptied or swapped during each comparison";
         Err(Error::conflict(
             ErrorCode::SourceChanged,
-            format!("{why}; stop that for the cutover, or migrate with --method once"),
+            format!("{reason}; stop that for the cutover, or migrate with --method once"),
         ))
     }
 
-    /// For a source that takes no more writes: the last changes are copied and compared. Returns
-    /// what could not be compared.
+    /// Copies and compares the last changes of a source that accepts no more writes. Returns notes
+    /// on what could not be compared.
     pub async fn finish(&mut self) -> Result<Vec<String>> {
         let mut pass = Pass::default();
         let progress = Progress::default();
@@ -90,9 +92,9 @@ impl Copy {
         let Some(changed) = self.unverified.take() else {
             return self.compare_all(&mut pass, &progress).await.map(|()| pass.notes());
         };
-        let all = changed.len();
+        let changed_count = changed.len();
         let databases = self.databases().await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let size = |key: &Key| {
             databases
                 .iter()
@@ -108,32 +110,34 @@ impl Copy {
             (bytes <= PAUSE_BYTES).then_some(key)
         };
         let keys: Vec<Key> = sized.into_iter().map_while(fits).collect();
-        for batch in keys.chunks(BATCH) {
-            if begun.elapsed() > PAUSE {
+        for batch in keys.chunks(BATCH_KEYS) {
+            if started.elapsed() > PAUSE_TIME {
                 break;
             }
             self.compare_everywhere(&mut pass, batch).await?;
             compared += batch.len();
         }
-        let rest = pluralize(all - compared, "key");
+        let rest = pluralize(changed_count - compared, "key");
         let rest = format!(
             "copied with a checksum, but not compared again, to keep the pause short: {rest} with changes until the cutover"
         );
-        Ok(pass.notes().into_iter().chain((compared < all).then_some(rest)).collect())
+        Ok(pass.notes().into_iter().chain((compared < changed_count).then_some(rest)).collect())
     }
 
-    /// All keys of the source, and then those that only the cluster has.
+    /// Compares all keys of the source, and then those that only the target has.
     pub async fn compare_all(&mut self, pass: &mut Pass, progress: &Progress) -> Result<()> {
         progress.start_phase("comparing the keys");
         for database in self.databases().await? {
             self.select(database).await?;
-            for of_cluster in [false, true] {
+            for scans_target in [false, true] {
                 let mut cursor = 0;
                 loop {
-                    let (next, keys) =
-                        scan(if of_cluster { &mut self.to } else { &mut self.from }, cursor)
-                            .await?;
-                    let keys = if of_cluster { self.not_at_source(keys).await? } else { keys };
+                    let (next, keys) = scan(
+                        if scans_target { &mut self.target } else { &mut self.source },
+                        cursor,
+                    )
+                    .await?;
+                    let keys = if scans_target { self.not_at_source(keys).await? } else { keys };
                     self.compare(pass, &keys).await?;
                     progress.add(keys.iter().map(|key| key.len() as u64).sum());
                     cursor = next;
@@ -147,14 +151,14 @@ impl Copy {
     }
 
     async fn not_at_source(&mut self, keys: Vec<Key>) -> Result<Vec<Key>> {
-        let mut ask = pipe();
+        let mut pipeline = pipe();
         for key in &keys {
-            ask.cmd("EXISTS").arg(key);
+            pipeline.cmd("EXISTS").arg(key);
         }
         let found: Vec<u64> = if keys.is_empty() {
             vec![]
         } else {
-            self.from.session.ask_all("looking for the keys", &ask).await?
+            self.source.session.query_pipeline("looking for the keys", &pipeline).await?
         };
         Ok(keys
             .into_iter()
@@ -173,35 +177,37 @@ impl Copy {
     }
 
     async fn compare(&mut self, pass: &mut Pass, keys: &[Key]) -> Result<()> {
-        for batch in keys.chunks(BATCH) {
-            let mut found =
-                pass.comparison.differences(&mut self.from, &mut self.to, batch, batch).await?;
-            if found.is_empty() {
+        for batch in keys.chunks(BATCH_KEYS) {
+            let mut differences = pass
+                .comparison
+                .differences(&mut self.source, &mut self.target, batch, batch)
+                .await?;
+            if differences.is_empty() {
                 continue;
             }
             if let Some(tracking) = &mut self.tracking {
                 tracking
                     .changes(|changes| {
-                        found.retain(|one| {
-                            !changes.is_everything && !changes.keys.contains(&one.key)
+                        differences.retain(|difference| {
+                            !changes.is_everything && !changes.keys.contains(&difference.key)
                         })
                     })
                     .await?;
-            } else if found.iter().all(|one| one.is_extra) {
-                pass.evicted += found.len() as u64;
+            } else if differences.iter().all(|difference| difference.is_extra) {
+                pass.evicted += differences.len() as u64;
                 if pass.evicted
-                    <= evicted_since(&self.from.session.info().await?, pass.evicted_before)
+                    <= evicted_since(&self.source.session.info().await?, pass.evicted_before)
                 {
                     continue;
                 }
             }
-            if let Some(first) = found.first() {
-                refuse_evictions(&self.to.session.info().await?)?;
-                let sentence = format!(
+            if let Some(first) = differences.first() {
+                refuse_evictions(&self.target.session.info().await?)?;
+                let message = format!(
                     "the copy is not complete or differs from the source: in database {}, {first}",
                     self.database
                 );
-                return Err(Error::integrity(sentence)
+                return Err(Error::integrity(message)
                     .with_hint("make sure that nothing writes to the cluster, and migrate again"));
             }
         }
@@ -216,49 +222,57 @@ fn evicted_since(source: &Info, before: Option<u64>) -> u64 {
         .map_or(0, |(now, before)| now.saturating_sub(before))
 }
 
-pub(super) fn refuse_evictions(cluster: &Info) -> Result<()> {
-    if cluster.number::<u64>("evicted_keys").is_some_and(|evicted| evicted > 0) {
+/// Fails if the target has evicted keys since it was flushed.
+pub(super) fn refuse_evictions(target: &Info) -> Result<()> {
+    if target.number::<u64>("evicted_keys").is_some_and(|evicted| evicted > 0) {
         Err(no_room())
     } else {
         Ok(())
     }
 }
 
-/// Keys that expire cannot be counted, as each server removes them at a moment of its own. A hash
-/// with fields that expire may be one of them or not.
+/// Compares the numbers of functions and of keys without an expiry time. Keys that expire cannot be
+/// counted, as each server removes them at its own moment. A hash with fields that expire may be
+/// counted or not.
 pub(super) fn compare_counts(
-    theirs: &Info,
-    ours: &Info,
+    source: &Info,
+    target: &Info,
     evicted_before: Option<u64>,
 ) -> Result<()> {
-    refuse_evictions(ours)?;
+    refuse_evictions(target)?;
     let incomplete =
-        |found: String| Err(Error::integrity(format!("the copy is not complete: {found}")));
-    let [there, here] = [theirs, ours].map(|info| info.number::<u64>("number_of_functions"));
-    if let Some((there, here)) = there.zip(here).filter(|(there, here)| there != here) {
+        |detail: String| Err(Error::integrity(format!("the copy is not complete: {detail}")));
+    let source_functions = source.number::<u64>("number_of_functions");
+    let target_functions = target.number::<u64>("number_of_functions");
+    if let Some((expected, actual)) = source_functions.zip(target_functions)
+        && expected != actual
+    {
         return incomplete(format!(
-            "the cluster has {}, the source {there}",
-            pluralize(here, "function")
+            "the cluster has {}, the source {expected}",
+            pluralize(actual, "function")
         ));
     }
-    let evicted = evicted_since(theirs, evicted_before);
-    let theirs = theirs.keyspace();
-    let ours = ours.keyspace();
-    let lasting = |n: &Keys| {
-        (n.keys.saturating_sub(n.expires + n.expiring_hashes), n.keys.saturating_sub(n.expires))
+    let evicted = evicted_since(source, evicted_before);
+    let source_keyspace = source.keyspace();
+    let target_keyspace = target.keyspace();
+    // The least and the most keys of a database that never expire.
+    let bounds = |counts: &KeyCounts| {
+        (
+            counts.keys.saturating_sub(counts.expires + counts.expiring_hashes),
+            counts.keys.saturating_sub(counts.expires),
+        )
     };
-    for database in theirs.keys().chain(ours.keys()) {
-        let [(least_there, there), (least_here, here)] =
-            [&theirs, &ours].map(|all| all.get(database).map_or((0, 0), lasting));
-        if here < least_there || least_here > there + evicted {
+    for database in source_keyspace.keys().chain(target_keyspace.keys()) {
+        let (source_min, source_max) = source_keyspace.get(database).map_or((0, 0), bounds);
+        let (target_min, target_max) = target_keyspace.get(database).map_or((0, 0), bounds);
+        if target_max < source_min || target_min > source_max + evicted {
             return incomplete(format!(
-                "database {database} has {here} keys without an expiry, the source {there}"
+                "database {database} has {target_max} keys without an expiry, the source {source_max}"
             ));
         }
     }
     Ok(())
 }
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -270,7 +284,7 @@ mod tests {
                 "evicted_keys:{evicted}\r\ndb2:keys={keys},expires=1,avg_ttl=0,subexpiry={hashes}\r\n"
             ))
         };
-        for (theirs, ours, ok) in [
+        for (source, target, ok) in [
             (info(9, 0, 4), info(9, 0, 0), true),
             (info(9, 0, 4), info(8, 0, 0), false),
             (info(9, 0, 4), info(10, 0, 0), false),
@@ -281,11 +295,11 @@ mod tests {
             (info(9, 0, 4), info(9, 0, 1), false),
         ] {
             assert_eq!(
-                compare_counts(&theirs, &ours, Some(4)).is_ok(),
+                compare_counts(&source, &target, Some(4)).is_ok(),
                 ok,
                 "{:?} {:?}",
-                theirs.keyspace(),
-                ours.keyspace()
+                source.keyspace(),
+                target.keyspace()
             );
         }
     }

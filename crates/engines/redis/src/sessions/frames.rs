@@ -1,59 +1,64 @@
-//! Finds where values of RESP 2 and 3 end, in bytes that come in any pieces. It keeps none of them.
+//! Finds where RESP2 and RESP3 values end, in bytes that arrive in pieces of any size. It does not
+//! store the values.
 
-/// A header is a letter and a number.
-const LONGEST_HEADER: usize = 24;
+/// A header is a type character and a number.
+const MAX_HEADER_BYTES: usize = 24;
 
 #[derive(Default)]
 pub(super) struct Frames {
-    /// Clients send arrays of strings, or plain lines.
+    /// Whether this parses a client's bytes: arrays of strings, or inline commands.
     is_client: bool,
-    /// How many values are missing of the one under way, those inside it included.
+    /// How many values are needed to complete the current one, including nested values.
     missing: u64,
     is_nested: bool,
     header: Vec<u8>,
-    /// Of a string, with its line end.
+    /// The remaining bytes of the current string, including its line end.
     string_left: usize,
 }
 
 pub(super) struct Unreadable;
 
 impl Frames {
-    pub(super) fn of_client() -> Frames {
+    pub(super) fn for_client() -> Frames {
         Frames { is_client: true, ..Frames::default() }
     }
 
-    pub(super) fn is_between(&self) -> bool {
+    /// Whether the last value is complete and the next one has not begun.
+    pub(super) fn is_between_values(&self) -> bool {
         self.missing == 0
     }
 
-    /// How many bytes belong to the value under way, or else to the next one.
+    /// Consumes the bytes that belong to the current value, or else to the next one, and returns
+    /// their number.
     pub(super) fn take(&mut self, bytes: &[u8]) -> Result<usize, Unreadable> {
-        if self.is_between() {
-            (self.missing, self.is_nested) = (1, false);
+        if self.is_between_values() {
+            self.missing = 1;
+            self.is_nested = false;
         }
-        let mut at = 0;
-        while at < bytes.len() && self.missing > 0 {
+        let mut position = 0;
+        while position < bytes.len() && self.missing > 0 {
             if self.is_nested && self.string_left == 0 && self.header.is_empty() {
                 while self.missing > 0
-                    && let Some(length) = whole_string(&bytes[at..])
+                    && let Some(length) = whole_string(&bytes[position..])
                 {
-                    (at, self.missing) = (at + length, self.missing - 1);
+                    position += length;
+                    self.missing -= 1;
                 }
-                if at == bytes.len() || self.missing == 0 {
+                if position == bytes.len() || self.missing == 0 {
                     break;
                 }
             }
-            at += if self.string_left > 0 {
-                self.take_string(bytes.len() - at)
+            position += if self.string_left > 0 {
+                self.take_string(bytes.len() - position)
             } else {
-                self.take_line(&bytes[at..])?
+                self.take_line(&bytes[position..])?
             };
         }
-        Ok(at)
+        Ok(position)
     }
 
-    fn take_string(&mut self, there: usize) -> usize {
-        let taken = there.min(self.string_left);
+    fn take_string(&mut self, available: usize) -> usize {
+        let taken = available.min(self.string_left);
         self.string_left -= taken;
         self.missing -= u64::from(self.string_left == 0);
         taken
@@ -62,7 +67,8 @@ impl Frames {
     fn take_line(&mut self, bytes: &[u8]) -> Result<usize, Unreadable> {
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let line = &bytes[..end.unwrap_or(bytes.len())];
-        self.header.extend_from_slice(&line[..line.len().min(LONGEST_HEADER - self.header.len())]);
+        self.header
+            .extend_from_slice(&line[..line.len().min(MAX_HEADER_BYTES - self.header.len())]);
         let Some(end) = end else { return Ok(bytes.len()) };
         let count = || {
             str::from_utf8(&self.header[1..])
@@ -70,7 +76,7 @@ impl Frames {
                 .and_then(|n| n.trim_end().parse::<i32>().ok())
                 .ok_or(Unreadable)
         };
-        let inside = match self
+        let nested_values = match self
             .header
             .first()
             .filter(|kind| !self.is_client || self.is_nested || **kind == b'*')
@@ -85,14 +91,15 @@ impl Frames {
             Some(b'|') => 2 * u64::try_from(count()?).unwrap_or(0) + 1,
             _ => 0,
         };
-        (self.missing, self.is_nested) = (self.missing.saturating_add(inside) - 1, true);
+        self.missing = self.missing.saturating_add(nested_values) - 1;
+        self.is_nested = true;
         self.header.clear();
         Ok(end + 1)
     }
 }
 
-/// The length of the string that `bytes` begin with, if it is short and all there. Most of what
-/// passes is arrays of these.
+/// Returns the length of the string that `bytes` begin with, if it is short and complete. This is
+/// the fast path, as most traffic is arrays of such strings.
 #[inline(always)]
 fn whole_string(bytes: &[u8]) -> Option<usize> {
     let digit = |byte: u8| usize::from(byte - b'0');
@@ -107,21 +114,21 @@ fn whole_string(bytes: &[u8]) -> Option<usize> {
     (length + 2 <= bytes.len()).then_some(length + 2)
 }
 
-/// The words of a command, as far as its beginning has them.
+/// Returns the complete words in the beginning of a command.
 pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_array = command.starts_with(b"*");
     let mut rest =
         if is_array { after_line(command).map_or(&[][..], |(_, rest)| rest) } else { command };
     std::iter::from_fn(move || {
-        let (length, from) = if is_array {
-            let (header, from) = after_line(rest)?;
-            (str::from_utf8(header.get(1..)?).ok()?.trim_end().parse().ok()?, from)
+        let (length, word_start) = if is_array {
+            let (header, word_start) = after_line(rest)?;
+            (str::from_utf8(header.get(1..)?).ok()?.trim_end().parse().ok()?, word_start)
         } else {
-            let from = rest.trim_ascii_start();
-            (from.iter().position(u8::is_ascii_whitespace)?, from)
+            let word_start = rest.trim_ascii_start();
+            (word_start.iter().position(u8::is_ascii_whitespace)?, word_start)
         };
-        rest = from.get(length..)?.get(if is_array { 2 } else { 0 }..)?;
-        Some(&from[..length])
+        rest = word_start.get(length..)?.get(if is_array { 2 } else { 0 }..)?;
+        Some(&word_start[..length])
     })
 }
 
@@ -143,11 +150,12 @@ mod tests {
         let bytes = format!("{value}$1\r\nx\r\n").into_bytes();
         for piece in (1..40).chain([bytes.len()]) {
             let mut frames = Frames::default();
-            let mut at = 0;
-            while at == 0 || !frames.is_between() {
-                at += frames.take(&bytes[at..bytes.len().min(at + piece)]).ok().unwrap();
+            let mut position = 0;
+            while position == 0 || !frames.is_between_values() {
+                position +=
+                    frames.take(&bytes[position..bytes.len().min(position + piece)]).ok().unwrap();
             }
-            assert_eq!(at, value.len(), "pieces of {piece}");
+            assert_eq!(position, value.len(), "pieces of {piece}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Lua scripts move with a session. A replica has none, and `EVALSHA` that fails inside `MULTI`
-//! leaves the other commands executed.
+//! Tracks a session's Lua scripts, to load them on the new primary. A replica has no scripts, and
+//! an `EVALSHA` that fails inside `MULTI` leaves the other commands executed.
 
 use mainstay_drivers::sessions::PinReason;
 use parking_lot::{Mutex, MutexGuard};
@@ -9,15 +9,16 @@ use std::{
     sync::Arc,
 };
 
-/// So much of a command with a script is looked at.
+/// How many bytes of a command with a script are inspected.
 pub(super) const COMMAND_BYTES: usize = 256 << 10;
-const KNOWN_BYTES: usize = 16 << 20;
-const MOST_OF_A_SESSION: usize = 256;
-const UNKNOWN: PinReason = "Lua scripts that were loaded elsewhere";
+const MAX_CACHE_BYTES: usize = 16 << 20;
+const MAX_SESSION_SCRIPTS: usize = 256;
+const UNKNOWN_SCRIPTS: PinReason = "Lua scripts that were loaded elsewhere";
 
 type Sha = [u8; 20];
 
-/// Of all sessions of a cluster, as one connection of a pool loads a script for all.
+/// The scripts of all sessions of a cluster, because one connection of a pool loads a script for
+/// all.
 #[derive(Default, Clone)]
 pub(super) struct ScriptCache(Arc<Mutex<ScriptTable>>);
 
@@ -33,36 +34,39 @@ impl ScriptCache {
     }
 }
 
-/// Those that a client may take to be loaded.
+/// The scripts that one client may assume to be loaded.
 #[derive(Default)]
 pub(super) struct Scripts {
-    known: ScriptCache,
+    cache: ScriptCache,
     used: BTreeSet<Sha>,
-    has_more: bool,
+    /// Whether the session has used scripts that are not in `used`.
+    has_untracked: bool,
     calls_by_sha: bool,
 }
 
 impl Scripts {
-    pub(super) fn new(known: &ScriptCache) -> Scripts {
-        Scripts { known: known.clone(), ..Scripts::default() }
+    pub(super) fn new(cache: &ScriptCache) -> Scripts {
+        Scripts { cache: cache.clone(), ..Scripts::default() }
     }
 
-    /// `None` if it is too long, or its client has not logged in.
+    /// Records a script that the client has sent. `body` is `None` if it is too long, or if the
+    /// client has not logged in.
     pub(super) fn sent(&mut self, body: Option<&[u8]>) {
-        let Some(body) = body else { return self.has_more = true };
+        let Some(body) = body else { return self.has_untracked = true };
         let sha = Sha1::digest(body).into();
-        let mut known = self.known.lock();
-        if !known.scripts.contains_key(&sha) {
-            if known.bytes > KNOWN_BYTES {
-                *known = ScriptTable::default();
+        let mut cache = self.cache.lock();
+        if !cache.scripts.contains_key(&sha) {
+            if cache.bytes > MAX_CACHE_BYTES {
+                *cache = ScriptTable::default();
             }
-            known.bytes += body.len() + size_of::<Sha>() * 4;
-            known.scripts.insert(sha, body.into());
+            cache.bytes += body.len() + size_of::<Sha>() * 4;
+            cache.scripts.insert(sha, body.into());
         }
-        drop(known);
+        drop(cache);
         self.add(sha);
     }
 
+    /// Records a script that the client has named by its SHA-1.
     pub(super) fn named(&mut self, sha: &[u8]) {
         let mut bytes = [0; 20];
         if hex::decode_to_slice(sha, &mut bytes).is_ok() {
@@ -72,18 +76,19 @@ impl Scripts {
     }
 
     fn add(&mut self, sha: Sha) {
-        if self.used.len() < MOST_OF_A_SESSION {
+        if self.used.len() < MAX_SESSION_SCRIPTS {
             self.used.insert(sha);
         }
-        self.has_more |= !self.used.contains(&sha);
+        self.has_untracked |= !self.used.contains(&sha);
     }
 
-    /// A `SCRIPT LOAD` for each.
+    /// Returns a `SCRIPT LOAD` command for each script. Fails if the session may call a script
+    /// whose body is unknown.
     pub(super) fn commands(&self) -> Result<Vec<Vec<u8>>, PinReason> {
         let bodies: Vec<Option<Arc<[u8]>>> =
-            self.used.iter().map(|sha| self.known.lock().scripts.get(sha).cloned()).collect();
-        if self.calls_by_sha && (self.has_more || bodies.contains(&None)) {
-            return Err(UNKNOWN);
+            self.used.iter().map(|sha| self.cache.lock().scripts.get(sha).cloned()).collect();
+        if self.calls_by_sha && (self.has_untracked || bodies.contains(&None)) {
+            return Err(UNKNOWN_SCRIPTS);
         }
         let load = |body: Arc<[u8]>| {
             [
