@@ -8,304 +8,189 @@ mod redis_family;
 #[path = "../support/mod.rs"]
 mod support;
 
+use crate::support::fixture::{Fixture, FixtureOptions, engine_dirs};
 use async_trait::async_trait;
 use mainstay_drivers::{
     console::{ConsoleSession, ConsoleSink},
-    engine::*,
-    progress::Progress,
-    runtime::{InstanceId, Runtime, StopMode},
+    engine::Node,
 };
 use mainstay_model::{
-    ClusterId, ClusterName, ErrorKind, NodeId, Result, Secret, Time,
+    ErrorKind, Result,
     console::{ConsoleDone, ConsoleError, ConsoleOutput, ConsoleValue},
-    credentials::Accounts,
-    node::{EngineState, NodeRole},
 };
-use mainstay_testkit::{eventually, saw};
-use std::{
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
-use support::{TestRuntime, free_port};
+use std::time::Duration;
 
-pub struct Bed {
-    dir: tempfile::TempDir,
-    pub runtime: Arc<TestRuntime>,
-    pub engine: Arc<dyn Engine>,
-    installed: InstalledEngine,
+const OPTIONS: FixtureOptions = FixtureOptions {
+    user_password: "pä'ss:w\\ord",
+    replication_password: "repl-secret",
+    prepares_start: true,
+    waits_for_link: true,
+};
+
+/// Returns fixtures for the two newest versions of the engine, and reports it if there is none.
+async fn fixtures(engine: &str) -> Vec<Fixture> {
+    let dirs = engine_dirs(&["valkey", "mariadb", "mysql"]);
+    let mut versions = Fixture::discover(engine, &dirs, OPTIONS).await;
+    if versions.is_empty() {
+        mainstay_testkit::missing(&format!("consoles of {engine}: not on this machine"));
+    }
+    versions.truncate(2);
+    versions
 }
 
-fn extra_dirs() -> Vec<PathBuf> {
-    let named = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
-    let fetched = ["valkey", "mariadb", "mysql"].map(|name| {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(name).canonicalize()
-    });
-    std::env::split_paths(&named)
-        .filter(|p| p.is_dir())
-        .chain(fetched.into_iter().flatten())
-        .collect()
-}
-
-/// Those of several engines that answer alike.
-pub async fn beds_of(engines: &[&str]) -> Vec<Bed> {
-    let mut all = vec![];
+/// Returns the [`fixtures`] of several engines whose consoles behave alike.
+async fn fixtures_of_all(engines: &[&str]) -> Vec<Fixture> {
+    let mut combined = vec![];
     for engine in engines {
-        all.extend(beds(engine).await);
+        combined.extend(fixtures(engine).await);
     }
-    all
+    combined
 }
 
-/// One a version of the engine that this machine has, at most two; none where it has none.
-pub async fn beds(engine: &str) -> Vec<Bed> {
-    let engine = mainstay_engines::by_name(engine).unwrap();
-    let found = engine.discover(&TestRuntime::default(), &extra_dirs()).await;
-    if found.is_empty() {
-        mainstay_testkit::missing(&format!(
-            "consoles of {}: not on this machine",
-            engine.info().name
-        ));
-    }
-    let bed = |installed| {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
-        Bed { dir, runtime: Arc::default(), engine: engine.clone(), installed }
-    };
-    found.into_iter().take(2).map(bed).collect()
-}
-
-impl Bed {
-    async fn node(&self, cluster: &str, number: u32) -> Node {
-        let (address, port) = free_port();
-        let name = ClusterName::parse(cluster).unwrap();
-        let plan = NodePlan {
-            id: NodeId::new(),
-            name: format!("{cluster}-{number}"),
-            cluster: ClusterId::new(),
-            cluster_name: name.clone(),
-            engine: self.engine.info().name.into(),
-            version: self.installed.version.clone(),
-            address,
-            port,
-            settings: Default::default(),
-            archives_wal: false,
-            limits: None,
-            allow_list: vec![],
-            server_defaults: true,
-            locale: None,
-            peers: None,
-            endpoint: None,
-            accounts: Accounts {
-                users: vec![],
-                user: self
-                    .engine
-                    .capabilities()
-                    .accounts
-                    .unwrap()
-                    .credentials_for(&name, Secret::new("pä'ss:w\\ord")),
-                admin: Secret::new("admin-secret"),
-                replication: Secret::new("repl-secret"),
-            },
-            remote_nodes: Default::default(),
-            upgraded_from: None,
-            masked: false,
-            shard: None,
-        };
-        let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths = NodePaths {
-            data: root.join("data"),
-            run: root.join("run"),
-            log: root.join("log"),
-            sockets: root.join("s"),
-            root: root.clone(),
-        };
-        for dir in [&root, &paths.run, &paths.log, &paths.sockets] {
-            self.runtime.put_dir(self.installed.user.as_deref(), dir, 0o700).await.unwrap();
-        }
-        Node {
-            plan,
-            paths,
-            installed: self.installed.clone(),
-            exposure: Exposure::Served,
-            runtime: self.runtime.clone(),
-            isolation: Default::default(),
-            remote_files: None,
-        }
-    }
-
-    async fn start(&self, node: &Node) {
-        let service = self.engine.service_for(node).await.unwrap();
-        self.runtime
-            .put_files(node.installed.user.as_deref(), service.files.clone())
-            .await
-            .unwrap();
-        self.runtime
-            .ensure_running(&InstanceId(node.plan.id.to_string()), &service.spec)
-            .await
-            .unwrap();
-        eventually("the node is ready", async || {
-            let seen = saw(self.engine.probe(node, Time::default()).await);
-            seen.state == EngineState::Ready
-                && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
-        })
-        .await;
-        self.engine.after_start(node).await.unwrap();
-    }
-
-    pub async fn stop(&self, node: &Node) {
-        self.runtime.stop(&InstanceId(node.plan.id.to_string()), StopMode::Graceful).await.unwrap();
-    }
-
-    pub async fn primary(&self, cluster: &str) -> Node {
-        let node = self.node(cluster, 1).await;
-        self.engine.server().unwrap().bootstrap(&node).await.unwrap();
-        self.start(&node).await;
-        self.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
-        node
-    }
-
-    pub async fn replica(&self, of: &Node) -> Node {
-        let node = self.node(of.plan.cluster_name.as_str(), 2).await;
-        let upstream = ClusterPeer {
-            node: of.plan.id.clone(),
-            name: of.plan.name.clone(),
-            address: of.plan.address,
-            port: of.plan.port,
-        };
-        self.engine.replicas().unwrap().join(&node, &upstream, &Progress::default()).await.unwrap();
-        self.start(&node).await;
-        node
-    }
-
-    pub async fn open(&self, node: &Node) -> Talk {
-        Talk(self.engine.capabilities().console.unwrap().open(node).await.unwrap())
+impl Fixture {
+    async fn open_terminal(&self, node: &Node) -> Terminal {
+        let console = self.engine.capabilities().console.unwrap();
+        Terminal { session: console.open(node).await.unwrap() }
     }
 }
 
+/// Collects the output of a statement as an interactive terminal gets it.
 #[derive(Default)]
-struct Heard(Vec<ConsoleOutput>);
-
-/// A script that takes all there is.
-#[derive(Default)]
-struct Script(Heard, Vec<u8>);
+struct TerminalSink {
+    outputs: Vec<ConsoleOutput>,
+}
 
 #[async_trait]
-impl ConsoleSink for Script {
-    async fn send(&mut self, said: ConsoleOutput) -> Result<()> {
-        self.0.send(said).await
-    }
-    async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
-        self.1.extend(bytes);
+impl ConsoleSink for TerminalSink {
+    async fn send(&mut self, output: ConsoleOutput) -> Result<()> {
+        self.outputs.push(output);
         Ok(())
     }
+}
+
+/// Collects the output of a statement as a script gets it: in full, and with raw bytes.
+#[derive(Default)]
+struct ScriptSink {
+    outputs: Vec<ConsoleOutput>,
+    raw: Vec<u8>,
+}
+
+#[async_trait]
+impl ConsoleSink for ScriptSink {
+    async fn send(&mut self, output: ConsoleOutput) -> Result<()> {
+        self.outputs.push(output);
+        Ok(())
+    }
+
+    async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
+        self.raw.extend(bytes);
+        Ok(())
+    }
+
     fn wants_full_output(&self) -> bool {
         true
     }
 }
 
-#[async_trait]
-impl ConsoleSink for Heard {
-    async fn send(&mut self, said: ConsoleOutput) -> Result<()> {
-        self.0.push(said);
-        Ok(())
-    }
-}
-
-pub struct Talk(pub Box<dyn ConsoleSession>);
-
-/// What one statement came to.
+/// The result of one statement. Its accessors panic if the result is of another kind.
 #[derive(Debug)]
-pub struct Answer {
-    pub said: Vec<ConsoleOutput>,
+struct StatementResult {
+    outputs: Vec<ConsoleOutput>,
 }
 
-impl Answer {
-    pub fn rows(&self) -> Vec<Vec<Option<String>>> {
-        let of = |s: &ConsoleOutput| {
-            if let ConsoleOutput::Rows { rows } = s { rows.clone() } else { vec![] }
+impl StatementResult {
+    fn rows(&self) -> Vec<Vec<Option<String>>> {
+        let rows_of = |output: &ConsoleOutput| {
+            if let ConsoleOutput::Rows { rows } = output { rows.clone() } else { vec![] }
         };
-        self.said.iter().flat_map(of).collect()
+        self.outputs.iter().flat_map(rows_of).collect()
     }
-    /// The first value of the first row.
-    pub fn one(&self) -> String {
+
+    /// Returns the first value of the first row.
+    fn first_value(&self) -> String {
         self.rows()
             .first()
-            .and_then(|r| r[0].clone())
-            .unwrap_or_else(|| panic!("no value: {:?}", self.said))
+            .and_then(|row| row[0].clone())
+            .unwrap_or_else(|| panic!("no value: {:?}", self.outputs))
     }
-    pub fn error(&self) -> &ConsoleError {
-        match self.said.last() {
+
+    fn error(&self) -> &ConsoleError {
+        match self.outputs.last() {
             Some(ConsoleOutput::Error(e)) => e,
             other => panic!("no error: {other:?}"),
         }
     }
-    pub fn done(&self) -> &ConsoleDone {
-        match self.said.last() {
+
+    fn done(&self) -> &ConsoleDone {
+        match self.outputs.last() {
             Some(ConsoleOutput::Done(done)) => done,
             other => panic!("not done: {other:?}"),
         }
     }
-    pub fn value(&self) -> &ConsoleValue {
+
+    /// Returns the reply to a command of Redis.
+    fn value(&self) -> &ConsoleValue {
         self.done();
-        match self.said.first() {
+        match self.outputs.first() {
             Some(ConsoleOutput::Reply { value }) => value,
             other => panic!("no reply: {other:?}"),
         }
     }
 }
 
-impl Talk {
-    pub async fn run(&mut self, statement: &str) -> Answer {
-        let mut heard = Heard::default();
-        self.0.run(statement, &mut heard).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
-        assert_eq!(
-            heard.0.iter().filter(|s| s.ends_statement()).count(),
-            1,
-            "{statement}: {:?}",
-            heard.0
-        );
-        Answer { said: heard.0 }
+/// An open console session.
+struct Terminal {
+    session: Box<dyn ConsoleSession>,
+}
+
+impl Terminal {
+    /// Runs a statement, and checks that exactly one of its outputs ends it.
+    async fn run(&mut self, statement: &str) -> StatementResult {
+        let mut sink = TerminalSink::default();
+        self.session.run(statement, &mut sink).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+        let ends = sink.outputs.iter().filter(|output| output.ends_statement()).count();
+        assert_eq!(ends, 1, "{statement}: {:?}", sink.outputs);
+        StatementResult { outputs: sink.outputs }
     }
 
-    /// Runs it as a script does; also returns the raw output.
-    pub async fn run_in_full(&mut self, statement: &str) -> (Answer, Vec<u8>) {
-        let mut script = Script::default();
-        self.0.run(statement, &mut script).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
-        (Answer { said: script.0.0 }, script.1)
+    /// Runs a statement as a script does, and also returns the raw output.
+    async fn run_in_full(&mut self, statement: &str) -> (StatementResult, Vec<u8>) {
+        let mut sink = ScriptSink::default();
+        self.session.run(statement, &mut sink).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+        (StatementResult { outputs: sink.outputs }, sink.raw)
     }
 
-    /// Runs it and interrupts it again and again until it has ended.
-    pub async fn interrupted(&mut self, statement: &str) -> Answer {
-        let interrupter = self.0.interrupter();
-        let mut heard = Heard::default();
+    /// Runs a statement, and interrupts it repeatedly until it has ended.
+    async fn run_and_interrupt(&mut self, statement: &str) -> StatementResult {
+        let interrupter = self.session.interrupter();
+        let mut sink = TerminalSink::default();
         {
-            let running = self.0.run(statement, &mut heard);
+            let running = self.session.run(statement, &mut sink);
             tokio::pin!(running);
             let mut ticks = tokio::time::interval(Duration::from_millis(200));
             ticks.tick().await;
             loop {
                 tokio::select! {
-                    end = &mut running => break end.unwrap(),
+                    result = &mut running => break result.unwrap(),
                     _ = ticks.tick() => interrupter.interrupt().await.unwrap(),
                 }
             }
         }
-        Answer { said: heard.0 }
+        StatementResult { outputs: sink.outputs }
     }
 }
 
-/// A console that is told of the end of its server notices by itself.
-pub async fn ends_with_its_server(bed: &Bed, node: &Node, mut talk: Talk) {
-    bed.stop(node).await;
+/// Stops the server, and checks that an idle terminal notices that and that no new one opens.
+async fn assert_ends_with_server(fixture: &Fixture, node: &Node, mut terminal: Terminal) {
+    fixture.stop(node).await;
     let end = tokio::time::timeout(Duration::from_secs(10), async {
         loop {
-            if let Err(e) = talk.0.wait_for_message().await {
+            if let Err(e) = terminal.session.wait_for_message().await {
                 return e;
             }
         }
     });
     assert_eq!(end.await.expect("it is noticed").kind, ErrorKind::Unavailable);
-    let opened = bed.engine.capabilities().console.unwrap().open(node).await;
+    let opened = fixture.engine.capabilities().console.unwrap().open(node).await;
     assert_eq!(opened.err().expect("nobody is there").kind, ErrorKind::Unavailable);
 }

@@ -1,4 +1,4 @@
-//! Backups under load and their restores, interrupted backups, and damaged data.
+//! Tests backups under load and their restores, interrupted backups, and damaged data.
 
 use super::*;
 
@@ -15,47 +15,52 @@ async fn write_pairs(client: Client, stop: Arc<AtomicBool>) -> i64 {
     pairs
 }
 
-/// Captures `from` while somebody writes to `primary`, restores into a node of another cluster.
-async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &str) {
+/// Backs up `from` while a client writes to `primary`, and restores the backup to a node of the
+/// cluster `target`.
+async fn back_up_and_restore(fixture: &Fixture, primary: &Node, from: &Node, target: &str) {
     let stop = Arc::new(AtomicBool::new(false));
     let acknowledged: i64 = count(primary, "b").await;
     let writer = tokio::spawn(write_pairs(client(primary).await, stop.clone()));
     while count(primary, "b").await == acknowledged {}
     client(primary).await.batch_execute("ANALYZE a").await.unwrap();
 
-    let backups = bed.engine.capabilities().backups.unwrap();
-    let begun = Instant::now();
-    let mut node = bed.node(target, 1).await;
+    let backups = fixture.backups();
+    let started = Instant::now();
+    let mut node = fixture.node(target, 1);
     let source = backups.capture(from, &Progress::default()).await.unwrap();
     assert!(source.expected_bytes().unwrap() > 1 << 20);
-    let facts = bed.store(source, &node.paths.data).await.unwrap();
-    eprintln!("captured in {:?}", begun.elapsed());
+    let metadata = fixture.store_backup(source, &node.paths.data).await.unwrap();
+    eprintln!("captured in {:?}", started.elapsed());
     stop.store(true, Ordering::Relaxed);
     let written = acknowledged + writer.await.unwrap();
-    assert!(facts.stop.as_ref().unwrap().bytes > facts.start.as_ref().unwrap().bytes);
-    assert_eq!((facts.exact["tables.source"], facts.names["role"].as_str()), (3, "source"));
-    assert!(facts.estimates.contains_key("live_rows.source.public.a"), "{:?}", facts.estimates);
-    assert_eq!(facts.damaged, [], "pages that were written meanwhile are no damage");
+    assert!(metadata.stop.as_ref().unwrap().bytes > metadata.start.as_ref().unwrap().bytes);
+    assert_eq!((metadata.exact["tables.source"], metadata.names["role"].as_str()), (3, "source"));
+    assert!(
+        metadata.estimates.contains_key("live_rows.source.public.a"),
+        "{:?}",
+        metadata.estimates
+    );
+    assert_eq!(metadata.damaged, [], "pages that were written meanwhile are no damage");
 
-    let begun = Instant::now();
+    let started = Instant::now();
     node.exposure = Exposure::Isolated;
     for _ in 0..2 {
-        all_good(&backups.prepare_restore(&node, &facts).await.unwrap());
+        assert_checks_pass(&backups.prepare_restore(&node, &metadata).await.unwrap());
     }
-    bed.start(&node).await;
+    fixture.start(&node).await;
     for _ in 0..2 {
-        let checks = backups.check_restore(&node, &facts).await.unwrap();
-        all_good(&checks);
+        let checks = backups.check_restore(&node, &metadata).await.unwrap();
+        assert_checks_pass(&checks);
         assert!(checks[0].detail.contains("timeline 2"), "{checks:?}");
     }
     assert!(std::net::TcpStream::connect((node.plan.address, node.plan.port)).is_err());
-    bed.stop(&node).await;
+    fixture.stop(&node).await;
     backups.finish_restore(&node).await.unwrap();
-    eprintln!("restored in {:?}", begun.elapsed());
+    eprintln!("restored in {:?}", started.elapsed());
 
     node.exposure = Exposure::Served;
-    bed.start(&node).await;
-    assert_eq!(bed.probe(&node).await.role, Some(NodeRole::Primary));
+    fixture.start(&node).await;
+    assert_eq!(fixture.probe(&node).await.role, Some(NodeRole::Primary));
     let a = count(&node, "a").await;
     let b = count(&node, "b").await;
     assert!(a == b, "{a} {b} of {written}");
@@ -71,8 +76,8 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
             .get::<_, i64>(0),
         0
     );
-    // It is a whole primary: a replica can join it.
-    let replica = bed.replica(&node, 2).await;
+    // The restored node is a full primary: a replica can join it.
+    let replica = fixture.replica(&node, 2).await;
     eventually("a replica of the restored primary has its rows", || async {
         count(&replica, "a").await == a
     })
@@ -81,24 +86,24 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_comes_back_under_another_name() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
-    back_up_and_restore(&bed, &node, &node, "target").await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
+    back_up_and_restore(&fixture, &node, &node, "target").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_from_a_replica_comes_back_too() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
-    let replica = bed.replica(&node, 2).await;
-    back_up_and_restore(&bed, &node, &replica, "target").await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
+    let replica = fixture.replica(&node, 2).await;
+    back_up_and_restore(&fixture, &node, &replica, "target").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
-    let backups = bed.engine.capabilities().backups.unwrap();
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
+    let backups = fixture.backups();
     let slots = async || {
         admin(&node)
             .await
@@ -114,8 +119,8 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     drop(given_up);
     eventually("the server forgot the backup", || async { slots().await == 0 }).await;
 
-    let elsewhere = bed.dir.path().join("elsewhere");
-    bed.runtime.put_dir(node.installed.user.as_deref(), &elsewhere, 0o700).await.unwrap();
+    let elsewhere = fixture.dir.path().join("elsewhere");
+    fixture.runtime.put_dir(node.installed.user.as_deref(), &elsewhere, 0o700).await.unwrap();
     let create = format!("CREATE TABLESPACE aside LOCATION '{}'", elsewhere.display());
     admin(&node).await.batch_execute(&create).await.unwrap();
     let e = backups.capture(&node, &Progress::default()).await.err().unwrap();
@@ -123,7 +128,7 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     assert!(e.message.contains("aside"), "{e:?}");
     admin(&node).await.batch_execute("DROP TABLESPACE aside").await.unwrap();
 
-    // A file that was handed out and not read fails the whole.
+    // A file that the storage did not read fails the whole backup.
     let mut skipped = backups.capture(&node, &Progress::default()).await.unwrap();
     let skipped = tokio::task::spawn_blocking(move || {
         loop {
@@ -146,32 +151,32 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     assert!(at_the_end, "{e:?}");
 
     let source = backups.capture(&node, &Progress::default()).await.unwrap();
-    bed.runtime.kill(&instance(&node)).await;
-    let e = bed.store(source, &bed.dir.path().join("lost")).await.unwrap_err();
+    fixture.runtime.kill(&instance_id(&node)).await;
+    let e = fixture.store_backup(source, &fixture.dir.path().join("lost")).await.unwrap_err();
     assert_eq!(e.code, "engine_lost");
-    assert!(matches!(bed.probe(&node).await.state, EngineState::Crashed));
-    assert_eq!(
-        bed.engine.capabilities().failover.unwrap().position(&node).await.unwrap_err().code,
-        "not_clean"
-    );
+    assert!(matches!(fixture.probe(&node).await.state, EngineState::Crashed));
+    assert_eq!(fixture.failover().position(&node).await.unwrap_err().code, "not_clean");
     assert!(backups.capture(&node, &Progress::default()).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_is_found_before_a_restored_server_serves() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
     client(&node)
         .await
         .batch_execute("INSERT INTO a SELECT n, repeat('y', 100) FROM generate_series(-5000, -1) n")
         .await
         .unwrap();
     client(&node).await.batch_execute("CREATE DATABASE taken").await.unwrap();
-    let backups = bed.engine.capabilities().backups.unwrap();
-    let mut target = bed.node("target", 1).await;
+    let backups = fixture.backups();
+    let mut target = fixture.node("target", 1);
     target.exposure = Exposure::Isolated;
-    let facts = bed
-        .store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data)
+    let metadata = fixture
+        .store_backup(
+            backups.capture(&node, &Progress::default()).await.unwrap(),
+            &target.paths.data,
+        )
         .await
         .unwrap();
     let path: String = client(&node)
@@ -185,24 +190,24 @@ async fn damage_is_found_before_a_restored_server_serves() {
     let mut bad = good.clone();
     bad[9000] ^= 1;
     std::fs::write(&file, &bad).unwrap();
-    let checks = backups.prepare_restore(&target, &facts).await.unwrap();
+    let checks = backups.prepare_restore(&target, &metadata).await.unwrap();
     assert!(!checks[0].ok, "{checks:?}");
     assert!(checks[0].detail.contains("checksum mismatch"), "{checks:?}");
 
-    // Damage that came in with the source shows in the pages' own checksums.
+    // Damage that was in the source already shows in the pages' own checksums.
     std::fs::write(&file, &good).unwrap();
-    all_good(&backups.prepare_restore(&target, &facts).await.unwrap());
-    bed.start(&target).await;
+    assert_checks_pass(&backups.prepare_restore(&target, &metadata).await.unwrap());
+    fixture.start(&target).await;
     let mut clash = target.clone();
     clash.plan.accounts.user.database = Some("taken".into());
-    assert_eq!(backups.check_restore(&clash, &facts).await.unwrap_err().code, "name_taken");
-    all_good(&backups.check_restore(&target, &facts).await.unwrap());
-    bed.stop(&target).await;
+    assert_eq!(backups.check_restore(&clash, &metadata).await.unwrap_err().code, "name_taken");
+    assert_checks_pass(&backups.check_restore(&target, &metadata).await.unwrap());
+    fixture.stop(&target).await;
     let mut bad = std::fs::read(&file).unwrap();
     bad[9000] ^= 1;
     std::fs::write(&file, bad).unwrap();
     assert_eq!(backups.finish_restore(&target).await.unwrap_err().code, "integrity");
 
     std::fs::remove_file(target.paths.data.join("backup_label")).ok();
-    assert_eq!(backups.prepare_restore(&target, &facts).await.unwrap_err().code, "integrity");
+    assert_eq!(backups.prepare_restore(&target, &metadata).await.unwrap_err().code, "integrity");
 }

@@ -6,22 +6,16 @@ use mainstay_model::backup::{DamagedTable, UnloggedTable};
 use std::os::unix::fs::FileExt;
 use tokio_postgres::error::SqlState;
 
-impl Bed {
-    /// A backup, laid out as the data of a node that nobody needs.
-    async fn captured(&self, node: &Node, name: &str) -> BackupMetadata {
-        let source = self
-            .engine
-            .capabilities()
-            .backups
-            .unwrap()
-            .capture(node, &Progress::default())
-            .await
-            .unwrap();
+impl Fixture {
+    /// Takes a backup, and writes its files to a directory with this name.
+    async fn back_up_to_dir(&self, node: &Node, name: &str) -> BackupMetadata {
+        let source = self.backups().capture(node, &Progress::default()).await.unwrap();
         let into = self.dir.path().join(name);
         std::fs::create_dir_all(&into).unwrap();
-        self.store(source, &into).await.unwrap()
+        self.store_backup(source, &into).await.unwrap()
     }
 
+    /// Pauses the node's writes as for a group backup, and resumes them.
     async fn hold_and_release(&self, node: &Node) {
         let mut held = self
             .engine
@@ -43,9 +37,9 @@ async fn user_in(node: &Node, database: &str) -> Client {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_owners_keep_with_a_database_or_a_role_reaches_no_session_of_ours() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
-    let replica = bed.replica(&node, 2).await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
+    let replica = fixture.replica(&node, 2).await;
     let kept = [
         "default_transaction_isolation = serializable",
         "default_transaction_read_only = on",
@@ -59,13 +53,13 @@ async fn what_owners_keep_with_a_database_or_a_role_reaches_no_session_of_ours()
         "standard_conforming_strings = off",
         "datestyle = German",
     ];
-    let owner = login_admin(&node, "template1").await;
+    let owner = admin_in(&node, "template1").await;
     for database in ["source", "postgres"] {
         for setting in kept {
             owner.batch_execute(&format!("ALTER DATABASE {database} SET {setting}")).await.unwrap();
         }
     }
-    // The administrator itself and the role of the replicas, whoever did that.
+    // The same settings for the administrator and the replication role.
     for role in ["mainstay", "mainstay_replication"] {
         owner
             .batch_execute(&format!(
@@ -79,33 +73,24 @@ async fn what_owners_keep_with_a_database_or_a_role_reaches_no_session_of_ours()
             .unwrap();
     }
     eventually("the replica has them too", || async {
-        bed.probe(&replica).await.lag_bytes == Some(0)
+        fixture.probe(&replica).await.lag_bytes == Some(0)
     })
     .await;
     for from in [&node, &replica] {
-        let facts = bed.captured(from, from.plan.name.as_str()).await;
-        assert_eq!(facts.exact["tables.source"], 3, "{facts:?}");
+        let metadata = fixture.back_up_to_dir(from, from.plan.name.as_str()).await;
+        assert_eq!(metadata.exact["tables.source"], 3, "{metadata:?}");
     }
-    bed.hold_and_release(&node).await;
-    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
-    bed.replica(&node, 3).await;
+    fixture.hold_and_release(&node).await;
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
+    fixture.replica(&node, 3).await;
     let log = std::fs::read_to_string(node.paths.log.join("postgresql.log")).unwrap();
     assert!(!log.contains("SCRAM-SHA-256"), "no verifier of a password is in the log");
 }
 
-async fn login_admin(node: &Node, database: &str) -> Client {
-    let mut config = tokio_postgres::Config::new();
-    config.host_path(&node.paths.sockets).port(node.plan.port).user("mainstay").dbname(database);
-    config.password(node.plan.accounts.admin.reveal());
-    let (client, connection) = config.connect(NoTls).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
-
-/// One database without an encoding and a table named in Latin-1 in it, and one whose own name is
-/// no UTF-8.
-async fn with_other_encodings(node: &Node) {
+/// Creates a database in `SQL_ASCII` with a table whose name is Latin-1, and a database whose own
+/// name is not UTF-8.
+async fn create_non_utf8_names(node: &Node) {
     let user = client(node).await;
     let create = |name: &str, encoding: &str| {
         format!(
@@ -121,41 +106,44 @@ async fn with_other_encodings(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn names_that_are_no_utf8_are_shown_escaped_and_stop_nothing() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
-    with_other_encodings(&node).await;
-    let facts = bed.captured(&node, "encodings").await;
-    assert_eq!(facts.exact["tables.old"], 1, "{facts:?}");
-    assert_eq!(facts.exact["tables.caf\\xe9"], 0);
-    assert!(facts.estimates.contains_key("live_rows.old.public.caf\\xe9"), "{facts:?}");
-    // Clients in all of them, so that each has to be entered.
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
+    create_non_utf8_names(&node).await;
+    let metadata = fixture.back_up_to_dir(&node, "encodings").await;
+    assert_eq!(metadata.exact["tables.old"], 1, "{metadata:?}");
+    assert_eq!(metadata.exact["tables.caf\\xe9"], 0);
+    assert!(metadata.estimates.contains_key("live_rows.old.public.caf\\xe9"), "{metadata:?}");
+    // Each database has a client, so that the write pause has to connect to each.
     let _in_old = user_in(&node, "old").await;
     let _in_west = user_in(&node, "west").await;
-    bed.hold_and_release(&node).await;
-    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    fixture.hold_and_release(&node).await;
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
 
-    let backups = bed.engine.capabilities().backups.unwrap();
-    let mut target = bed.node("target", 1).await;
+    let backups = fixture.backups();
+    let mut target = fixture.node("target", 1);
     target.exposure = Exposure::Isolated;
-    let facts = bed
-        .store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data)
+    let metadata = fixture
+        .store_backup(
+            backups.capture(&node, &Progress::default()).await.unwrap(),
+            &target.paths.data,
+        )
         .await
         .unwrap();
-    all_good(&backups.prepare_restore(&target, &facts).await.unwrap());
-    bed.start(&target).await;
-    all_good(&backups.check_restore(&target, &facts).await.unwrap());
-    bed.stop(&target).await;
+    assert_checks_pass(&backups.prepare_restore(&target, &metadata).await.unwrap());
+    fixture.start(&target).await;
+    assert_checks_pass(&backups.check_restore(&target, &metadata).await.unwrap());
+    fixture.stop(&target).await;
     backups.finish_restore(&target).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_that_holds_every_connection_stops_neither_backup_nor_hold() {
-    let bed = Bed::new().await;
-    let mut node = bed.node("full", 1).await;
+    let fixture = postgres_fixture().await;
+    let mut node = fixture.node("full", 1);
     node.plan.settings.insert("max_connections".into(), "20".into());
-    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
-    bed.start(&node).await;
-    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    fixture.engine.server().unwrap().bootstrap(&node).await.unwrap();
+    fixture.start(&node).await;
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
     for n in 1..=6 {
         client(&node).await.batch_execute(&format!("CREATE DATABASE d{n}")).await.unwrap();
     }
@@ -168,14 +156,13 @@ async fn an_application_that_holds_every_connection_stops_neither_backup_nor_hol
         }
     };
     assert_eq!(refused.code(), Some(&SqlState::TOO_MANY_CONNECTIONS));
-    assert_eq!(bed.probe(&node).await.state, EngineState::Ready);
-    bed.captured(&node, "full").await;
-    bed.hold_and_release(&node).await;
+    assert_eq!(fixture.probe(&node).await.state, EngineState::Ready);
+    fixture.back_up_to_dir(&node, "full").await;
+    fixture.hold_and_release(&node).await;
 
-    // While it is held nobody enters a database that was left out, and nobody who waits gets an
-    // error.
+    // During the pause, a new connection to an unused database waits, and gets no error.
     pool.truncate(6);
-    let held = bed
+    let held = fixture
         .engine
         .capabilities()
         .write_barrier
@@ -195,44 +182,37 @@ async fn an_application_that_holds_every_connection_stops_neither_backup_nor_hol
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unlogged_tables_outlive_a_planned_stop_and_are_named_where_they_do_not() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
     client(&node).await.batch_execute("CREATE UNLOGGED TABLE empty (n int)").await.unwrap();
-    let replica = bed.replica(&node, 2).await;
-    bed.engine.server().unwrap().before_stop(&node).await.unwrap();
+    let replica = fixture.replica(&node, 2).await;
+    fixture.engine.server().unwrap().before_stop(&node).await.unwrap();
     let name_of =
         |tables: &[UnloggedTable]| tables.iter().map(|t| t.name.clone()).collect::<Vec<_>>();
-    let live = bed.engine.capabilities().failover.unwrap().unlogged_tables(&node).await.unwrap();
+    let live = fixture.failover().unlogged_tables(&node).await.unwrap();
     assert_eq!(name_of(&live), ["source.public.u"]);
     assert!(live[0].bytes >= 5 * 8192, "{live:?}");
     for from in [&node, &replica] {
         assert_eq!(
-            name_of(&bed.captured(from, from.plan.name.as_str()).await.unlogged),
+            name_of(&fixture.back_up_to_dir(from, from.plan.name.as_str()).await.unlogged),
             ["source.public.u"],
             "{}",
             from.plan.name
         );
     }
-    bed.stop(&node).await;
-    bed.start(&node).await;
+    fixture.stop(&node).await;
+    fixture.start(&node).await;
     assert_eq!(count(&node, "u").await, 1000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
-    let replica = bed.replica(&node, 2).await;
-    let source = bed
-        .engine
-        .capabilities()
-        .backups
-        .unwrap()
-        .capture(&replica, &Progress::default())
-        .await
-        .unwrap();
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
+    let replica = fixture.replica(&node, 2).await;
+    let source = fixture.backups().capture(&replica, &Progress::default()).await.unwrap();
     client(&node).await.batch_execute("INSERT INTO b VALUES (1)").await.unwrap();
-    let written = bed.probe(&node).await.position.unwrap().bytes;
+    let written = fixture.probe(&node).await.position.unwrap().bytes;
     let on_replica = admin(&replica).await;
     let has_replayed = format!("SELECT pg_last_wal_replay_lsn() - '0/0' >= {written}");
     let caught_up = async {
@@ -250,20 +230,16 @@ async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
     .await;
     client(&node).await.batch_execute("INSERT INTO b VALUES (2)").await.unwrap();
 
-    let mut copy = bed.node("copy", 1).await;
-    let facts = bed.store(source, &copy.paths.data).await.unwrap();
-    assert!(facts.as_of.unwrap() <= paused_at, "{facts:?}");
+    let mut copy = fixture.node("copy", 1);
+    let metadata = fixture.store_backup(source, &copy.paths.data).await.unwrap();
+    assert!(metadata.as_of.unwrap() <= paused_at, "{metadata:?}");
     copy.exposure = Exposure::Isolated;
-    all_good(
-        &bed.engine.capabilities().backups.unwrap().prepare_restore(&copy, &facts).await.unwrap(),
-    );
-    bed.start(&copy).await;
-    all_good(
-        &bed.engine.capabilities().backups.unwrap().check_restore(&copy, &facts).await.unwrap(),
-    );
-    bed.stop(&copy).await;
+    assert_checks_pass(&fixture.backups().prepare_restore(&copy, &metadata).await.unwrap());
+    fixture.start(&copy).await;
+    assert_checks_pass(&fixture.backups().check_restore(&copy, &metadata).await.unwrap());
+    fixture.stop(&copy).await;
     copy.exposure = Exposure::Served;
-    bed.start(&copy).await;
+    fixture.start(&copy).await;
     assert_eq!(
         client(&copy).await.query_scalar::<i32, _>("SELECT n FROM b", &[]).await.unwrap(),
         [1]
@@ -272,8 +248,8 @@ async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
-    let bed = Bed::new().await;
-    let node = bed.primary("mended").await;
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("mended").await;
     let locked = "ALTER ROLE mended NOLOGIN CONNECTION LIMIT 0 VALID UNTIL '2020-01-01'";
     admin(&node).await.batch_execute(locked).await.unwrap();
     admin(&node)
@@ -283,18 +259,18 @@ async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
         )
         .await
         .unwrap();
-    let keeper = bed.engine.capabilities().accounts.unwrap();
-    keeper.ensure(&node).await.unwrap();
+    let accounts = fixture.engine.capabilities().accounts.unwrap();
+    accounts.ensure(&node).await.unwrap();
     let given =
         "CREATE ROLE team NOLOGIN; GRANT team TO mended; ALTER DATABASE mended OWNER TO team";
     client(&node).await.batch_execute(given).await.unwrap();
-    keeper.ensure(&node).await.unwrap();
+    accounts.ensure(&node).await.unwrap();
     let owner = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = 'mended'";
     assert_eq!(admin(&node).await.query_one(owner, &[]).await.unwrap().get::<_, &str>(0), "team");
-    bed.replica(&node, 2).await;
+    fixture.replica(&node, 2).await;
 
     admin(&node).await.batch_execute("ALTER DATABASE mended RENAME TO better").await.unwrap();
-    keeper.ensure(&node).await.unwrap();
+    accounts.ensure(&node).await.unwrap();
     let named =
         "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datistemplate";
     assert_eq!(
@@ -305,14 +281,14 @@ async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replication_user_of_an_earlier_version_gets_to_read_all_rows() {
-    let bed = Bed::new().await;
-    let node = bed.primary("earlier").await;
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("earlier").await;
     admin(&node)
         .await
         .batch_execute("CREATE ROLE feed REPLICATION; CREATE ROLE reader")
         .await
         .unwrap();
-    let users = bed.engine.capabilities().users.unwrap();
+    let users = fixture.engine.capabilities().users.unwrap();
     for name in ["feed", "reader", "deleted"] {
         users.update_replication_rights(&node, name).await.unwrap();
     }
@@ -325,14 +301,14 @@ async fn a_replication_user_of_an_earlier_version_gets_to_read_all_rows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
     let fill = "CREATE TABLE q AS SELECT g i, md5(g::text) b FROM generate_series(1, 60000) g; CREATE INDEX q_i ON q (i); \
                 CREATE TABLE long AS SELECT string_agg(md5(g::text), '') t FROM generate_series(1, 9000) g";
     client(&node).await.batch_execute(fill).await.unwrap();
     // Nothing writes these pages again.
     client(&node).await.batch_execute("VACUUM (FREEZE) q, long").await.unwrap();
-    assert_eq!(bed.captured(&node, "sound").await.damaged, []);
+    assert_eq!(fixture.back_up_to_dir(&node, "sound").await.damaged, []);
     let toast = "(SELECT reltoastrelid FROM pg_class WHERE relname = 'long')";
     for (relation, page) in [("'q'", 40), ("'q'", 41), ("'q_i'", 3), (toast, 2)] {
         let path = format!("SELECT pg_relation_filepath({relation}::regclass)");
@@ -347,7 +323,7 @@ async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 8], at).unwrap();
     }
-    let damaged = bed.captured(&node, "damaged").await.damaged;
+    let damaged = fixture.back_up_to_dir(&node, "damaged").await.damaged;
     let found: Vec<_> = damaged
         .iter()
         .map(|DamagedTable { name, blocks, count, .. }| (name.as_str(), blocks.clone(), *count))
@@ -363,23 +339,23 @@ async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_that_runs_for_hours_holds_up_no_hold() {
-    let bed = Bed::new().await;
-    let node = filled(&bed).await;
+    let fixture = postgres_fixture().await;
+    let node = primary_with_tables(&fixture).await;
     client(&node).await.batch_execute("CREATE DATABASE quiet").await.unwrap();
     let dump = client(&node).await;
     dump.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM pg_database; SELECT count(*) FROM a")
         .await
         .unwrap();
-    bed.hold_and_release(&node).await;
+    fixture.hold_and_release(&node).await;
     dump.batch_execute("SELECT count(*) FROM b; COMMIT").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_changes_every_row_or_fails() {
-    let bed = Bed::new().await;
-    let node = bed.primary("masked").await;
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("masked").await;
     let user = client(&node).await;
-    let scripts = bed.engine.capabilities().scripts.unwrap();
+    let scripts = fixture.engine.capabilities().scripts.unwrap();
     user.batch_execute(
         "CREATE TABLE people (name text); INSERT INTO people VALUES ('Ada'), ('Bob')",
     )

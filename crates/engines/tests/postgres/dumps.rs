@@ -6,7 +6,8 @@ use flate2::{Compression, write::GzEncoder};
 use mainstay_drivers::runtime::ToolCommand;
 use std::io::Write;
 
-/// What ordinary databases have, and what a reader of dumps could take for something else.
+/// A schema with the objects of ordinary databases, and with texts that a parser of dumps could
+/// misread.
 const SHOP: &str = r#"
 CREATE EXTENSION earthdistance CASCADE;
 CREATE TYPE mood AS ENUM ('glad', 'sad');
@@ -43,7 +44,7 @@ CREATE TRIGGER touch BEFORE INSERT ON public.u FOR EACH ROW EXECUTE FUNCTION pub
 ";
 
 /// Runs one of PostgreSQL's programs as the administrator.
-pub async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u8> {
+pub async fn run_tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u8> {
     let env = [
         ("PGHOST", node.paths.sockets.display().to_string()),
         ("PGPORT", node.plan.port.to_string()),
@@ -73,31 +74,33 @@ pub async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u
     out.stdout
 }
 
-/// Definitions and rows, without comments and what differs with each run.
-pub async fn content(node: &Node, args: &[&str]) -> String {
-    let dump =
-        String::from_utf8(tool(node, "pg_dump", &[&["--encoding=UTF8"], args].concat(), b"").await)
-            .unwrap();
+/// Dumps definitions and rows, without comments and lines that differ with each run.
+pub async fn dump_database(node: &Node, args: &[&str]) -> String {
+    let dump = String::from_utf8(
+        run_tool(node, "pg_dump", &[&["--encoding=UTF8"], args].concat(), b"").await,
+    )
+    .unwrap();
     dump.split_inclusive('\n')
         .filter(|line| !line.starts_with("--") && !line.contains("restrict ") && *line != "\n")
         .collect()
 }
 
-struct Loading {
-    bed: Bed,
+/// A new cluster to load dumps into.
+struct DumpTarget {
+    fixture: Fixture,
     node: Node,
 }
 
-impl Loading {
-    async fn new() -> Loading {
-        let bed = Bed::new().await;
-        Loading { node: bed.primary("new").await, bed }
+impl DumpTarget {
+    async fn new() -> DumpTarget {
+        let fixture = postgres_fixture().await;
+        DumpTarget { node: fixture.primary("new").await, fixture }
     }
 
     async fn load(&self, dump: &[u8]) -> mainstay_model::Result<Vec<String>> {
-        let file = self.bed.dir.path().join("dump");
+        let file = self.fixture.dir.path().join("dump");
         std::fs::write(&file, dump).unwrap();
-        self.bed
+        self.fixture
             .engine
             .capabilities()
             .migration
@@ -106,20 +109,21 @@ impl Loading {
             .await
     }
 
-    /// Loads the dump, which has to give what `database` has. The reply is the notes.
-    async fn gives(&self, dump: &[u8], database: &str) -> String {
+    /// Loads the dump, checks that the result equals `database`, and returns the notes.
+    async fn load_and_compare(&self, dump: &[u8], database: &str) -> String {
         let notes = self.load(dump).await.unwrap_or_else(|e| {
             panic!("{e:?}\n{}", String::from_utf8_lossy(&dump[..dump.len().min(900)]))
         });
         assert_eq!(
-            content(&self.node, &["-Ox", "new"]).await,
-            content(&self.node, &["-Ox", database]).await
+            dump_database(&self.node, &["-Ox", "new"]).await,
+            dump_database(&self.node, &["-Ox", database]).await
         );
         notes.join("\n")
     }
 
-    /// The same, where `psql` loads the `script` to compare with.
-    async fn gives_as_psql(&self, dump: &[u8], script: &[u8]) -> String {
+    /// Loads the dump, checks that the result equals what `psql` makes of `script`, and returns the
+    /// notes.
+    async fn load_and_compare_with_psql(&self, dump: &[u8], script: &[u8]) -> String {
         let fresh = [
             "-X",
             "-c",
@@ -128,19 +132,20 @@ impl Loading {
             "CREATE DATABASE other",
             "postgres",
         ];
-        tool(&self.node, "psql", &fresh, b"").await;
-        tool(&self.node, "psql", &["-X", "other"], script).await;
-        self.gives(dump, "other").await
+        run_tool(&self.node, "psql", &fresh, b"").await;
+        run_tool(&self.node, "psql", &["-X", "other"], script).await;
+        self.load_and_compare(dump, "other").await
     }
 }
 
-fn packed(bytes: &[u8]) -> Vec<u8> {
-    let mut packed = GzEncoder::new(vec![], Compression::fast());
-    packed.write_all(bytes).unwrap();
-    packed.finish().unwrap()
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(vec![], Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
 }
 
-fn redirected(text: &str) -> Vec<u8> {
+/// Encodes the text as the `>` of Windows PowerShell does.
+fn as_powershell_output(text: &str) -> Vec<u8> {
     format!("\u{feff}{}", text.replace('\n', "\r\n"))
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
@@ -149,28 +154,30 @@ fn redirected(text: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
-    let loading = Loading::new().await;
-    let node = &loading.node;
+    let target = DumpTarget::new().await;
+    let node = &target.node;
     admin(node).await.batch_execute("CREATE DATABASE old").await.unwrap();
     admin_in(node, "old").await.batch_execute(SHOP).await.unwrap();
-    let dump = async |args: &[&str]| tool(node, "pg_dump", &[args, &["old"]].concat(), b"").await;
+    let dump =
+        async |args: &[&str]| run_tool(node, "pg_dump", &[args, &["old"]].concat(), b"").await;
     let plain = dump(&[]).await;
-    let notes = loading.gives(&packed(&plain), "old").await;
+    let notes = target.load_and_compare(&gzip(&plain), "old").await;
     assert!(
         notes.contains("more statements (roles, owners and privileges are not copied"),
         "{notes}"
     );
     let arrived =
-        loading.bed.engine.capabilities().migration.unwrap().count_target(node).await.unwrap();
+        target.fixture.engine.capabilities().migration.unwrap().count_target(node).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows), (4, Some(114)));
     let split = [
         dump(&["--schema-only", "--no-blobs"]).await,
         dump(&["--data-only", "--disable-triggers", "--inserts"]).await,
     ]
     .concat();
-    loading.load(&split).await.unwrap();
-    let rows =
-        async |database| content(node, &["-a", "-t", "customers", "-t", "odd*", database]).await;
+    target.load(&split).await.unwrap();
+    let rows = async |database| {
+        dump_database(node, &["-a", "-t", "customers", "-t", "odd*", database]).await
+    };
     assert_eq!(rows("new").await, rows("old").await);
     for args in [
         &["--inserts"][..],
@@ -180,7 +187,7 @@ async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
         &["-Ft"],
         &["-Fc"],
     ] {
-        loading.gives(&dump(args).await, "old").await;
+        target.load_and_compare(&dump(args).await, "old").await;
     }
     let after = "SELECT concat_ws('/', current_setting('work_mem'), has_parameter_privilege('session_replication_role', 'SET'),
         (SELECT count(*) FROM events_26))";
@@ -193,14 +200,14 @@ async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
     for cut in
         [&plain[..plain.len() / 2], &plain[..end], &archive[..archive.len() - 20], &archive[..100]]
     {
-        let refused = loading.load(cut).await.unwrap_err();
+        let refused = target.load(cut).await.unwrap_err();
         assert!(refused.message.contains("not complete"), "{refused:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_give_what_psql_makes_of_them() {
-    let loading = Loading::new().await;
+    let target = DumpTarget::new().await;
     let disabled = "BEGIN; ALTER TABLE t DISABLE TRIGGER ALL; INSERT INTO t VALUES (1, 2, 'a'); INSERT INTO u VALUES ('b');
         COPY t FROM stdin (FORMAT csv);\n2,9,\"c\r\nd\"\n\\.\nALTER TABLE t ENABLE TRIGGER ALL; INSERT INTO t VALUES (3, 1, 'e'); COMMIT;";
     for (script, note) in [
@@ -239,7 +246,7 @@ async fn scripts_give_what_psql_makes_of_them() {
             "statistics are computed again",
         ),
     ] {
-        let notes = loading.gives_as_psql(script.as_bytes(), script.as_bytes()).await;
+        let notes = target.load_and_compare_with_psql(script.as_bytes(), script.as_bytes()).await;
         assert!(notes.contains(note), "{script}: {notes}");
         assert!(notes.is_empty() == note.is_empty(), "{script}: {notes}");
     }
@@ -250,7 +257,7 @@ async fn scripts_give_what_psql_makes_of_them() {
     };
     for (dump, script, note) in [
         (format!("\u{feff}--\r\n{TABLES}").into_bytes(), TABLES.to_string(), ""),
-        (redirected(TABLES), TABLES.into(), ""),
+        (as_powershell_output(TABLES), TABLES.into(), ""),
         (
             format!("DROP DATABASE other;\nCREATE DATABASE shop;\n\\c shop;\n{TABLES}").into(),
             TABLES.into(),
@@ -274,25 +281,25 @@ async fn scripts_give_what_psql_makes_of_them() {
             "left out: SET log_min_messages in CREATE FUNCTION f()",
         ),
     ] {
-        let notes = loading.gives_as_psql(&dump, script.as_bytes()).await;
+        let notes = target.load_and_compare_with_psql(&dump, script.as_bytes()).await;
         assert!(notes.contains(note), "{script}: {notes}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_not_loaded_is_refused_with_the_way_out() {
-    let loading = Loading::new().await;
+    let target = DumpTarget::new().await;
     let after_table = |rest: &str| format!("CREATE TABLE a (n text);\n{rest}\n").into_bytes();
-    for (dump, said) in [
-        (packed(b""), "is empty"),
+    for (dump, expected) in [
+        (gzip(b""), "is empty"),
         (b"-- nothing\nSET lock_timeout = 0;\n".to_vec(), "creates no table"),
         (b"-- a\rCREATE TABLE a (n int);\r".to_vec(), "save it with LF"),
         (b"--\n-- PostgreSQL database cluster dump\n".to_vec(), "pg_dumpall"),
         (b"INSERT INTO a VALUES (1);".to_vec(), "without --data-only"),
         (b"CREATE TABLE a AS SELECT '\xe9';".to_vec(), "--encoding=UTF8"),
-        (packed(b"PGDMP\x01\x0e"), "gunzip"),
+        (gzip(b"PGDMP\x01\x0e"), "gunzip"),
         (
-            redirected("CREATE TABLE a (n text);\nINSERT INTO a VALUES ('x\ny');\n"),
+            as_powershell_output("CREATE TABLE a (n text);\nINSERT INTO a VALUES ('x\ny');\n"),
             "pg_dump --file",
         ),
         (after_table("BEGIN; INSERT INTO a VALUES (1);"), "no COMMIT"),
@@ -319,9 +326,17 @@ async fn what_is_not_loaded_is_refused_with_the_way_out() {
         ),
         (after_table("CREATE EXTENSION absent; CREATE TABLE b (n absent);"), "left out (absent)"),
     ] {
-        let refused = loading.load(&dump).await.expect_err(said);
-        assert!(refused.message.contains(said), "{said}: {refused:?}");
+        let refused = target.load(&dump).await.expect_err(expected);
+        assert!(refused.message.contains(expected), "{expected}: {refused:?}");
     }
-    loading.bed.engine.capabilities().migration.unwrap().clear_target(&loading.node).await.unwrap();
-    assert_eq!(count(&loading.node, "pg_tables WHERE schemaname = 'public'").await, 0);
+    target
+        .fixture
+        .engine
+        .capabilities()
+        .migration
+        .unwrap()
+        .clear_target(&target.node)
+        .await
+        .unwrap();
+    assert_eq!(count(&target.node, "pg_tables WHERE schemaname = 'public'").await, 0);
 }

@@ -2,7 +2,7 @@
 //! Results are compared with `pg_dump`.
 
 use super::{
-    dumps::{content, tool},
+    dumps::{dump_database, run_tool},
     *,
 };
 use mainstay_drivers::extract::{CopiedItem, ExtractAction, ExtractSpec};
@@ -39,48 +39,49 @@ CREATE UNLOGGED TABLE carts (n int);
 SELECT lo_from_bytea(7, 'large');
 ";
 
-/// A cluster, and an isolated instance with what the cluster had at first.
-struct Pair {
-    bed: Bed,
+/// A cluster (`target`), and an isolated instance (`source`) with the cluster's initial data.
+struct ExtractFixture {
+    fixture: Fixture,
     source: Node,
     target: Node,
 }
 
-impl Pair {
-    async fn new() -> Pair {
-        let bed = Bed::new().await;
-        let target = bed.primary("shop").await;
-        let mut source = bed.node("shop", 2).await;
-        bed.engine.server().unwrap().bootstrap(&source).await.unwrap();
-        bed.start(&source).await;
+impl ExtractFixture {
+    async fn new() -> ExtractFixture {
+        let fixture = postgres_fixture().await;
+        let target = fixture.primary("shop").await;
+        let mut source = fixture.node("shop", 2);
+        fixture.engine.server().unwrap().bootstrap(&source).await.unwrap();
+        fixture.start(&source).await;
         for node in [&source, &target] {
-            bed.engine.capabilities().accounts.unwrap().ensure(node).await.unwrap();
+            fixture.engine.capabilities().accounts.unwrap().ensure(node).await.unwrap();
             client(node).await.batch_execute(SHOP).await.unwrap();
         }
-        bed.stop(&source).await;
+        fixture.stop(&source).await;
         source.exposure = Exposure::Isolated;
-        bed.start(&source).await;
-        Pair { bed, source, target }
+        fixture.start(&source).await;
+        ExtractFixture { fixture, source, target }
     }
 
     async fn run(&self, statements: &str) {
         client(&self.target).await.batch_execute(statements).await.unwrap();
     }
 
-    async fn extract(&self, part: ExtractSpec) -> mainstay_model::Result<CopiedItem> {
-        let engine = self.bed.engine.capabilities().extract.unwrap();
-        let copied = engine.copy(&self.source, &self.target, &part, &Progress::default()).await?;
-        for placing in [ExtractAction::Publish, ExtractAction::Publish, ExtractAction::Finish] {
-            engine.apply_action(&self.target, &part, placing).await?;
+    async fn extract(&self, spec: ExtractSpec) -> mainstay_model::Result<CopiedItem> {
+        let engine = self.fixture.engine.capabilities().extract.unwrap();
+        let copied = engine.copy(&self.source, &self.target, &spec, &Progress::default()).await?;
+        for action in [ExtractAction::Publish, ExtractAction::Publish, ExtractAction::Finish] {
+            engine.apply_action(&self.target, &spec, action).await?;
         }
         Ok(copied)
     }
 
-    async fn lists(&self, part: ExtractSpec, wanted: &[&str]) {
-        let said = self.extract(part).await.unwrap().left_out;
-        let is_listed = |what: &&str| said.iter().any(|line| line.contains(what));
-        assert!(wanted.iter().all(is_listed), "{wanted:?}: {said:#?}");
-        assert!(said.len() == wanted.len(), "{wanted:?}: {said:#?}");
+    /// Extracts, and checks that exactly the `wanted` objects are listed as left out.
+    async fn assert_left_out(&self, spec: ExtractSpec, wanted: &[&str]) {
+        let left_out = self.extract(spec).await.unwrap().left_out;
+        let is_listed = |object: &&str| left_out.iter().any(|line| line.contains(object));
+        assert!(wanted.iter().all(is_listed), "{wanted:?}: {left_out:#?}");
+        assert!(left_out.len() == wanted.len(), "{wanted:?}: {left_out:#?}");
     }
 }
 
@@ -96,64 +97,68 @@ fn table(name: &str) -> ExtractSpec {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropped_tables_come_back_with_all_that_they_had() {
-    let pair = Pair::new().await;
-    let before = content(&pair.target, &["shop"]).await;
-    pair.run(
+    let extraction = ExtractFixture::new().await;
+    let before = dump_database(&extraction.target, &["shop"]).await;
+    extraction.run(
         "DROP TABLE part1, cats, orders; ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO reader",
     )
     .await;
-    pair.lists(table("part1"), &[]).await;
-    pair.lists(table("cats"), &[]).await;
-    pair.lists(table("orders"), &["subscribers of publication feed"]).await;
-    pair.run("ALTER DEFAULT PRIVILEGES REVOKE DELETE ON TABLES FROM reader").await;
+    extraction.assert_left_out(table("part1"), &[]).await;
+    extraction.assert_left_out(table("cats"), &[]).await;
+    extraction.assert_left_out(table("orders"), &["subscribers of publication feed"]).await;
+    extraction.run("ALTER DEFAULT PRIVILEGES REVOKE DELETE ON TABLES FROM reader").await;
     // A table that is made a child again has declared its columns itself.
-    let after =
-        content(&pair.target, &["shop"]).await.replace("    name text,\n    lives", "    lives");
+    let after = dump_database(&extraction.target, &["shop"])
+        .await
+        .replace("    name text,\n    lives", "    lives");
     assert_eq!(after, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_table_stays_published_and_gives_no_number_twice() {
-    let pair = Pair::new().await;
-    pair.run("INSERT INTO orders (a) VALUES (5), (6); CREATE INDEX newer ON orders (b); ALTER PUBLICATION feed SET TABLE orders").await;
+    let extraction = ExtractFixture::new().await;
+    extraction.run("INSERT INTO orders (a) VALUES (5), (6); CREATE INDEX newer ON orders (b); ALTER PUBLICATION feed SET TABLE orders").await;
     let replace = ExtractSpec { replace: true, ..table("orders") };
-    pair.lists(
-        replace,
-        &[
-            "subscribers of publication feed",
-            "index public.newer, which only the replaced table had",
-        ],
-    )
-    .await;
+    extraction
+        .assert_left_out(
+            replace,
+            &[
+                "subscribers of publication feed",
+                "index public.newer, which only the replaced table had",
+            ],
+        )
+        .await;
     let next = "INSERT INTO orders (a) VALUES (7) RETURNING concat_ws('/', id, down, (SELECT attnames FROM pg_publication_tables))";
     assert_eq!(
-        client(&pair.target).await.query_one(next, &[]).await.unwrap().get::<_, &str>(0),
+        client(&extraction.target).await.query_one(next, &[]).await.unwrap().get::<_, &str>(0),
         "5/-5/{id,down,a,b}"
     );
     assert_eq!(
-        pair.extract(ExtractSpec { replace: true, ..table("cats") }).await.unwrap_err().code,
+        extraction.extract(ExtractSpec { replace: true, ..table("cats") }).await.unwrap_err().code,
         "table_needed"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_come_back_is_listed_or_refused() {
-    let pair = Pair::new().await;
-    pair.run(
+    let extraction = ExtractFixture::new().await;
+    extraction.run(
         "DROP TABLE part1, bills, orders CASCADE; CREATE TABLE part0 PARTITION OF events FOR VALUES FROM (0) TO (5); DROP FUNCTION touch;
          DROP PUBLICATION feed; DROP ROLE reader; ALTER SEQUENCE numbers RESTART; ALTER TYPE amount ALTER ATTRIBUTE n TYPE numeric(9, 1)",
     )
     .await;
-    pair.lists(
-        table("part1"),
-        &["would overlap", "SELECT of reader on column note", "role \"reader\" does not exist"],
-    )
-    .await;
-    pair.lists(
-        ExtractSpec { rename: Some("earlier".into()), ..table("part2") },
-        &["ATTACH PARTITION"],
-    )
-    .await;
+    extraction
+        .assert_left_out(
+            table("part1"),
+            &["would overlap", "SELECT of reader on column note", "role \"reader\" does not exist"],
+        )
+        .await;
+    extraction
+        .assert_left_out(
+            ExtractSpec { rename: Some("earlier".into()), ..table("part2") },
+            &["ATTACH PARTITION"],
+        )
+        .await;
     let lost = [
         "trigger touch",
         "disabled state",
@@ -162,36 +167,43 @@ async fn what_does_not_come_back_is_listed_or_refused() {
         "USAGE of reader",
         "touch() does not exist",
     ];
-    pair.lists(table("orders"), &lost).await;
-    let rounded = pair.extract(table("bills")).await.unwrap_err();
+    extraction.assert_left_out(table("orders"), &lost).await;
+    let rounded = extraction.extract(table("bills")).await.unwrap_err();
     assert!(rounded.message.contains("bills has other values"), "{rounded:?}");
-    pair.run("DROP SCHEMA mainstay_bills CASCADE; ALTER TYPE amount ALTER ATTRIBUTE n TYPE numeric(9, 3)").await;
-    pair.lists(table("bills"), &["sequence public.numbers", "view public.open_bills"]).await;
+    extraction.run("DROP SCHEMA mainstay_bills CASCADE; ALTER TYPE amount ALTER ATTRIBUTE n TYPE numeric(9, 3)").await;
+    extraction
+        .assert_left_out(table("bills"), &["sequence public.numbers", "view public.open_bills"])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_whole_databases_have_all_rows() {
-    let pair = Pair::new().await;
-    let engine = pair.bed.engine.capabilities().extract.unwrap();
-    let file = pair.bed.dir.path().join("file");
+    let extraction = ExtractFixture::new().await;
+    let engine = extraction.fixture.engine.capabilities().extract.unwrap();
+    let file = extraction.fixture.dir.path().join("file");
     let export = async |name| {
         engine
-            .export(&pair.source, name, ExportFormat::Sql, std::fs::File::create(&file).unwrap())
+            .export(
+                &extraction.source,
+                name,
+                ExportFormat::Sql,
+                std::fs::File::create(&file).unwrap(),
+            )
             .await
     };
     assert_eq!(export("carts").await.unwrap_err().code, "no_rows");
-    pair.run("DROP TABLE animals, events CASCADE").await;
+    extraction.run("DROP TABLE animals, events CASCADE").await;
     for (name, rows) in [("animals", 1), ("events", 2)] {
         export(name).await.unwrap();
-        tool(
-            &pair.target,
+        run_tool(
+            &extraction.target,
             "psql",
             &["-X", "-v", "ON_ERROR_STOP=1", "shop"],
             &std::fs::read(&file).unwrap(),
         )
         .await;
         assert_eq!(
-            admin_in(&pair.target, "shop")
+            admin_in(&extraction.target, "shop")
                 .await
                 .query(&format!("TABLE {name}"), &[])
                 .await
@@ -200,7 +212,7 @@ async fn files_and_whole_databases_have_all_rows() {
             rows
         );
     }
-    let copied = pair
+    let copied = extraction
         .extract(ExtractSpec { name: None, rename: Some("earlier".into()), ..table("whole") })
         .await
         .unwrap();
@@ -214,7 +226,7 @@ async fn files_and_whole_databases_have_all_rows() {
     assert!(copied.rows == 6, "{copied:#?}");
     assert!(copied.left_out.len() == lost.len(), "{copied:#?}");
     assert!(
-        lost.iter().zip(&copied.left_out).all(|(what, said)| said.contains(what)),
+        lost.iter().zip(&copied.left_out).all(|(object, line)| line.contains(object)),
         "{copied:#?}"
     );
 }

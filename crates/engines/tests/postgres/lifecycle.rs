@@ -1,16 +1,16 @@
-//! A new primary: who may log in, what its files reveal, and how it stops.
+//! Tests a new primary: who may log in, what its files reveal, and how it stops.
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_primary_serves_its_user_and_nobody_else() {
-    let bed = Bed::new().await;
-    let begun = Instant::now();
-    let node = bed.primary("pg-one").await;
-    eprintln!("deployed in {:?}", begun.elapsed());
-    // A second call of each finds its work done.
-    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
-    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    let fixture = postgres_fixture().await;
+    let started = Instant::now();
+    let node = fixture.primary("pg-one").await;
+    eprintln!("deployed in {:?}", started.elapsed());
+    // Both calls are idempotent.
+    fixture.engine.server().unwrap().bootstrap(&node).await.unwrap();
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
 
     let user = client(&node).await;
     for sql in
@@ -34,7 +34,7 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
     }
     assert!(user.batch_execute("COPY t TO PROGRAM 'id'").await.is_err());
 
-    let seen = bed.probe(&node).await;
+    let seen = fixture.probe(&node).await;
     assert_eq!(
         (seen.state, seen.role, seen.connections),
         (EngineState::Ready, Some(NodeRole::Primary), Some(1))
@@ -48,10 +48,10 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
         );
     }
     assert!(!node.paths.run.join("initdb.password").exists());
-    // The password went in as a verifier and is nowhere in what the server wrote down.
+    // The password was sent as a verifier, so it is not in the server's log.
     let log = std::fs::read_to_string(node.paths.log.join("postgresql.log")).unwrap();
     assert!(!log.contains("secret"), "{log}");
 
-    bed.stop(&node).await;
-    assert_eq!(bed.probe(&node).await.state, EngineState::Stopped);
+    fixture.stop(&node).await;
+    assert_eq!(fixture.probe(&node).await.state, EngineState::Stopped);
 }

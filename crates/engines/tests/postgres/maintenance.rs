@@ -1,15 +1,15 @@
-//! Changed collations, roles after an upgrade, and what a mask leaves of the original data.
+//! Tests changed collations, roles after an upgrade, and what masking leaves of the original data.
 
 use super::*;
 use mainstay_drivers::script::Masking;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
-    let bed = Bed::new().await;
-    let node = bed.primary("sorted").await;
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("sorted").await;
     let user = client(&node).await;
     let admin = admin_in(&node, "sorted").await;
-    let upkeep = bed.engine.capabilities().maintenance.unwrap();
+    let maintenance = fixture.engine.capabilities().maintenance.unwrap();
     user.batch_execute(
         "CREATE TABLE words (word text PRIMARY KEY, german text COLLATE \"de-x-icu\", bytes text COLLATE \"C\", n int);
          CREATE INDEX ON words (german); CREATE INDEX ON words (bytes); CREATE INDEX ON words (n); INSERT INTO words VALUES ('a')",
@@ -20,9 +20,13 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
         .batch_execute("UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'sv-x-icu'")
         .await
         .unwrap();
-    assert_eq!(upkeep.changed_collations(&node).await, Ok(vec![]), "no index uses that collation");
+    assert_eq!(
+        maintenance.changed_collations(&node).await,
+        Ok(vec![]),
+        "no index uses that collation"
+    );
 
-    // What another version of ICU leaves: other recorded versions, and a duplicate that the index
+    // Imitate a change of the ICU version: other recorded versions, and a duplicate that the index
     // does not know.
     admin
         .batch_execute(
@@ -39,36 +43,36 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
         )
         .await
         .unwrap();
-    let changed = upkeep.changed_collations(&node).await.unwrap();
+    let changed = maintenance.changed_collations(&node).await.unwrap();
     assert!(
         matches!(&changed[..], [german, default] if german.contains("de-x-icu was version 1.0") && default.contains("default")),
         "{changed:?}"
     );
 
-    let refused = upkeep.reindex(&node, &Progress::default()).await.unwrap_err().message;
+    let refused = maintenance.reindex(&node, &Progress::default()).await.unwrap_err().message;
     assert!(refused.contains("public.words_pkey"), "{refused}");
     assert!(refused.contains("(word)=(a)"), "{refused}");
-    assert_eq!(upkeep.changed_collations(&node).await, Ok(changed));
+    assert_eq!(maintenance.changed_collations(&node).await, Ok(changed));
 
     user.batch_execute("DELETE FROM words WHERE ctid = '(0,2)'").await.unwrap();
-    assert_eq!(upkeep.reindex(&node, &Progress::default()).await, Ok(2));
-    assert_eq!(upkeep.changed_collations(&node).await, Ok(vec![]));
+    assert_eq!(maintenance.reindex(&node, &Progress::default()).await, Ok(2));
+    assert_eq!(maintenance.changed_collations(&node).await, Ok(vec![]));
     user.batch_execute("INSERT INTO words VALUES ('a')").await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn roles_that_an_earlier_upgrade_took_away_are_given_back() {
-    let bed = Bed::new().await;
-    let node = migration::newest(&bed, "postgres", "upgraded").await.unwrap();
+    let fixture = postgres_fixture().await;
+    let node = migration::newest_primary(&fixture, "postgres", "upgraded").await.unwrap();
     let user = client(&node).await;
     let admin = admin_in(&node, "upgraded").await;
-    // As `pg_upgrade` leaves them.
+    // Create the roles as `pg_upgrade` leaves them.
     admin.batch_execute("CREATE ROLE analyst LOGIN; CREATE ROLE readers; GRANT readers, pg_write_all_data TO analyst").await.unwrap();
     let manage = "ALTER ROLE analyst NOLOGIN; REVOKE readers, pg_write_all_data FROM analyst";
     user.batch_execute(manage).await.unwrap_err();
 
     for _ in 0..2 {
-        bed.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
+        fixture.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
     }
     assert_eq!(count(&node, "pg_auth_members WHERE member = 'analyst'::regrole").await, 2);
     user.batch_execute(manage).await.unwrap();
@@ -78,8 +82,8 @@ async fn roles_that_an_earlier_upgrade_took_away_are_given_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mask_leaves_no_original_value_and_no_original_login() {
-    let bed = Bed::new().await;
-    let node = bed.primary("masked").await;
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("masked").await;
     let user = client(&node).await;
     user.batch_execute(
         "CREATE TABLE people AS SELECT i AS id, 'real' || i % 5 AS mail FROM generate_series(1, 40) i;
@@ -106,7 +110,7 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
     assert!(shown().await.contains("real"));
 
     let script = "UPDATE people SET mail = 'hidden'; DELETE FROM secrets; ALTER ROLE tester LOGIN PASSWORD 'staging'";
-    let notes = bed
+    let notes = fixture
         .engine
         .capabilities()
         .scripts
@@ -145,9 +149,9 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
-    let bed = Bed::new().await;
-    let node = bed.primary("masked").await;
-    let scripts = bed.engine.capabilities().scripts.unwrap();
+    let fixture = postgres_fixture().await;
+    let node = fixture.primary("masked").await;
+    let scripts = fixture.engine.capabilities().scripts.unwrap();
     let user = client(&node).await;
     for statement in
         ["CREATE TABLE secrets AS SELECT 1 AS n", "CREATE DATABASE orders", "CREATE DATABASE idle"]

@@ -1,4 +1,4 @@
-//! Databases that come from another server.
+//! Tests migrations from another PostgreSQL server.
 
 #[path = "migration/copying.rs"]
 mod copying;
@@ -18,7 +18,8 @@ use tokio_postgres::error::SqlState;
 
 const NAME: &str = "mainstay_op_test";
 
-/// What ordinary databases have, and what a reader of dumps could take for something else.
+/// A schema with the objects of ordinary databases, and with texts that a parser of dumps could
+/// misread.
 const SHOP: &str = r#"
 CREATE TYPE mood AS ENUM ('glad', 'sad');
 CREATE TABLE customers (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text NOT NULL, mood mood, shout text GENERATED ALWAYS AS (upper(name)) STORED);
@@ -46,17 +47,17 @@ CREATE POLICY own ON events_26 TO tenant USING (n < 5);
 ALTER TABLE events_26 ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 "#;
 
-/// A way to store tables that an extension brings, as Hydra's `columnar`, and that no new cluster
-/// has.
+/// Creates a table access method that belongs to an extension, like Hydra's `columnar`. No new
+/// cluster has it.
 const OTHER_METHOD: &str = "CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler; ALTER EXTENSION plpgsql ADD ACCESS METHOD other";
 
-const HELD: &str = r#"
+const CONTENT_QUERY: &str = r#"
 SELECT concat_ws('/', (SELECT count(*) || max(shout) FROM customers), (SELECT string_agg(note, '|' ORDER BY id) FROM "odd ""name; --"),
     (SELECT sum(n) FROM events), (SELECT count(*) FROM carts), (SELECT n FROM all_totals), (SELECT count(*) FROM pg_largeobject_metadata),
     (SELECT count(*) FROM pg_constraint WHERE conrelid::regclass::text ~ 'customers|odd'), (SELECT prosrc FROM pg_proc WHERE proname = 'touch'))"#;
 
-async fn held(node: &Node) -> String {
-    client(node).await.query_one(HELD, &[]).await.unwrap().get(0)
+async fn content_summary(node: &Node) -> String {
+    client(node).await.query_one(CONTENT_QUERY, &[]).await.unwrap().get(0)
 }
 
 fn source(node: &Node) -> SourceDatabase {
@@ -75,8 +76,8 @@ fn source(node: &Node) -> SourceDatabase {
     }
 }
 
-/// A primary of the newest version that is unpacked or installed.
-pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
+/// Starts a primary of the newest version of the engine that is unpacked or installed.
+pub async fn newest_primary(fixture: &Fixture, engine: &str, cluster: &str) -> Option<Node> {
     let unpacked = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps"))
         .into_iter()
         .flatten()
@@ -85,16 +86,19 @@ pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
         unpacked.filter_map(|entry| entry.path().canonicalize().ok()).collect();
     unpacked
         .extend(std::env::var_os("MAINSTAY_ENGINE_DIRS").iter().flat_map(std::env::split_paths));
-    let found =
-        mainstay_engines::by_name(engine).unwrap().discover(bed.runtime.as_ref(), &unpacked).await;
+    let found = mainstay_engines::by_name(engine)
+        .unwrap()
+        .discover(fixture.runtime.as_ref(), &unpacked)
+        .await;
     let mut node = Node {
         installed: found.into_iter().max_by_key(|installed| installed.version.clone())?,
-        ..bed.node(cluster, 1).await
+        ..fixture.node(cluster, 1)
     };
-    (node.plan.engine, node.plan.version) = (engine.into(), node.installed.version.clone());
-    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
-    bed.start(&node).await;
-    bed.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
+    node.plan.engine = engine.into();
+    node.plan.version = node.installed.version.clone();
+    fixture.engine.server().unwrap().bootstrap(&node).await.unwrap();
+    fixture.start(&node).await;
+    fixture.engine.capabilities().accounts.unwrap().ensure(&node).await.unwrap();
     Some(node)
 }
 
@@ -106,12 +110,12 @@ async fn run(node: &Node, statements: &str) {
         .unwrap_or_else(|e| panic!("{statements}: {e:?}"));
 }
 
-async fn answer(node: &Node, question: &str) -> String {
-    client(node).await.query_one(&format!("SELECT ({question})::text"), &[]).await.unwrap().get(0)
+async fn query_value(node: &Node, query: &str) -> String {
+    client(node).await.query_one(&format!("SELECT ({query})::text"), &[]).await.unwrap().get(0)
 }
 
-/// The rows and the values of sequences as the `pg_dump` of `tools` prints them, sorted.
-async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
+/// Returns the rows and the values of sequences as the `pg_dump` of `tools` prints them, sorted.
+async fn dump_rows(node: &Node, tools: &Node) -> Vec<String> {
     let SourceDatabase { host, port, user, database, password, .. } = source(node);
     let exec = ToolCommand {
         program: tools.installed.bin_dir.join("pg_dump"),
@@ -145,54 +149,55 @@ async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
     lines
 }
 
-/// The checks that stop a migration. The tools of this machine may be older than what is safe with
-/// strangers.
-async fn stops(migration: &dyn Migrator, old: &Node, new: &Node) -> Option<String> {
+/// Describes the checks that block a migration. The check of the tools is ignored, as this
+/// machine's may be too old for an untrusted source.
+async fn blockers(migration: &dyn Migrator, old: &Node, new: &Node) -> Option<String> {
     let mut checks = migration.check(new, Some(&source(old))).await.unwrap().checks;
     checks.retain(|check| check.name != "tools");
     describe_blockers(&checks)
 }
 
-async fn pair(bed: &Bed) -> (Node, Node, &dyn Migrator) {
-    let old = bed.primary("old").await;
-    let new = bed.primary("new").await;
+/// Starts a source with [`SHOP`] and an empty target.
+async fn source_and_target(fixture: &Fixture) -> (Node, Node, &dyn Migrator) {
+    let old = fixture.primary("old").await;
+    let new = fixture.primary("new").await;
     admin(&old).await.batch_execute("ALTER ROLE old BYPASSRLS").await.unwrap();
     client(&old).await.batch_execute(SHOP).await.unwrap();
     admin_in(&old, "old").await.batch_execute(OTHER_METHOD).await.unwrap();
-    (old, new, bed.engine.capabilities().migration.unwrap())
+    (old, new, fixture.engine.capabilities().migration.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_large_object_stops_the_checks() {
-    let bed = Bed::new().await;
-    let (old, new, migration) = pair(&bed).await;
+    let fixture = postgres_fixture().await;
+    let (old, new, migration) = source_and_target(&fixture).await;
     let admin = admin_in(&old, "old").await;
     admin.batch_execute("SELECT lo_from_bytea(4711, 'of another owner')").await.unwrap();
-    let stopped = stops(migration, &old, &new).await.unwrap();
+    let stopped = blockers(migration, &old, &new).await.unwrap();
     assert!(stopped.contains("old may not read 1 large object"), "{stopped}");
     admin.batch_execute("GRANT SELECT ON LARGE OBJECT 4711 TO old").await.unwrap();
-    assert_eq!(stops(migration, &old, &new).await, None);
+    assert_eq!(blockers(migration, &old, &new).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_is_copied_with_all_that_it_holds() {
-    let bed = Bed::new().await;
-    let (old, new, migration) = pair(&bed).await;
+    let fixture = postgres_fixture().await;
+    let (old, new, migration) = source_and_target(&fixture).await;
     client(&old)
         .await
         .batch_execute("ALTER TABLE customers SET ACCESS METHOD other")
         .await
         .unwrap();
     let from = source(&old);
-    let survey = migration.check(&new, Some(&from)).await.unwrap();
-    // The tools of this machine may be older than what is safe with strangers.
-    let stops: Vec<_> = survey
+    let preflight = migration.check(&new, Some(&from)).await.unwrap();
+    // This machine's tools may be too old for an untrusted source.
+    let stops: Vec<_> = preflight
         .checks
         .iter()
         .filter(|c| c.result == MigrationCheckResult::Stop && c.name != "tools")
         .collect();
-    assert!(stops.is_empty(), "{survey:?}");
-    assert!(survey.tables == 4, "{survey:?}");
+    assert!(stops.is_empty(), "{preflight:?}");
+    assert!(preflight.tables == 4, "{preflight:?}");
 
     let open = client(&old).await;
     let mark = migration.stop_writes(&new, &from).await.unwrap();
@@ -209,13 +214,13 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(1015), vec![]));
     assert!(
         migration
-            .allow_writes_command(&new, &from, survey.source_state.as_deref())
+            .allow_writes_command(&new, &from, preflight.source_state.as_deref())
             .contains("RESET")
     );
     let seen: i64 =
         client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
     assert_eq!(seen, 4, "the policy applies to the cluster's user");
-    assert_eq!(held(&new).await, held(&old).await);
+    assert_eq!(content_summary(&new).await, content_summary(&old).await);
     let next = "INSERT INTO customers (name) VALUES ('next') RETURNING id";
     assert_eq!(client(&new).await.query_one(next, &[]).await.unwrap().get::<_, i32>(0), 1001);
     assert!(!new.paths.run.join("migration.schema").exists());
@@ -229,7 +234,7 @@ async fn a_database_is_copied_with_all_that_it_holds() {
             .message
             .contains("customers")
     );
-    migration.allow_writes(&new, &from, survey.source_state.as_deref()).await.unwrap();
+    migration.allow_writes(&new, &from, preflight.source_state.as_deref()).await.unwrap();
     client(&old).await.batch_execute("INSERT INTO carts VALUES (2)").await.unwrap();
     std::fs::write(new.paths.run.join("migration.schema"), "of a migration that was cancelled")
         .unwrap();
@@ -244,9 +249,9 @@ async fn a_database_is_copied_with_all_that_it_holds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_would_be_lost_is_found_before() {
-    let bed = Bed::new().await;
-    let (old, new, migration) = pair(&bed).await;
-    let stops = async |from: &SourceDatabase, into: &Node| -> Vec<String> {
+    let fixture = postgres_fixture().await;
+    let (old, new, migration) = source_and_target(&fixture).await;
+    let blocking_checks = async |from: &SourceDatabase, into: &Node| -> Vec<String> {
         let found = migration.check(into, Some(from)).await.unwrap().checks;
         found
             .into_iter()
@@ -260,24 +265,23 @@ async fn what_would_be_lost_is_found_before() {
     owner.batch_execute(rights).await.unwrap();
     let app = SourceDatabase { user: "app".into(), password: Secret::new("x"), ..source(&old) };
     assert_eq!(
-        stops(&app, &new).await,
+        blocking_checks(&app, &new).await,
         ["owner", "privileges", "large objects", "row-level security"]
     );
     assert_eq!(
-        stops(&SourceDatabase { password: Secret::new("wrong"), ..app }, &new).await,
+        blocking_checks(&SourceDatabase { password: Secret::new("wrong"), ..app }, &new).await,
         ["login"]
     );
     assert_eq!(
-        stops(&SourceDatabase { tls: SourceTls::Verify, ..source(&old) }, &new).await,
+        blocking_checks(&SourceDatabase { tls: SourceTls::Verify, ..source(&old) }, &new).await,
         ["login"],
         "this server has no TLS"
     );
-    assert_eq!(stops(&source(&new), &old).await, ["target"], "nothing is overwritten");
+    assert_eq!(blocking_checks(&source(&new), &old).await, ["target"], "nothing is overwritten");
 }
 
-/// Inserts one row after the other until the server takes no more, and returns the numbers that
-/// were acknowledged.
-async fn write_on(node: Node) -> Vec<i32> {
+/// Inserts rows until the server refuses, and returns the IDs that were acknowledged.
+async fn insert_until_refused(node: Node) -> Vec<i32> {
     let writer = client(&node).await;
     let mut acked = vec![];
     let insert = "INSERT INTO customers (name) VALUES ('live') RETURNING id";
@@ -289,8 +293,8 @@ async fn write_on(node: Node) -> Vec<i32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
-    let bed = Bed::new().await;
-    let (old, new, migration) = pair(&bed).await;
+    let fixture = postgres_fixture().await;
+    let (old, new, migration) = source_and_target(&fixture).await;
     let from = source(&old);
     let live = migration.live().unwrap();
     assert!(
@@ -298,27 +302,27 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
         "wal_level is replica"
     );
     admin(&old).await.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
-    bed.stop(&old).await;
-    bed.start(&old).await;
+    fixture.stop(&old).await;
+    fixture.start(&old).await;
     admin(&old).await.batch_execute("ALTER ROLE old REPLICATION BYPASSRLS").await.unwrap();
     let theirs = "CREATE TABLE theirs AS SELECT 1 AS n; GRANT SELECT ON theirs TO old; ALTER TABLE events ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY";
     admin_in(&old, "old").await.batch_execute(theirs).await.unwrap();
 
     client(&old).await.batch_execute("CREATE TABLE wide (n int) USING other").await.unwrap();
-    let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(!survey.supports_live, "{survey:?}");
-    assert!(format!("{survey:?}").contains("such as columnar: "), "{survey:?}");
+    let preflight = migration.check(&new, Some(&from)).await.unwrap();
+    assert!(!preflight.supports_live, "{preflight:?}");
+    assert!(format!("{preflight:?}").contains("such as columnar: "), "{preflight:?}");
     let incomparable = "DROP TABLE wide; CREATE TABLE notes (a varchar[], b json); INSERT INTO notes VALUES ('{}', '1')";
     client(&old).await.batch_execute(incomparable).await.unwrap();
 
-    let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(survey.supports_live, "{survey:?}");
+    let preflight = migration.check(&new, Some(&from)).await.unwrap();
+    assert!(preflight.supports_live, "{preflight:?}");
     assert!(
-        format!("{survey:?}").contains("copied while writes pause: large objects"),
-        "{survey:?}"
+        format!("{preflight:?}").contains("copied while writes pause: large objects"),
+        "{preflight:?}"
     );
-    let before = survey.source_state.as_deref();
-    let writing = tokio::spawn(write_on(old.clone()));
+    let before = preflight.source_state.as_deref();
+    let writing = tokio::spawn(insert_until_refused(old.clone()));
     for _ in 0..2 {
         live.follow(&new, &from, NAME, before, &Progress::default()).await.unwrap();
     }
@@ -330,8 +334,9 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
     .await;
     let unreplicated = "INSERT INTO carts VALUES (2); SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_from_bytea(7, 'later')";
     client(&old).await.batch_execute(unreplicated).await.unwrap();
-    is_blocked_until_it_is_safe(migration, &old, &new).await;
-    // As if the source had been away when the copy of a table was given up.
+    assert_blocked_until_safe(migration, &old, &new).await;
+    // Leave a slot behind, as if the source had been unreachable when the copy of a table was
+    // abandoned.
     let system: String = admin(&new)
         .await
         .query_one("SELECT system_identifier::text FROM pg_control_system()", &[])
@@ -342,13 +347,13 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
         format!("SELECT pg_create_logical_replication_slot('pg_7_sync_8_{system}', 'pgoutput')");
     client(&old).await.batch_execute(&slot).await.unwrap();
     let verified = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mark = live.cut_over(&new, &from, NAME, &verified.mark).await.unwrap();
     migration.compare(&new, &from, &mark, true).await.unwrap();
     live.detach(&new, NAME).await.unwrap();
     mainstay_testkit::assert_fast(
         "the pause of a cutover",
-        begun.elapsed(),
+        started.elapsed(),
         Duration::from_secs(2),
     );
     live.clean_up_source(&new, &from, NAME, before).await.unwrap();
@@ -376,7 +381,7 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
         client(&new).await.query_one(next, &[]).await.unwrap().get::<_, i32>(0)
             > *acked.last().unwrap()
     );
-    nothing_is_left(&old, &new).await;
+    assert_nothing_left(&old, &new).await;
     migration.allow_writes(&new, &from, before).await.unwrap();
     client(&old)
         .await
@@ -385,8 +390,9 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
         .unwrap();
 }
 
-/// By changed definitions, and by a session that could write after the cutover.
-async fn is_blocked_until_it_is_safe(migration: &dyn Migrator, old: &Node, new: &Node) {
+/// Checks that changed definitions block the migration, as does a session that could write after
+/// the cutover.
+async fn assert_blocked_until_safe(migration: &dyn Migrator, old: &Node, new: &Node) {
     let from = source(old);
     let live = migration.live().unwrap();
     let changed = "ALTER TABLE customers ADD score int NOT NULL DEFAULT 3 CHECK (score > 0);
@@ -430,7 +436,8 @@ async fn is_blocked_until_it_is_safe(migration: &dyn Migrator, old: &Node, new: 
     .await;
 }
 
-async fn nothing_is_left(old: &Node, new: &Node) {
+/// Checks that the migration has left no objects on either server.
+async fn assert_nothing_left(old: &Node, new: &Node) {
     let left = "SELECT (SELECT count(*) FROM pg_replication_slots) + (SELECT count(*) FROM pg_publication)
         + (SELECT count(*) FROM pg_class WHERE relreplident = 'f') + (SELECT count(*) FROM pg_subscription)
         + (SELECT count(*) FROM pg_roles WHERE rolname LIKE 'mainstay_op%' OR rolname = 'new' AND rolbypassrls)

@@ -1,4 +1,4 @@
-//! Users of an earlier version, and users whose access changes.
+//! Tests users of an earlier version, and users whose access changes.
 
 use super::*;
 use mainstay_model::db_user::{DbAccess, DbAccount};
@@ -7,7 +7,7 @@ use tokio_postgres::error::SqlState;
 
 const PASSWORD: &str = "secret";
 
-/// The plan's only user becomes `analyst`.
+/// Makes `analyst` the only user in the node's plan.
 fn plan_user(node: &mut Node, access: &str, databases: &[&str]) {
     let user = json!({
         "name": "analyst", "access": access, "databases": databases, "keys": [], "disabled": false, "created_at": "2026-01-01T00:00:00Z",
@@ -16,7 +16,7 @@ fn plan_user(node: &mut Node, access: &str, databases: &[&str]) {
         vec![DbAccount::new(serde_json::from_value(user).unwrap(), Secret::new(PASSWORD))];
 }
 
-/// In a new session. The error is that of the server.
+/// Runs the statements in a new session of `user`, and returns the server's error code.
 async fn run_as(node: &Node, user: &str, statements: &str) -> Result<(), SqlState> {
     let session = login(node, user, PASSWORD, "shop").await.unwrap();
     session.batch_execute(statements).await.map_err(|e| e.code().unwrap().clone())
@@ -26,8 +26,8 @@ const DENIED: Result<(), SqlState> = Err(SqlState::INSUFFICIENT_PRIVILEGE);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
-    let bed = Bed::new().await;
-    let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
+    let fixture = postgres_fixture().await;
+    let mut node = migration::newest_primary(&fixture, "postgres", "shop").await.unwrap();
     plan_user(&mut node, "read-only", &[]);
     let earlier = "CREATE ROLE analyst LOGIN PASSWORD 'secret' IN ROLE pg_read_all_data; GRANT pg_read_all_data TO shop WITH ADMIN OPTION";
     admin(&node).await.batch_execute(earlier).await.unwrap();
@@ -37,7 +37,7 @@ async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
     assert_eq!(run_as(&node, "bi", "TABLE pg_authid").await, Ok(()));
 
     for _ in 0..2 {
-        bed.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
+        fixture.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
     }
     owner.batch_execute("CREATE SCHEMA b; CREATE TABLE b.late ()").await.unwrap();
     for user in ["analyst", "bi"] {
@@ -64,9 +64,9 @@ async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_with_another_access_loses_what_it_had() {
-    let bed = Bed::new().await;
-    let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
-    let users = bed.engine.capabilities().users.unwrap();
+    let fixture = postgres_fixture().await;
+    let mut node = migration::newest_primary(&fixture, "postgres", "shop").await.unwrap();
+    let users = fixture.engine.capabilities().users.unwrap();
     plan_user(&mut node, "owner", &["shop"]);
     users.apply(&node, "analyst").await.unwrap();
     assert_eq!(
@@ -110,9 +110,9 @@ async fn a_user_with_another_access_loses_what_it_had() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_login_has_the_rights_of_its_user() {
-    let bed = Bed::new().await;
-    let mut node = migration::newest(&bed, "postgres", "shop").await.unwrap();
-    let users = bed.engine.capabilities().users.unwrap();
+    let fixture = postgres_fixture().await;
+    let mut node = migration::newest_primary(&fixture, "postgres", "shop").await.unwrap();
+    let users = fixture.engine.capabilities().users.unwrap();
     plan_user(&mut node, "read-write", &[]);
     let account = node.plan.accounts.users.remove(0);
     node.plan.accounts.users = vec![account.rotate_with_overlap(
@@ -123,7 +123,7 @@ async fn a_second_login_has_the_rights_of_its_user() {
     users.apply(&node, "analyst").await.unwrap();
 
     // A migration that is cancelled runs this statement.
-    bed.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
+    fixture.engine.capabilities().maintenance.unwrap().repair(&node).await.unwrap();
     admin_in(&node, "shop").await.batch_execute("DROP OWNED BY shop").await.unwrap();
     client(&node).await.batch_execute("CREATE SCHEMA a; CREATE TABLE a.t (n int)").await.unwrap();
     assert_eq!(run_as(&node, "analyst_alt", "INSERT INTO a.t VALUES (1)").await, Ok(()));

@@ -1,11 +1,11 @@
-//! Settings that apply at once, and those that need a restart.
+//! Tests settings that apply at once, and those that need a restart.
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_are_taken_over_or_wait_for_a_restart() {
-    let bed = Bed::new().await;
-    let mut node = bed.primary("settings").await;
+    let fixture = postgres_fixture().await;
+    let mut node = fixture.primary("settings").await;
     let show = async |name: &str| {
         client(&node)
             .await
@@ -15,10 +15,10 @@ async fn settings_are_taken_over_or_wait_for_a_restart() {
             .get::<_, String>(0)
     };
     assert_eq!(show("work_mem").await, "4MB");
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
+    assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
     node.plan.settings.insert("work_mem".into(), "8MB".into());
     node.plan.settings.insert("statement_timeout".into(), "1234ms".into());
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Reloaded);
+    assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::Reloaded);
     let show = async |name: &str| {
         client(&node)
             .await
@@ -32,19 +32,19 @@ async fn settings_are_taken_over_or_wait_for_a_restart() {
         ("8MB", "1234ms")
     );
     node.plan.settings.insert("max_connections".into(), "50".into());
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
-    bed.stop(&node).await;
-    bed.start(&node).await;
-    assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
+    assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
+    assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::RestartNeeded);
+    fixture.stop(&node).await;
+    fixture.start(&node).await;
+    assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
     let max: String =
         client(&node).await.query_one("SHOW max_connections", &[]).await.unwrap().get(0);
     assert_eq!(max, "50");
-    // Every default is one the server takes.
-    for p in bed.engine.parameters(&node.plan.version) {
+    // The server accepts every default.
+    for p in fixture.engine.parameters(&node.plan.version) {
         node.plan.settings.insert(p.name, p.default);
     }
-    bed.engine.configure(&node).await.unwrap();
-    bed.stop(&node).await;
-    bed.start(&node).await;
+    fixture.engine.configure(&node).await.unwrap();
+    fixture.stop(&node).await;
+    fixture.start(&node).await;
 }

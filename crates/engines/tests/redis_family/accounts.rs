@@ -1,4 +1,4 @@
-//! What users may do, and changes of their passwords.
+//! Tests what users may do, and changes of their passwords.
 
 use super::*;
 
@@ -17,15 +17,18 @@ const DENIED: [&str; 29] = ["CONFIG GET *", "CONFIG SET dir /tmp", "CONFIG REWRI
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_own_the_data_and_not_the_server() {
-    for bed in beds().await {
-        let node = bed.primary("acl").await;
-        let mut link = client(&node).await;
+    for fixture in redis_fixtures().await {
+        let node = fixture.primary("acl").await;
+        let mut connection = client(&node).await;
         for words in ALLOWED {
-            assert!(try_run::<redis::Value>(&mut link, words).await.is_ok(), "{words} is refused");
+            assert!(
+                try_run::<redis::Value>(&mut connection, words).await.is_ok(),
+                "{words} is refused"
+            );
         }
         for words in DENIED {
             let refusal =
-                try_run::<redis::Value>(&mut link, words).await.expect_err(words).to_string();
+                try_run::<redis::Value>(&mut connection, words).await.expect_err(words).to_string();
             assert!(
                 refusal.contains("permission")
                     || refusal.contains("NOPERM")
@@ -48,7 +51,7 @@ async fn users_own_the_data_and_not_the_server() {
         assert!(try_run::<()>(&mut peer, "GET k").await.is_err());
         assert!(try_run::<()>(&mut peer, "ACL LIST").await.is_err());
 
-        let service = bed.engine.server().unwrap().service(&node);
+        let service = fixture.engine.server().unwrap().service(&node);
         for file in &service.files {
             assert_eq!(
                 std::fs::metadata(&file.path).unwrap().permissions().mode() & 0o777,
@@ -60,10 +63,10 @@ async fn users_own_the_data_and_not_the_server() {
             assert!(!text.contains("admin-secret"), "{}", file.path.display());
             assert!(!text.contains("ss \\\"w"), "{}", file.path.display());
         }
-        let pid = bed.runtime.pid(&instance(&node)).unwrap();
-        let said = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap();
-        assert!(!String::from_utf8_lossy(&said).contains("secret"));
-        if let Some((uid, _)) = bed.installed.user.as_deref().and_then(support::ids) {
+        let pid = fixture.runtime.pid(&instance_id(&node)).unwrap();
+        let command_line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap();
+        assert!(!String::from_utf8_lossy(&command_line).contains("secret"));
+        if let Some((uid, _)) = fixture.installed.user.as_deref().and_then(os_user_ids) {
             use std::os::unix::fs::MetadataExt;
             assert_eq!(std::fs::metadata(format!("/proc/{pid}")).unwrap().uid(), uid);
         }
@@ -72,31 +75,35 @@ async fn users_own_the_data_and_not_the_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
-    for bed in beds().await {
-        let mut primary = bed.primary("rotate").await;
-        let mut replica = bed.replica(&primary, 2).await;
+    for fixture in redis_fixtures().await {
+        let mut primary = fixture.primary("rotate").await;
+        let mut replica = fixture.replica(&primary, 2).await;
         let mut old = client(&primary).await;
         let old_password = USER_PASSWORD;
-        let keeper = bed.engine.capabilities().accounts.unwrap();
+        let accounts = fixture.engine.capabilities().accounts.unwrap();
         for node in [&mut primary, &mut replica] {
             node.plan.accounts.user.password = Secret::new("new-password");
             node.plan.accounts.replication = Secret::new("new-replication");
-            keeper.ensure(node).await.unwrap();
-            keeper.ensure(node).await.unwrap();
+            accounts.ensure(node).await.unwrap();
+            accounts.ensure(node).await.unwrap();
             assert!(login(node, "default", old_password).await.is_err());
         }
         try_run::<()>(&mut old, "SET still here").await.expect("the old session goes on");
         assert!(try_run::<()>(&mut old, "CONFIG GET *").await.is_err(), "and gained nothing");
         for node in [&primary, &replica] {
-            // The runtime brings a crashed server back without asking the engine for its files.
-            bed.runtime.kill(&instance(node)).await;
-            bed.runtime
-                .ensure_running(&instance(node), &bed.engine.server().unwrap().service(node).spec)
+            // The runtime restarts a crashed server without asking the engine for its files.
+            fixture.runtime.kill(&instance_id(node)).await;
+            fixture
+                .runtime
+                .ensure_running(
+                    &instance_id(node),
+                    &fixture.engine.server().unwrap().service(node).spec,
+                )
                 .await
                 .unwrap();
         }
         eventually("both are back and in step", || async {
-            bed.probe(&replica).await.link_up == Some(true)
+            fixture.probe(&replica).await.link_up == Some(true)
         })
         .await;
         for node in [&primary, &replica] {

@@ -1,7 +1,7 @@
 //! Tests migrations into Dragonfly's stub: from a real Redis or Valkey, from its RDB file, and from
 //! another stub.
 
-use super::{dragonfly::primary_with, experimental::dragonfly, *};
+use super::{dragonfly::primary_with, experimental::dragonfly_fixture, *};
 use mainstay_drivers::migration::{MigrationPreflight, Migrator, SourceDatabase};
 use mainstay_model::{
     ErrorCode,
@@ -10,8 +10,8 @@ use mainstay_model::{
 
 const NAME: &str = "mainstay_test";
 
-fn migrator(bed: &Bed) -> &dyn Migrator {
-    bed.engine.capabilities().migration.unwrap()
+fn migrator(fixture: &Fixture) -> &dyn Migrator {
+    fixture.engine.capabilities().migration.unwrap()
 }
 
 fn source(node: &Node) -> SourceDatabase {
@@ -29,49 +29,53 @@ fn source(node: &Node) -> SourceDatabase {
     }
 }
 
-async fn passes_checks(bed: &Bed, node: &Node, source: &SourceDatabase) -> MigrationPreflight {
-    let survey = migrator(bed).check(node, Some(source)).await.unwrap();
-    assert_eq!(describe_blockers(&survey.checks), None);
-    survey
+async fn assert_preflight_passes(
+    fixture: &Fixture,
+    node: &Node,
+    source: &SourceDatabase,
+) -> MigrationPreflight {
+    let preflight = migrator(fixture).check(node, Some(source)).await.unwrap();
+    assert_eq!(describe_blockers(&preflight.checks), None);
+    preflight
 }
 
-/// What the node has after a crash, in its first database.
-async fn keys_after_crash(bed: &Bed, node: &Node) -> Vec<String> {
-    bed.runtime.kill(&instance(node)).await;
-    bed.start(node).await;
+/// Kills and restarts the node, and returns the keys of its first database.
+async fn keys_after_crash(fixture: &Fixture, node: &Node) -> Vec<String> {
+    fixture.runtime.kill(&instance_id(node)).await;
+    fixture.start(node).await;
     let mut keys: Vec<String> = run(node, "KEYS *").await;
     keys.sort();
     keys
 }
 
-/// A server of Redis, or of Valkey if the machine has no Redis, with three keys.
-async fn redis() -> (Bed, Node) {
-    let bed = beds().await.remove(0);
-    let node = bed.primary("old").await;
-    let mut link = client(&node).await;
+/// Starts a server of Redis, or of Valkey if the machine has no Redis, with three keys.
+async fn redis_with_keys() -> (Fixture, Node) {
+    let fixture = redis_fixtures().await.remove(0);
+    let node = fixture.primary("old").await;
+    let mut connection = client(&node).await;
     for words in ["SET plain 42", "SET late x PXAT 9000000000000", "SELECT 3", "SET other y EX 900"]
     {
-        try_run::<()>(&mut link, words).await.unwrap();
+        try_run::<()>(&mut connection, words).await.unwrap();
     }
-    (bed, node)
+    (fixture, node)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_is_followed_and_what_dragonfly_lacks_is_named() {
-    let (_redis, old) = redis().await;
+    let (_redis, old) = redis_with_keys().await;
     let library = "#!lua name=shop\nredis.register_function('one', function() return 1 end)";
-    let mut link = client(&old).await;
-    cmd("FUNCTION").arg("LOAD").arg(library).query_async::<()>(&mut link).await.unwrap();
-    let bed = dragonfly().await;
-    let new = bed.primary("new").await;
+    let mut connection = client(&old).await;
+    cmd("FUNCTION").arg("LOAD").arg(library).query_async::<()>(&mut connection).await.unwrap();
+    let fixture = dragonfly_fixture().await;
+    let new = fixture.primary("new").await;
     let source = source(&old);
     let progress = Progress::default();
 
-    let survey = passes_checks(&bed, &new, &source).await;
-    assert!(survey.supports_live);
-    assert!(survey.checks.iter().any(|check| check.detail.contains("lacks 1 function")));
+    let preflight = assert_preflight_passes(&fixture, &new, &source).await;
+    assert!(preflight.supports_live);
+    assert!(preflight.checks.iter().any(|check| check.detail.contains("lacks 1 function")));
 
-    let live = migrator(&bed).live().unwrap();
+    let live = migrator(&fixture).live().unwrap();
     live.follow(&new, &source, NAME, None, &progress).await.unwrap();
     let notes = live.verify(&new, &source, NAME, &progress).await.unwrap().arrived.notes;
     for words in ["lacks 1 function", "8.5 years"] {
@@ -79,22 +83,22 @@ async fn redis_is_followed_and_what_dragonfly_lacks_is_named() {
     }
     run::<()>(&old, "SET last z").await;
     let mark = live.cut_over(&new, &source, NAME, "").await.unwrap();
-    assert!(try_run::<()>(&mut link, "SET refused x").await.is_err());
-    let arrived = migrator(&bed).compare(&new, &source, &mark, true).await.unwrap();
+    assert!(try_run::<()>(&mut connection, "SET refused x").await.is_err());
+    let arrived = migrator(&fixture).compare(&new, &source, &mark, true).await.unwrap();
     assert_eq!(arrived.rows, Some(4));
     live.detach(&new, NAME).await.unwrap();
     live.clean_up_source(&new, &source, NAME, None).await.unwrap();
-    assert_eq!(keys_after_crash(&bed, &new).await, ["last", "late", "plain"]);
+    assert_eq!(keys_after_crash(&fixture, &new).await, ["last", "late", "plain"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dragonfly_is_copied_while_its_writers_wait() {
-    let bed = dragonfly().await;
-    let old = bed.primary("old").await;
-    let new = bed.primary("new").await;
+    let fixture = dragonfly_fixture().await;
+    let old = fixture.primary("old").await;
+    let new = fixture.primary("new").await;
     run::<()>(&old, "SET kept x").await;
     let source = source(&old);
-    let migration = migrator(&bed);
+    let migration = migrator(&fixture);
 
     let wrong = SourceDatabase { password: Secret::new("wrong"), ..source.clone() };
     let weak = SourceDatabase {
@@ -106,53 +110,53 @@ async fn dragonfly_is_copied_while_its_writers_wait() {
         let checks = migration.check(&new, Some(&login)).await.unwrap().checks;
         assert!(describe_blockers(&checks).unwrap().contains(words), "{checks:?}");
     }
-    let survey = passes_checks(&bed, &new, &source).await;
-    let before = survey.source_state.as_deref();
-    assert!(!survey.supports_live);
+    let preflight = assert_preflight_passes(&fixture, &new, &source).await;
+    let before = preflight.source_state.as_deref();
+    assert!(!preflight.supports_live);
     assert_eq!(migration.allow_writes_command(&new, &source, before), "CLIENT UNPAUSE");
 
-    let mut link = client(&old).await;
+    let mut connection = client(&old).await;
     let mark = migration.stop_writes(&new, &source).await.unwrap();
-    let writer = tokio::spawn(async move { try_run::<()>(&mut link, "SET held x").await });
+    let writer = tokio::spawn(async move { try_run::<()>(&mut connection, "SET held x").await });
     migration.copy(&new, &source, &Progress::default()).await.unwrap();
     assert_eq!(migration.compare(&new, &source, &mark, false).await.unwrap().rows, Some(1));
     assert!(!writer.is_finished());
-    assert_eq!(keys_after_crash(&bed, &new).await, ["kept"]);
+    assert_eq!(keys_after_crash(&fixture, &new).await, ["kept"]);
 
     migration.allow_writes(&new, &source, before).await.unwrap();
     writer.await.unwrap().unwrap();
     let changed = migration.compare(&new, &source, &mark, false).await.unwrap_err();
     assert_eq!(changed.code, ErrorCode::SourceChanged);
     migration.clear_target(&new).await.unwrap();
-    assert!(keys_after_crash(&bed, &new).await.is_empty());
+    assert!(keys_after_crash(&fixture, &new).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_that_does_not_fit_dragonfly_is_refused() {
-    let bed = dragonfly().await;
-    let old = bed.primary("old").await;
-    let new = primary_with(&bed, "new", "maxmemory", "256MB").await;
+    let fixture = dragonfly_fixture().await;
+    let old = fixture.primary("old").await;
+    let new = primary_with(&fixture, "new", "maxmemory", "256MB").await;
     for words in ["SET a 300MB", "SET b 300MB"] {
         run::<()>(&old, words).await;
     }
     let source = source(&old);
-    let checks = migrator(&bed).check(&new, Some(&source)).await.unwrap().checks;
+    let checks = migrator(&fixture).check(&new, Some(&source)).await.unwrap().checks;
     assert!(describe_blockers(&checks).unwrap().contains("maxmemory"), "{checks:?}");
-    let full = migrator(&bed).copy(&new, &source, &Progress::default()).await.unwrap_err();
+    let full = migrator(&fixture).copy(&new, &source, &Progress::default()).await.unwrap_err();
     assert_eq!(full.code, ErrorCode::NoRoom);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_rdb_file_is_loaded_into_dragonfly_unless_it_is_damaged_or_a_part() {
-    let (redis, old) = redis().await;
-    redis.capture(&old, redis.dir.path()).await.unwrap();
+    let (redis, old) = redis_with_keys().await;
+    redis.capture_rdb(&old, redis.dir.path()).await.unwrap();
     let good = std::fs::read(redis.dir.path().join("dump.rdb")).unwrap();
-    let bed = dragonfly().await;
-    let new = bed.primary("new").await;
-    let file = bed.dir.path().join("upload");
+    let fixture = dragonfly_fixture().await;
+    let new = fixture.primary("new").await;
+    let file = fixture.dir.path().join("upload");
     let load = async |content: Vec<u8>| {
         std::fs::write(&file, content).unwrap();
-        migrator(&bed).load_dump(&new, &file, &Progress::default()).await
+        migrator(&fixture).load_dump(&new, &file, &Progress::default()).await
     };
 
     let mut damaged = [good.clone(), vec![b'a'; 40]].concat();
@@ -168,7 +172,7 @@ async fn an_rdb_file_is_loaded_into_dragonfly_unless_it_is_damaged_or_a_part() {
 
     load(good).await.unwrap();
     assert!(!new.paths.root.join("migration").exists());
-    assert_eq!(migrator(&bed).count_target(&new).await.unwrap().rows, Some(3));
-    assert_eq!(keys_after_crash(&bed, &new).await, ["late", "plain"]);
+    assert_eq!(migrator(&fixture).count_target(&new).await.unwrap().rows, Some(3));
+    assert_eq!(keys_after_crash(&fixture, &new).await, ["late", "plain"]);
     assert_eq!(run::<String>(&new, "GET plain").await, "42");
 }

@@ -2,10 +2,9 @@
 
 use super::*;
 
-pub(super) async fn dragonfly() -> Bed {
-    let dir = tempfile::tempdir().unwrap();
-    let runtime = Arc::new(TestRuntime::default());
-    std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
+/// Returns a fixture for the stub of Dragonfly.
+pub(super) async fn dragonfly_fixture() -> Fixture {
+    let dir = readable_temp_dir();
     std::fs::create_dir_all(dir.path().join("usr/bin")).unwrap();
     std::fs::copy(
         concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stubs/dragonfly"),
@@ -13,45 +12,46 @@ pub(super) async fn dragonfly() -> Bed {
     )
     .unwrap();
     let engine = mainstay_engines::by_name("dragonfly").unwrap();
-    let found = engine.discover(runtime.as_ref(), &[dir.path().into()]).await;
+    let found = engine.discover(&TestRuntime::default(), &[dir.path().into()]).await;
     let installed =
         found.into_iter().find(|installed| installed.bin_dir.starts_with(dir.path())).unwrap();
-    Bed { dir, runtime, engine, installed }
+    Fixture::new(dir, engine, installed, OPTIONS)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dragonfly_is_reached_without_a_port() {
-    let bed = dragonfly().await;
-    let node = Node { exposure: Exposure::Isolated, ..bed.node("alone", 1) };
-    bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
-    bed.start(&node).await;
-    let checks = bed.backups().check_restore(&node, &BackupMetadata::default()).await.unwrap();
+    let fixture = dragonfly_fixture().await;
+    let node = Node { exposure: Exposure::Isolated, ..fixture.node("alone", 1) };
+    fixture.engine.server().unwrap().bootstrap(&node).await.unwrap();
+    fixture.start(&node).await;
+    let checks = fixture.backups().check_restore(&node, &BackupMetadata::default()).await.unwrap();
     assert!(!checks.is_empty(), "{checks:?}");
-    assert!(failed(&checks).is_empty(), "{checks:?}");
+    assert!(failed_checks(&checks).is_empty(), "{checks:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dragonfly_shows_a_failed_snapshot_and_keeps_clients_from_pausing_it() {
-    let bed = dragonfly().await;
-    let node = bed.primary("fails").await;
+    let fixture = dragonfly_fixture().await;
+    let node = fixture.primary("fails").await;
     for words in ["CLIENT PAUSE 1", "CLIENT KILL ID 1", "REPLTAKEOVER 1"] {
         let refusal = try_run::<()>(&mut client(&node).await, words).await.expect_err(words);
         assert_eq!(refusal.code(), Some("NOPERM"), "{words}");
     }
-    assert_eq!(bed.probe(&node).await.post_start_problem, None);
+    assert_eq!(fixture.probe(&node).await.post_start_problem, None);
     let in_the_way = node.paths.data.join("part.tmp");
     std::fs::create_dir(&in_the_way).unwrap();
-    assert!(bed.backups().capture(&node, &Progress::default()).await.is_err());
+    assert!(fixture.backups().capture(&node, &Progress::default()).await.is_err());
     assert!(
-        bed.probe(&node)
+        fixture
+            .probe(&node)
             .await
             .post_start_problem
-            .is_some_and(|why| why.contains("snapshot failed (Is a directory)"))
+            .is_some_and(|problem| problem.contains("snapshot failed (Is a directory)"))
     );
     std::fs::remove_dir(in_the_way).unwrap();
     eventually("a later snapshot ends the trouble", async || {
-        admin::<()>(&node, "SAVE DF dump").await;
-        bed.probe(&node).await.post_start_problem.is_none()
+        run_as_admin::<()>(&node, "SAVE DF dump").await;
+        fixture.probe(&node).await.post_start_problem.is_none()
     })
     .await;
 }
@@ -59,7 +59,9 @@ async fn dragonfly_shows_a_failed_snapshot_and_keeps_clients_from_pausing_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_expire_in_keydb_do_not_stay_for_ever_in_silence() {
     let expiry = b"\xfa\x13keydb-subexpire-key\x01m\xfa\x14keydb-subexpire-when\x0d4102444800000";
-    let Some(bed) = beds().await.into_iter().find(|bed| bed.engine.info().name == "valkey") else {
+    let Some(fixture) =
+        redis_fixtures().await.into_iter().find(|fixture| fixture.engine.info().name == "valkey")
+    else {
         return;
     };
     for (name, fields, failing) in
@@ -67,15 +69,15 @@ async fn members_that_expire_in_keydb_do_not_stay_for_ever_in_silence() {
     {
         let mut file = [b"REDIS0009\xfe\x00\x02\x01s\x01\x01m", fields, b"\xff"].concat();
         file.extend(mainstay_checksums::crc64(0, &file).to_le_bytes());
-        std::fs::write(bed.dir.path().join("dump.rdb"), file).unwrap();
-        let facts = BackupMetadata {
+        std::fs::write(fixture.dir.path().join("dump.rdb"), file).unwrap();
+        let metadata = BackupMetadata {
             engine: "keydb".into(),
             engine_version: "6.3.4".into(),
             ..BackupMetadata::default()
         };
-        let (_, checks) = bed.restore(bed.dir.path(), &facts, name).await;
+        let (_, checks) = fixture.restore_rdb(fixture.dir.path(), &metadata, name).await;
         assert_eq!(
-            failed(&checks).iter().map(|check| check.name.as_str()).collect::<Vec<_>>(),
+            failed_checks(&checks).iter().map(|check| check.name.as_str()).collect::<Vec<_>>(),
             failing,
             "{checks:?}"
         );

@@ -3,7 +3,7 @@
 
 use super::*;
 
-const UNTIDY: &str = r#"
+const UNUSUAL_SCHEMA: &str = r#"
 CREATE SCHEMA ext; CREATE EXTENSION citext SCHEMA ext; CREATE EXTENSION earthdistance CASCADE; CREATE EXTENSION dblink;
 CREATE SCHEMA old;
 CREATE TABLE old.users (email ext.citext PRIMARY KEY, gone int, "json" json, at timestamptz, span interval, x float8, raw bytea, cost money,
@@ -23,13 +23,14 @@ ALTER ROLE old SET intervalstyle = iso_8601; ALTER ROLE web IN DATABASE old SET 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_and_extensions_arrive_and_every_difference_is_told() {
-    let bed = Bed::new().await;
-    let old = bed.primary("old").await;
-    let new = newest(&bed, "postgres", "new").await.unwrap();
-    let migration = bed.engine.capabilities().migration.unwrap();
+    let fixture = postgres_fixture().await;
+    let old = fixture.primary("old").await;
+    let new = newest_primary(&fixture, "postgres", "new").await.unwrap();
+    let migration = fixture.engine.capabilities().migration.unwrap();
     admin(&old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
-    run(&old, UNTIDY).await;
-    bed.engine
+    run(&old, UNUSUAL_SCHEMA).await;
+    fixture
+        .engine
         .capabilities()
         .extensions
         .unwrap()
@@ -38,15 +39,20 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
         .unwrap();
     const SETTINGS: &str = "SELECT json_agg(setconfig ORDER BY setrole) FROM pg_db_role_setting WHERE setdatabase <> 0";
     let from = source(&old);
-    let settings = answer(&new, SETTINGS).await;
-    assert_eq!(stops(migration, &old, &new).await, None);
+    let settings = query_value(&new, SETTINGS).await;
+    assert_eq!(blockers(migration, &old, &new).await, None);
     let mark = migration.stop_writes(&new, &from).await.unwrap();
     migration.copy(&new, &from, &Progress::default()).await.unwrap();
     migration.clear_target(&new).await.unwrap();
-    assert_eq!(answer(&new, SETTINGS).await, settings, "an undone migration leaves no setting");
+    assert_eq!(
+        query_value(&new, SETTINGS).await,
+        settings,
+        "an undone migration leaves no setting"
+    );
 
     // This time the cluster lacks the extension, which only a superuser can create.
-    bed.engine
+    fixture
+        .engine
         .capabilities()
         .extensions
         .unwrap()
@@ -68,7 +74,7 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
         (4, Some(5), listed.map(String::from).into())
     );
     const FOUND: &str = "SELECT concat_ws(' ', at, span, current_setting('app.tenant')) FROM users WHERE email = 'a@example.com'";
-    assert_eq!(answer(&new, FOUND).await, answer(&old, FOUND).await);
+    assert_eq!(query_value(&new, FOUND).await, query_value(&old, FOUND).await);
 
     for (change, back, named) in [
         (
@@ -100,7 +106,7 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hypertables_arrive_in_timescaledb_and_stop_the_checks_elsewhere() {
-    const MADE: &str = "
+    const SCHEMA: &str = "
 CREATE TABLE devices (id int PRIMARY KEY); INSERT INTO devices VALUES (0), (1);
 CREATE TABLE readings (at timestamptz, device int REFERENCES devices, value float8, twice float8 GENERATED ALWAYS AS (2 * value) STORED,
     PRIMARY KEY (at, device));
@@ -111,41 +117,45 @@ CREATE TRIGGER zero BEFORE INSERT ON readings FOR EACH ROW EXECUTE FUNCTION zero
 CREATE TABLE ticks (n bigint NOT NULL); SELECT create_hypertable('ticks', 'n', chunk_time_interval => 100);
 CREATE FUNCTION last_tick() RETURNS bigint STABLE LANGUAGE sql AS 'SELECT 1::bigint'; SELECT set_integer_now_func('ticks', 'last_tick');
 CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GROUP BY 1";
-    const HELD: &str = "SELECT concat((SELECT string_agg(r::text, '' ORDER BY at) FROM readings r), (SELECT count(*) FROM daily),
+    const CONTENT_QUERY: &str = "SELECT concat((SELECT string_agg(r::text, '' ORDER BY at) FROM readings r), (SELECT count(*) FROM daily),
         (SELECT string_agg(d::text, '' ORDER BY d::text) FROM timescaledb_information.dimensions d), (SELECT count(*) FROM show_chunks('readings')))";
-    let bed = Bed::new().await;
-    let Some(old) = newest(&bed, "timescaledb", "old").await else {
+    let fixture = postgres_fixture().await;
+    let Some(old) = newest_primary(&fixture, "timescaledb", "old").await else {
         return mainstay_testkit::skipped("TimescaleDB is not installed");
     };
-    run(&old, MADE).await;
-    let mut plain = newest(&bed, "timescaledb", "new").await.unwrap();
+    run(&old, SCHEMA).await;
+    let mut plain = newest_primary(&fixture, "timescaledb", "new").await.unwrap();
     let new = plain.clone();
     let engine = mainstay_engines::by_name("timescaledb").unwrap();
     let from = source(&old);
     let migration = engine.capabilities().migration.unwrap();
     plain.plan.engine = "postgres".into();
     assert!(
-        stops(migration, &old, &plain).await.is_some_and(
-            |why| why.contains("public.readings") && why.contains("--engine timescaledb")
-        )
+        blockers(migration, &old, &plain)
+            .await
+            .is_some_and(|blockers_text| blockers_text.contains("public.readings")
+                && blockers_text.contains("--engine timescaledb"))
     );
-    assert_eq!(stops(migration, &old, &new).await, None);
+    assert_eq!(blockers(migration, &old, &new).await, None);
     let mark = migration.stop_writes(&new, &from).await.unwrap();
     for _ in 0..2 {
         migration.copy(&new, &from, &Progress::default()).await.unwrap();
     }
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (3, Some(62), vec![]));
-    assert_eq!(answer(&new, HELD).await, answer(&old, HELD).await);
+    assert_eq!(query_value(&new, CONTENT_QUERY).await, query_value(&old, CONTENT_QUERY).await);
     run(&new, "UPDATE readings SET value = 7 WHERE value = 1").await;
     assert_eq!(
         migration.compare(&new, &from, &mark, false).await.unwrap_err().kind,
         ErrorKind::Integrity
     );
     migration.clear_target(&new).await.unwrap();
-    assert_eq!(answer(&new, "SELECT count(*) FROM _timescaledb_catalog.hypertable").await, "0");
-    assert_eq!(stops(migration, &old, &new).await, None);
-    let without = source(&bed.primary("plain").await);
+    assert_eq!(
+        query_value(&new, "SELECT count(*) FROM _timescaledb_catalog.hypertable").await,
+        "0"
+    );
+    assert_eq!(blockers(migration, &old, &new).await, None);
+    let without = source(&fixture.primary("plain").await);
     let unwritten = migration.stop_writes(&new, &without).await.unwrap();
     assert_eq!(
         migration.compare(&new, &without, &unwritten, false).await.unwrap().notes,
@@ -155,8 +165,9 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     migration.allow_writes(&new, &from, None).await.unwrap();
     run(&old, "CREATE TABLE remarks (at timestamptz, device int, FOREIGN KEY (at, device) REFERENCES readings)").await;
     assert!(
-        stops(migration, &old, &new)
+        blockers(migration, &old, &new)
             .await
-            .is_some_and(|why| why.contains("foreign keys") && why.contains("public.readings"))
+            .is_some_and(|blockers_text| blockers_text.contains("foreign keys")
+                && blockers_text.contains("public.readings"))
     );
 }

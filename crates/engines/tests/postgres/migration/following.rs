@@ -24,24 +24,25 @@ LOOP EXECUTE format('INSERT INTO %s (id, v) VALUES (1, 0), (2, 0)', t); END LOOP
 const UPDATE_ALL: &str = "DO $$ DECLARE t regclass; BEGIN FOR t IN SELECT oid FROM pg_class WHERE relnamespace = 2200 AND relkind = 'r'
     LOOP EXECUTE format('UPDATE %s SET v = v + 1', t); END LOOP; END $$";
 
-/// Makes the user a superuser, starts to follow, and returns what the survey knows of the source.
-async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String> {
+/// Runs `schema` at the source, makes its user a superuser, starts the live migration, and returns
+/// the source's state from the preflight.
+async fn follow(fixture: &Fixture, old: &Node, new: &Node, schema: &str) -> Option<String> {
     let session = admin(old).await;
-    let migration = bed.engine.capabilities().migration.unwrap();
+    let migration = fixture.engine.capabilities().migration.unwrap();
     session.batch_execute("ALTER SYSTEM SET wal_level = logical").await.unwrap();
-    run(old, made).await;
-    bed.stop(old).await;
-    bed.start(old).await;
+    run(old, schema).await;
+    fixture.stop(old).await;
+    fixture.start(old).await;
     admin(old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
-    let survey = migration.check(new, Some(&source(old))).await.unwrap();
-    assert!(survey.supports_live, "{survey:?}");
+    let preflight = migration.check(new, Some(&source(old))).await.unwrap();
+    assert!(preflight.supports_live, "{preflight:?}");
     migration
         .live()
         .unwrap()
-        .follow(new, &source(old), NAME, survey.source_state.as_deref(), &Progress::default())
+        .follow(new, &source(old), NAME, preflight.source_state.as_deref(), &Progress::default())
         .await
         .unwrap();
-    survey.source_state
+    preflight.source_state
 }
 
 /// Writes to two tables in the opposite order of their creation, until it is stopped. Returns the
@@ -50,26 +51,26 @@ async fn transfer(node: Node, stop: Arc<AtomicBool>) -> Duration {
     let writer = client(&node).await;
     let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
-        let begun = Instant::now();
+        let started = Instant::now();
         writer
             .batch_execute(
                 "UPDATE indexed SET v = v - 1; SELECT pg_sleep(0.005); UPDATE plain SET v = v + 1",
             )
             .await
             .unwrap();
-        longest = longest.max(begun.elapsed());
+        longest = longest.max(started.elapsed());
     }
     longest
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_source_takes_every_write_and_all_of_them_arrive() {
-    let bed = Bed::new().await;
-    let old = newest(&bed, "postgres", "old").await.unwrap();
-    let new = newest(&bed, "postgres", "new").await.unwrap();
-    let before = follow(&bed, &old, &new, TABLES).await;
+    let fixture = postgres_fixture().await;
+    let old = newest_primary(&fixture, "postgres", "old").await.unwrap();
+    let new = newest_primary(&fixture, "postgres", "new").await.unwrap();
+    let before = follow(&fixture, &old, &new, TABLES).await;
     let from = source(&old);
-    let migration = bed.engine.capabilities().migration.unwrap();
+    let migration = fixture.engine.capabilities().migration.unwrap();
     let live = migration.live().unwrap();
     run(&old, UPDATE_ALL).await;
     let meanwhile = "ALTER TABLE loses_key DROP CONSTRAINT loses_key_pkey; INSERT INTO loses_key VALUES (1, 1);
@@ -78,16 +79,17 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
         ALTER TYPE mood ADD VALUE 'sad' BEFORE 'glad'; CREATE SEQUENCE numbers; SELECT nextval('numbers');
         ALTER TABLE indexed ALTER v SET NOT NULL, ENABLE ROW LEVEL SECURITY;
         CREATE VIEW later AS SELECT 1 AS n; ALTER TABLE plain ALTER v SET DEFAULT 5; ALTER DATABASE old SET timezone = 'Asia/Tokyo'";
-    eventually("it caught up", async || answer(&new, "SELECT sum(v) FROM parts").await == "2")
+    eventually("it caught up", async || query_value(&new, "SELECT sum(v) FROM parts").await == "2")
         .await;
     run(&old, meanwhile).await;
     // From version 18 on such a column is virtual unless it is said to be stored.
-    let stored =
-        if answer(&old, "current_setting('server_version_num')::int < 180000").await == "true" {
-            "STORED"
-        } else {
-            ""
-        };
+    let stored = if query_value(&old, "current_setting('server_version_num')::int < 180000").await
+        == "true"
+    {
+        "STORED"
+    } else {
+        ""
+    };
     run(&old, &format!("ALTER TABLE indexed ADD twice int GENERATED ALWAYS AS (2 * v) {stored}"))
         .await;
     run(&old, UPDATE_ALL).await;
@@ -108,13 +110,13 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
         );
     }
     run(&old, UPDATE_ALL).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mark = live.cut_over(&new, &from, NAME, &verified.mark).await.unwrap();
     let notes = migration.compare(&new, &from, &mark, true).await.unwrap().notes;
     live.detach(&new, NAME).await.unwrap();
     mainstay_testkit::assert_fast(
         "the pause of a cutover",
-        begun.elapsed(),
+        started.elapsed(),
         Duration::from_secs(2),
     );
     live.clean_up_source(&new, &from, NAME, before.as_deref()).await.unwrap();
@@ -124,28 +126,28 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     ];
     assert_eq!((verified.arrived.notes, notes), (listed.map(String::from).into(), vec![]));
     assert_eq!((verified.arrived.tables, verified.arrived.rows), (12, Some(21)));
-    assert_eq!(dumped(&new, &new).await, dumped(&old, &new).await);
+    assert_eq!(dump_rows(&new, &new).await, dump_rows(&old, &new).await);
     const GENERATED: &str = "SELECT attgenerated FROM pg_attribute WHERE attname = 'twice'";
-    assert_eq!(answer(&new, GENERATED).await, answer(&old, GENERATED).await);
-    assert_eq!(answer(&new, "current_setting('timezone')").await, "Asia/Tokyo");
+    assert_eq!(query_value(&new, GENERATED).await, query_value(&old, GENERATED).await);
+    assert_eq!(query_value(&new, "current_setting('timezone')").await, "Asia/Tokyo");
     assert_eq!(
-        answer(&old, "SELECT relreplident FROM pg_class WHERE relname = 'nothing'").await,
+        query_value(&old, "SELECT relreplident FROM pg_class WHERE relname = 'nothing'").await,
         "n"
     );
-    nothing_is_left(&old, &new).await;
+    assert_nothing_left(&old, &new).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_log_does_not_carry_is_found() {
-    let bed = Bed::new().await;
-    let old = bed.primary("old").await;
-    let new = newest(&bed, "postgres", "new").await.unwrap();
-    let made = r#"CREATE TABLE small (id int PRIMARY KEY, "json" int); INSERT INTO small VALUES (1, 1); CREATE UNLOGGED TABLE scratch (t text);
+    let fixture = postgres_fixture().await;
+    let old = fixture.primary("old").await;
+    let new = newest_primary(&fixture, "postgres", "new").await.unwrap();
+    let schema = r#"CREATE TABLE small (id int PRIMARY KEY, "json" int); INSERT INTO small VALUES (1, 1); CREATE UNLOGGED TABLE scratch (t text);
         CREATE TABLE large (id int PRIMARY KEY, t text) WITH (fillfactor = 10);
         INSERT INTO large SELECT n, repeat('x', 500) FROM generate_series(1, 2500) n"#;
-    let before = follow(&bed, &old, &new, made).await;
+    let before = follow(&fixture, &old, &new, schema).await;
     let from = source(&old);
-    let migration = bed.engine.capabilities().migration.unwrap();
+    let migration = fixture.engine.capabilities().migration.unwrap();
     let live = migration.live().unwrap();
     let verify = async || live.verify(&new, &from, NAME, &Progress::default()).await;
     run(&new, "UPDATE large SET t = 'y' WHERE id = 2000").await;
@@ -192,9 +194,9 @@ async fn what_the_log_does_not_carry_is_found() {
     live.detach(&new, NAME).await.unwrap();
     migration.clear_target(&new).await.unwrap();
     live.clean_up_source(&new, &from, NAME, before.as_deref()).await.unwrap();
-    nothing_is_left(&old, &new).await;
+    assert_nothing_left(&old, &new).await;
     run(&old, "INSERT INTO scratch SELECT repeat('x', 1000) FROM generate_series(1, 20000)").await;
-    let survey = migration.check(&new, Some(&from)).await.unwrap();
-    assert!(!survey.supports_live, "{survey:?}");
-    assert!(format!("{survey:?}").contains("more than 16 MB: public.scratch"), "{survey:?}");
+    let preflight = migration.check(&new, Some(&from)).await.unwrap();
+    assert!(!preflight.supports_live, "{preflight:?}");
+    assert!(format!("{preflight:?}").contains("more than 16 MB: public.scratch"), "{preflight:?}");
 }
