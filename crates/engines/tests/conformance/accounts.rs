@@ -6,21 +6,23 @@ use std::os::unix::fs::PermissionsExt;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn customers_own_their_data_and_nothing_else() {
-    with_voting(Range::All, async |bed| {
-        let node = bed.primary("accounts").await;
-        bed.keeper().ensure(&node).await.unwrap();
+    on_all_engines(Range::All, async |fixture| {
+        let node = fixture.primary("accounts").await;
+        fixture.account_manager().ensure(&node).await.unwrap();
         let user = &node.plan.accounts.user;
-        for statement in bed.probe.allowed {
-            bed.client(&node)
+        for statement in fixture.profile.allowed {
+            fixture
+                .client(&node)
                 .await
                 .run(statement)
                 .await
                 .unwrap_or_else(|e| panic!("{statement} is refused: {e}"));
         }
-        for statement in bed.probe.forbidden {
-            let told = bed.client(&node).await.run(statement).await;
-            assert!(told.is_err(), "{statement} is allowed");
-            bed.client(&node)
+        for statement in fixture.profile.forbidden {
+            let result = fixture.client(&node).await.run(statement).await;
+            assert!(result.is_err(), "{statement} is allowed");
+            fixture
+                .client(&node)
                 .await
                 .set_up()
                 .await
@@ -35,29 +37,29 @@ async fn customers_own_their_data_and_nothing_else() {
             (user.user.as_str(), "wrong"),
             (&user.user, ""),
             ("nobody", user.password.reveal()),
-            (bed.probe.admin, ""),
+            (fixture.profile.admin, ""),
         ] {
             assert!(
-                bed.probe.login(&node, &as_somebody(name, password)).await.is_err(),
+                fixture.profile.login(&node, &as_somebody(name, password)).await.is_err(),
                 "{name} came in"
             );
         }
-        assert!(is_primary(&bed.look(&node).await));
+        assert!(is_primary(&fixture.observe(&node).await));
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secrets_are_in_no_argument_log_or_readable_file() {
-    with_voting(Range::Newest, async |bed| {
-        let node = bed.primary("secrets").await;
-        drop(bed.client(&node).await);
+    on_all_engines(Range::Newest, async |fixture| {
+        let node = fixture.primary("secrets").await;
+        drop(fixture.client(&node).await);
         let accounts = &node.plan.accounts;
-        let service = bed.engine.server().unwrap().service(&node);
-        let said = format!("{:?} {:?}", service.spec.args, service.spec.env);
+        let service = fixture.engine.server().unwrap().service(&node);
+        let arguments = format!("{:?} {:?}", service.spec.args, service.spec.env);
         let log = std::fs::read_to_string(&service.spec.log_file).unwrap();
         for secret in [&accounts.user.password, &accounts.admin, &accounts.replication] {
-            assert!(!said.contains(secret.reveal()));
+            assert!(!arguments.contains(secret.reveal()));
             assert!(!log.contains(secret.reveal()));
         }
         for file in &service.files {
@@ -72,36 +74,36 @@ async fn secrets_are_in_no_argument_log_or_readable_file() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_are_refused_until_accounts_are_set_up_again() {
-    with_voting(Range::Newest, async |bed| {
-        let node = bed.primary("refusing").await;
-        let mut open = bed.client(&node).await;
+    on_all_engines(Range::Newest, async |fixture| {
+        let node = fixture.primary("refusing").await;
+        let mut open = fixture.client(&node).await;
         open.set_up().await.unwrap();
-        bed.keeper().refuse_clients(&node).await.unwrap();
+        fixture.account_manager().refuse_clients(&node).await.unwrap();
         assert!(open.write(1).await.is_err(), "an open session goes on");
         assert!(
-            bed.probe.login(&node, &node.plan.accounts.user).await.is_err(),
+            fixture.profile.login(&node, &node.plan.accounts.user).await.is_err(),
             "a client came in"
         );
-        assert!(is_primary(&bed.look(&node).await));
-        bed.keeper().ensure(&node).await.unwrap();
+        assert!(is_primary(&fixture.observe(&node).await));
+        fixture.account_manager().ensure(&node).await.unwrap();
         eventually("clients come in again", async || {
-            bed.probe.login(&node, &node.plan.accounts.user).await.is_ok()
+            fixture.profile.login(&node, &node.plan.accounts.user).await.is_ok()
         })
         .await;
-        assert!(bed.numbers(&node).await.is_empty());
+        assert!(fixture.numbers(&node).await.is_empty());
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_leaves_sessions_alone_and_lasts() {
-    on_newest(async |bed| {
+    on_newest(async |fixture| {
         let (mut primary, before) = {
-            let node = bed.primary("rotated").await;
+            let node = fixture.primary("rotated").await;
             (node.clone(), node)
         };
-        let mut replica = bed.replica(&primary, 2).await;
-        let mut open = bed.client(&primary).await;
+        let mut replica = fixture.replica(&primary, 2).await;
+        let mut open = fixture.client(&primary).await;
         open.set_up().await.unwrap();
         open.write(1).await.unwrap();
         for node in [&mut primary, &mut replica] {
@@ -110,34 +112,34 @@ async fn a_rotation_leaves_sessions_alone_and_lasts() {
         }
         // The primary first, then its replicas, as a rotation does.
         for node in [&primary, &replica] {
-            bed.keeper().ensure(node).await.unwrap();
-            bed.keeper().ensure(node).await.unwrap();
+            fixture.account_manager().ensure(node).await.unwrap();
+            fixture.account_manager().ensure(node).await.unwrap();
         }
         open.write(2).await.expect("an open session goes on");
         let refuses_old =
-            async |node: &_| bed.probe.login(node, &before.plan.accounts.user).await.is_err();
+            async |node: &_| fixture.profile.login(node, &before.plan.accounts.user).await.is_err();
         for _ in 0..2 {
             for node in [&primary, &replica] {
                 let old = Credentials { ..before.plan.accounts.user.clone() };
                 eventually("the old password is refused", async || {
-                    bed.probe.login(node, &old).await.is_err()
+                    fixture.profile.login(node, &old).await.is_err()
                 })
                 .await;
                 eventually("the new one is not", async || {
-                    bed.probe.login(node, &node.plan.accounts.user).await.is_ok()
+                    fixture.profile.login(node, &node.plan.accounts.user).await.is_ok()
                 })
                 .await;
             }
             assert!(refuses_old(&primary).await);
             // A restart must not bring it back, and the replica must find its way with the new one.
             for node in [&primary, &replica] {
-                bed.stop(node).await;
+                fixture.stop(node).await;
             }
-            bed.run(&primary, is_primary).await;
-            bed.run(&replica, is_in_step).await;
+            fixture.start_until(&primary, is_primary).await;
+            fixture.start_until(&replica, is_caught_up).await;
         }
-        bed.same_numbers(&replica, &primary).await;
-        assert_eq!(bed.numbers(&primary).await.len(), 2);
+        fixture.wait_for_same_numbers(&replica, &primary).await;
+        assert_eq!(fixture.numbers(&primary).await.len(), 2);
     })
     .await;
 }

@@ -6,15 +6,15 @@ use mainstay_drivers::engine::Node;
 use mainstay_model::node::NodeRole;
 use std::collections::BTreeSet;
 
-/// Writes that were acknowledged before the backup began, and the first that was not sent when it
-/// ended.
+/// The writes that a backup may have: all that were acknowledged `before` it began, and none from
+/// `after` on, the first number that was not sent when it ended.
 struct Window {
     before: BTreeSet<u64>,
     after: u64,
 }
 
 impl Window {
-    fn fits(&self, found: &BTreeSet<u64>) {
+    fn assert_contains(&self, found: &BTreeSet<u64>) {
         let missing: Vec<_> = self.before.difference(found).collect();
         assert!(missing.is_empty(), "acknowledged before the backup and not in it: {missing:?}");
         let last = *found.last().expect("something was written");
@@ -31,14 +31,20 @@ impl Window {
     }
 }
 
-async fn captured(bed: &Bed, node: &Node, load: &Load, role: NodeRole) -> (String, Window) {
+/// Takes a backup under load, and returns its ID and the writes that it may have.
+async fn backup_under_load(
+    fixture: &Fixture,
+    node: &Node,
+    load: &Load,
+    role: NodeRole,
+) -> (String, Window) {
     let before = load.acknowledged();
     eventually("the node holds what was acknowledged", async || {
-        bed.numbers(node).await.is_superset(&before)
+        fixture.numbers(node).await.is_superset(&before)
     })
     .await;
-    let stored = bed.backup(node).await;
-    let after = load.not_sent();
+    let stored = fixture.backup(node).await;
+    let after = load.next_number();
     assert_eq!(stored.facts.role, Some(role));
     let start = stored.facts.start.unwrap();
     let stop = stored.facts.stop.unwrap();
@@ -50,82 +56,93 @@ async fn captured(bed: &Bed, node: &Node, load: &Load, role: NodeRole) -> (Strin
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_under_load_come_back_as_one_moment() {
-    on_newest(async |bed| {
-        let primary = bed.primary("busy").await;
-        let replica = bed.replica(&primary, 2).await;
-        bed.client(&primary).await.set_up().await.unwrap();
-        bed.client(&primary).await.fill(8).await.unwrap();
-        let load = Load::on(bed, &primary, 1).await;
-        load.more(50).await;
-        let (from_primary, first) = captured(bed, &primary, &load, NodeRole::Primary).await;
-        load.more(50).await;
-        let (from_replica, second) = captured(bed, &replica, &load, NodeRole::Replica).await;
-        load.more(50).await;
-        let listed: Vec<_> = bed.storage.list().await.unwrap().into_iter().map(|s| s.id).collect();
+    on_newest(async |fixture| {
+        let primary = fixture.primary("busy").await;
+        let replica = fixture.replica(&primary, 2).await;
+        fixture.client(&primary).await.set_up().await.unwrap();
+        fixture.client(&primary).await.fill(8).await.unwrap();
+        let load = Load::start(fixture, &primary, 1).await;
+        load.wait_for_writes(50).await;
+        let (from_primary, first) =
+            backup_under_load(fixture, &primary, &load, NodeRole::Primary).await;
+        load.wait_for_writes(50).await;
+        let (from_replica, second) =
+            backup_under_load(fixture, &replica, &load, NodeRole::Replica).await;
+        load.wait_for_writes(50).await;
+        let listed: Vec<_> =
+            fixture.storage.list().await.unwrap().into_iter().map(|s| s.id).collect();
         assert_eq!(listed, [from_primary.clone(), from_replica.clone()]);
 
-        into_a_new_cluster(bed, &primary, &from_primary, &first).await;
-        in_place(bed, &primary, &replica, &from_replica, &second, load).await;
+        assert_restore_to_new_cluster(fixture, &primary, &from_primary, &first).await;
+        assert_restore_in_place(fixture, &primary, &replica, &from_replica, &second, load).await;
     })
     .await;
 }
 
-async fn into_a_new_cluster(bed: &Bed, source: &Node, snapshot: &str, window: &Window) {
-    let node = bed.restored("copied-to", snapshot).await;
-    assert!(is_primary(&bed.look(&node).await));
+async fn assert_restore_to_new_cluster(
+    fixture: &Fixture,
+    source: &Node,
+    snapshot: &str,
+    window: &Window,
+) {
+    let node = fixture.restore_to_new_cluster("copied-to", snapshot).await;
+    assert!(is_primary(&fixture.observe(&node).await));
     assert_ne!(node.plan.accounts.user.password, source.plan.accounts.user.password);
     assert!(
-        bed.probe.login(&node, &source.plan.accounts.user).await.is_err(),
+        fixture.profile.login(&node, &source.plan.accounts.user).await.is_err(),
         "the old cluster's password opens the new one"
     );
-    window.fits(&bed.numbers(&node).await);
-    let before = bed.numbers(&node).await;
-    bed.client(&node).await.write(1_000_000).await.unwrap();
-    bed.restart(&node).await;
-    assert!(is_primary(&bed.look(&node).await));
-    let mut now = bed.numbers(&node).await;
+    window.assert_contains(&fixture.numbers(&node).await);
+    let before = fixture.numbers(&node).await;
+    fixture.client(&node).await.write(1_000_000).await.unwrap();
+    fixture.restart(&node).await;
+    assert!(is_primary(&fixture.observe(&node).await));
+    let mut now = fixture.numbers(&node).await;
     assert!(now.remove(&1_000_000));
     assert_eq!(now, before, "a restart changed what was restored");
-    // It is a cluster like any other: replicas join it and it is backed up.
-    let replica = bed.replica(&node, 2).await;
-    bed.same_numbers(&replica, &node).await;
-    let again = bed.backup(&node).await;
-    let copy = bed.restored("copy-of-copy", &again.snapshot).await;
-    assert_eq!(bed.numbers(&copy).await, bed.numbers(&node).await);
+    // The restored cluster is like any other: replicas join it, and it can be backed up.
+    let replica = fixture.replica(&node, 2).await;
+    fixture.wait_for_same_numbers(&replica, &node).await;
+    let again = fixture.backup(&node).await;
+    let copy = fixture.restore_to_new_cluster("copy-of-copy", &again.snapshot).await;
+    assert_eq!(fixture.numbers(&copy).await, fixture.numbers(&node).await);
     for node in [&copy, &replica, &node] {
-        bed.stop(node).await;
+        fixture.stop(node).await;
     }
 }
 
-async fn in_place(
-    bed: &Bed,
+async fn assert_restore_in_place(
+    fixture: &Fixture,
     primary: &Node,
     replica: &Node,
     snapshot: &str,
     window: &Window,
     load: Load,
 ) {
-    bed.restore_beside(primary, snapshot, "restored").await.unwrap();
-    load.more(10).await;
-    let acknowledged = load.end().await;
-    assert!(bed.numbers(primary).await.is_superset(&acknowledged), "the live data was disturbed");
-    bed.same_numbers(replica, primary).await;
+    fixture.restore_beside(primary, snapshot, "restored").await.unwrap();
+    load.wait_for_writes(10).await;
+    let acknowledged = load.finish().await;
+    assert!(
+        fixture.numbers(primary).await.is_superset(&acknowledged),
+        "the live data was disturbed"
+    );
+    fixture.wait_for_same_numbers(replica, primary).await;
 
-    bed.stop(replica).await;
-    bed.stop(primary).await;
-    bed.swap(primary, "restored", "previous");
-    bed.start(primary).await;
-    bed.keeper().ensure(primary).await.unwrap();
-    window.fits(&bed.numbers(primary).await);
+    fixture.stop(replica).await;
+    fixture.stop(primary).await;
+    fixture.swap_data_dir(primary, "restored", "previous");
+    fixture.start(primary).await;
+    fixture.account_manager().ensure(primary).await.unwrap();
+    window.assert_contains(&fixture.numbers(primary).await);
     std::fs::rename(&replica.paths.data, replica.paths.root.join("old")).unwrap();
-    bed.join(replica, primary).await;
-    bed.same_numbers(replica, primary).await;
-    bed.restart(primary).await;
-    window.fits(&bed.numbers(primary).await);
+    fixture.join(replica, primary).await;
+    fixture.wait_for_same_numbers(replica, primary).await;
+    fixture.restart(primary).await;
+    window.assert_contains(&fixture.numbers(primary).await);
 
-    // What was put aside is a database still.
-    bed.stop(primary).await;
-    bed.swap(primary, "previous", "given-up");
-    bed.run(primary, is_primary).await;
-    assert!(bed.numbers(primary).await.is_superset(&acknowledged));
+    // The data that was put aside is still a working database.
+    fixture.stop(primary).await;
+    fixture.swap_data_dir(primary, "previous", "given-up");
+    fixture.start_until(primary, is_primary).await;
+    assert!(fixture.numbers(primary).await.is_superset(&acknowledged));
 }

@@ -10,50 +10,56 @@ use std::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_kinds_of_things_are_in_a_backup_of_a_replica() {
-    on_newest(async |bed| {
-        let ordinary = &bed.probe.ordinary;
-        let primary = bed.primary("ordinary").await;
-        let replica = bed.replica(&primary, 2).await;
-        for statement in ordinary.made {
-            bed.client(&primary)
+    on_newest(async |fixture| {
+        let common_objects = &fixture.profile.common_objects;
+        let primary = fixture.primary("ordinary").await;
+        let replica = fixture.replica(&primary, 2).await;
+        for statement in common_objects.setup {
+            fixture
+                .client(&primary)
                 .await
                 .run(statement)
                 .await
                 .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        for statement in ordinary.made_by_admin {
-            bed.admin(&primary)
+        for statement in common_objects.admin_setup {
+            fixture
+                .admin(&primary)
                 .await
                 .run(statement)
                 .await
                 .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        let position = bed.failover().position(&primary).await.unwrap();
-        bed.failover()
+        let position = fixture.failover().position(&primary).await.unwrap();
+        fixture
+            .failover()
             .wait_for_position(&replica, &position, Duration::from_secs(20))
             .await
             .unwrap();
-        let copy = bed.restored("ordinary-copy", &bed.backup(&replica).await.snapshot).await;
+        let copy = fixture
+            .restore_to_new_cluster("ordinary-copy", &fixture.backup(&replica).await.snapshot)
+            .await;
         for node in [&primary, &copy] {
-            for (question, answer) in ordinary.found {
-                let asked = bed
+            for (question, answer) in common_objects.expected {
+                let result = fixture
                     .engine
                     .capabilities()
                     .assertion_queries
                     .unwrap()
                     .run_query(node, question, Duration::from_secs(20))
                     .await;
-                assert_eq!(asked.as_deref(), Ok(*answer), "{}: {question}", node.plan.name);
+                assert_eq!(result.as_deref(), Ok(*answer), "{}: {question}", node.plan.name);
             }
-            for statement in ordinary.known_to_admin {
-                bed.admin(node)
+            for statement in common_objects.admin_checks {
+                fixture
+                    .admin(node)
                     .await
                     .run(statement)
                     .await
                     .unwrap_or_else(|e| panic!("{}: {statement}: {e}", node.plan.name));
             }
         }
-        if let Some(scripts) = bed.engine.capabilities().scripts {
+        if let Some(scripts) = fixture.engine.capabilities().scripts {
             scripts
                 .run(
                     &copy,
@@ -67,14 +73,14 @@ async fn all_kinds_of_things_are_in_a_backup_of_a_replica() {
                 .unwrap_err();
             assert!(failed.code == "script_failed", "{failed:?}");
             assert!(failed.message.contains("nowhere"), "{failed:?}");
-            let asked = bed
+            let result = fixture
                 .engine
                 .capabilities()
                 .assertion_queries
                 .unwrap()
                 .run_query(&copy, "SELECT n FROM masked", Duration::from_secs(20))
                 .await;
-            assert_eq!(asked.as_deref(), Ok("7"));
+            assert_eq!(result.as_deref(), Ok("7"));
         }
     })
     .await;
@@ -82,21 +88,22 @@ async fn all_kinds_of_things_are_in_a_backup_of_a_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tool_that_only_says_that_all_went_well_makes_no_backup() {
-    on_newest(async |bed| {
-        let Some((name, losing)) = bed.probe.backup_tool else { return };
-        let mut node = bed.primary("lied-to").await;
+    on_newest(async |fixture| {
+        let Some((name, losing)) = fixture.profile.backup_tool else { return };
+        let mut node = fixture.primary("lied-to").await;
         let programs = node.installed.bin_dir.parent().unwrap().to_owned();
-        let lying = bed.dir.path().join("lying");
+        let lying = fixture.dir.path().join("lying");
         node.isolation.sandbox.iter_mut().for_each(|sandbox| sandbox.readable.push(lying.clone()));
         let real = programs.join("bin").join(name);
-        for statement in bed.probe.ordinary.made {
-            bed.client(&node)
+        for statement in fixture.profile.common_objects.setup {
+            fixture
+                .client(&node)
                 .await
                 .run(statement)
                 .await
                 .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        // Some servers know the second in which a table was made, and no more.
+        // Some servers record only the second in which a table was created.
         tokio::time::sleep(Duration::from_millis(1100)).await;
         for (n, lie) in [
             "exit 0".to_string(),
@@ -109,27 +116,27 @@ async fn a_tool_that_only_says_that_all_went_well_makes_no_backup() {
         .enumerate()
         {
             let root = lying.join(n.to_string());
-            others_stay(&programs, &root, name);
+            link_other_programs(&programs, &root, name);
             std::fs::write(root.join("bin").join(name), format!("#!/bin/sh\n{lie}\nexit 0\n"))
                 .unwrap();
             std::fs::set_permissions(root.join("bin").join(name), PermissionsExt::from_mode(0o755))
                 .unwrap();
             node.installed.bin_dir = root.join("sbin");
-            let e = refused(bed.capture(&node).await, lie);
+            let e = expect_error(fixture.capture(&node).await, lie);
             assert!(!lie.contains(losing) || e.message.contains("run the backup again"), "{e:?}");
             assert_eq!(
-                files_with(&node.paths.run, node.plan.accounts.admin.reveal()),
+                files_containing(&node.paths.run, node.plan.accounts.admin.reveal()),
                 Vec::<String>::new(),
                 "{lie}"
             );
         }
-        assert!(bed.storage.list().await.unwrap().is_empty());
+        assert!(fixture.storage.list().await.unwrap().is_empty());
     })
     .await;
 }
 
-/// Files of the directory in which this text is.
-fn files_with(dir: &Path, text: &str) -> Vec<String> {
+/// Returns the names of the files in `dir` that contain this text.
+fn files_containing(dir: &Path, text: &str) -> Vec<String> {
     let files = std::fs::read_dir(dir).unwrap().flatten().filter(|e| e.path().is_file());
     let has = |e: &std::fs::DirEntry| {
         String::from_utf8_lossy(&std::fs::read(e.path()).unwrap_or_default()).contains(text)
@@ -137,8 +144,8 @@ fn files_with(dir: &Path, text: &str) -> Vec<String> {
     files.filter(has).map(|e| e.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// All programs of an installation but one.
-fn others_stay(programs: &Path, root: &Path, name: &str) {
+/// Links all programs of an installation into `root`, except the one with this name.
+fn link_other_programs(programs: &Path, root: &Path, name: &str) {
     for dir in ["bin", "sbin"] {
         std::fs::create_dir_all(root.join(dir)).unwrap();
         for program in std::fs::read_dir(programs.join(dir))

@@ -15,8 +15,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Kills the engine once something of a large file was read.
-struct Killing {
+/// A backup source that kills the engine once a part of a large file has been read.
+struct KillingSource {
     inner: Box<dyn SnapshotSource>,
     pid: Pid,
 }
@@ -27,7 +27,7 @@ struct KillingReader {
     pid: Pid,
 }
 
-impl SnapshotSource for Killing {
+impl SnapshotSource for KillingSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let mut entry = self.inner.next()?;
         if let Ok(SourceEntry { kind: SourceEntryKind::File { open, .. }, .. }) = &mut entry {
@@ -51,7 +51,7 @@ impl Read for KillingReader {
         let before = self.read;
         self.read += n;
         if before < 500_000 && self.read >= 500_000 {
-            // Not there any more is as good.
+            // It does not matter if the process has ended already.
             let _ = kill_process(self.pid, Signal::KILL);
         }
         Ok(n)
@@ -60,82 +60,96 @@ impl Read for KillingReader {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_that_dies_while_it_is_captured_leaves_no_backup() {
-    on_newest(async |bed| {
-        let node = bed.primary("dies").await;
-        bed.client(&node).await.fill(24).await.unwrap();
-        bed.stop(&node).await;
-        bed.launch(&node, &served(&node), Some(0)).await;
-        bed.wait(&node, &served(&node), is_ready).await;
-        let pid =
-            bed.runtime.inspect(&served(&node)).await.unwrap().pid.and_then(Pid::from_raw).unwrap();
+    on_newest(async |fixture| {
+        let node = fixture.primary("dies").await;
+        fixture.client(&node).await.fill(24).await.unwrap();
+        fixture.stop(&node).await;
+        fixture.launch(&node, &served_instance(&node), Some(0)).await;
+        fixture.wait_for(&node, &served_instance(&node), is_ready).await;
+        let pid = fixture
+            .runtime
+            .inspect(&served_instance(&node))
+            .await
+            .unwrap()
+            .pid
+            .and_then(Pid::from_raw)
+            .unwrap();
         let progress = Progress::default();
-        let inner = bed.backups().capture(&node, &progress).await.unwrap();
-        refused(
-            bed.put(&node, Box::new(Killing { inner, pid }), &progress).await,
+        let inner = fixture.backups().capture(&node, &progress).await.unwrap();
+        expect_error(
+            fixture.store_snapshot(&node, Box::new(KillingSource { inner, pid }), &progress).await,
             "a capture whose engine died",
         );
-        assert!(bed.storage.list().await.unwrap().is_empty(), "half a backup can be seen");
-        refused(bed.capture(&node).await, "a capture of an engine that is not there");
+        assert!(fixture.storage.list().await.unwrap().is_empty(), "half a backup can be seen");
+        expect_error(fixture.capture(&node).await, "a capture of an engine that is not there");
 
-        // Given up half way, and then made again.
-        bed.stop(&node).await;
-        bed.start(&node).await;
+        // A backup is cancelled half way, and then taken again.
+        fixture.stop(&node).await;
+        fixture.start(&node).await;
         let cancelled = Progress::default();
-        let source = bed.backups().capture(&node, &cancelled).await.unwrap();
+        let source = fixture.backups().capture(&node, &cancelled).await.unwrap();
         cancelled.cancel();
-        refused(bed.put(&node, source, &cancelled).await, "a capture that was cancelled");
-        drop(bed.backups().capture(&node, &progress).await.unwrap());
-        assert!(bed.storage.list().await.unwrap().is_empty());
+        expect_error(
+            fixture.store_snapshot(&node, source, &cancelled).await,
+            "a capture that was cancelled",
+        );
+        drop(fixture.backups().capture(&node, &progress).await.unwrap());
+        assert!(fixture.storage.list().await.unwrap().is_empty());
         eventually("the engine holds nothing for a backup that was given up", async || {
-            bed.admin(&node).await.left_behind().await.unwrap().is_empty()
+            fixture.admin(&node).await.replica_resources().await.unwrap().is_empty()
         })
         .await;
-        bed.backup(&node).await;
-        assert_eq!(bed.storage.list().await.unwrap().len(), 1);
+        fixture.backup(&node).await;
+        assert_eq!(fixture.storage.list().await.unwrap().len(), 1);
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_files_are_never_served() {
-    with_voting(Range::Newest, async |bed| {
-        let node = bed.primary("damaged").await;
-        bed.client(&node).await.set_up().await.unwrap();
-        bed.client(&node).await.fill(2).await.unwrap();
-        bed.client(&node).await.write(1).await.unwrap();
-        let stored = bed.backup(&node).await;
-        let ways: [(&str, Damage); 4] =
-            [("flipped", flip), ("truncated", truncate), ("missing", remove), ("emptied", empty)];
+    on_all_engines(Range::Newest, async |fixture| {
+        let node = fixture.primary("damaged").await;
+        fixture.client(&node).await.set_up().await.unwrap();
+        fixture.client(&node).await.fill(2).await.unwrap();
+        fixture.client(&node).await.write(1).await.unwrap();
+        let stored = fixture.backup(&node).await;
+        let ways: [(&str, Damage); 4] = [
+            ("flipped", flip_bit),
+            ("truncated", truncate),
+            ("missing", remove),
+            ("emptied", empty),
+        ];
         for (label, alter) in ways {
-            let outcome = bed.restore_altered(&node, &stored.snapshot, label, alter).await;
-            let e = refused(outcome, label);
+            let outcome = fixture.restore_altered(&node, &stored.snapshot, label, alter).await;
+            let e = expect_error(outcome, label);
             assert!(matches!(e.kind, ErrorKind::Integrity | ErrorKind::Failed), "{label}: {e:?}");
         }
-        let beside = bed.beside(&node, "in-flight").await;
-        if let Some(restore) = bed.backups().begin_restore(&beside) {
-            let facts = bed
-                .fetch_through(&beside, &stored.snapshot, Some(restore.clone()), true)
+        let isolated = fixture.isolated_node(&node, "in-flight").await;
+        if let Some(restore) = fixture.backups().begin_restore(&isolated) {
+            let metadata = fixture
+                .fetch_through(&isolated, &stored.snapshot, Some(restore.clone()), true)
                 .await
                 .unwrap();
-            let outcome =
-                bed.check_fetched(&node, &beside, "in-flight", &facts, Some(&*restore)).await;
+            let outcome = fixture
+                .check_fetched(&node, &isolated, "in-flight", &metadata, Some(&*restore))
+                .await;
             assert_eq!(
-                refused(outcome, "bytes that changed on their way").kind,
+                expect_error(outcome, "bytes that changed on their way").kind,
                 ErrorKind::Integrity
             );
         }
-        bed.restore_beside(&node, &stored.snapshot, "whole").await.unwrap();
-        assert_eq!(bed.numbers(&node).await.len(), 1, "the live data is as it was");
+        fixture.restore_beside(&node, &stored.snapshot, "whole").await.unwrap();
+        assert_eq!(fixture.numbers(&node).await.len(), 1, "the live data is as it was");
 
-        // Now in the storage itself.
-        flip(&bed.dir.path().join("backups"));
-        let e = refused(
-            bed.storage.verify(&stored.snapshot, ScrubDepth::Data, &Progress::default()).await,
+        // Now damage the storage itself.
+        flip_bit(&fixture.dir.path().join("backups"));
+        let e = expect_error(
+            fixture.storage.verify(&stored.snapshot, ScrubDepth::Data, &Progress::default()).await,
             "a damaged repository",
         );
         assert_eq!(e.kind, ErrorKind::Integrity, "{e:?}");
-        refused(
-            bed.restore_beside(&node, &stored.snapshot, "rotten").await,
+        expect_error(
+            fixture.restore_beside(&node, &stored.snapshot, "rotten").await,
             "a restore of what is damaged",
         );
     })
@@ -144,33 +158,33 @@ async fn damaged_files_are_never_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_major_version_is_refused_in_words() {
-    with_voting(Range::All, async |bed| {
-        let node = bed.primary("major").await;
-        let stored = bed.backup(&node).await;
-        let mine = major(&bed.installed.version);
-        for other in bed.versions.iter().filter(|v| major(&v.version) != mine) {
-            let mut elsewhere = bed.node("elsewhere");
+    on_all_engines(Range::All, async |fixture| {
+        let node = fixture.primary("major").await;
+        let stored = fixture.backup(&node).await;
+        let mine = major(&fixture.installed.version);
+        for other in fixture.versions.iter().filter(|v| major(&v.version) != mine) {
+            let mut elsewhere = fixture.node("elsewhere");
             elsewhere.installed = other.clone();
             elsewhere.plan.version = other.version.clone();
-            bed.prepare(&elsewhere).await;
+            fixture.create_dirs(&elsewhere).await;
             // A newer server may know how to read it; an older one never does.
-            if let Err(e) = bed.restore_beside(&elsewhere, &stored.snapshot, "restored").await {
+            if let Err(e) = fixture.restore_beside(&elsewhere, &stored.snapshot, "restored").await {
                 assert!(e.message.contains(&other.version), "{e:?}");
             } else {
                 assert!(major(&other.version) > mine);
             }
         }
         // The same for a version that is not here, which must fail before any server is started.
-        let mut beside = bed.beside(&node, "old").await;
-        let facts = bed.fetch(&beside, &stored.snapshot).await.unwrap();
-        beside.installed.version = "1.0".into();
-        assert_eq!(beside.exposure, Exposure::Isolated);
-        let e = refused(
-            bed.backups().prepare_restore(&beside, &facts).await,
+        let mut isolated = fixture.isolated_node(&node, "old").await;
+        let metadata = fixture.fetch(&isolated, &stored.snapshot).await.unwrap();
+        isolated.installed.version = "1.0".into();
+        assert_eq!(isolated.exposure, Exposure::Isolated);
+        let e = expect_error(
+            fixture.backups().prepare_restore(&isolated, &metadata).await,
             "a server of an older major version",
         );
         assert!(e.message.contains("1.0"), "{e:?}");
-        assert!(e.message.contains(&bed.installed.version), "{e:?}");
+        assert!(e.message.contains(&fixture.installed.version), "{e:?}");
     })
     .await;
 }
@@ -181,8 +195,8 @@ fn major(version: &str) -> u32 {
 
 type Damage = fn(&Path);
 
-/// The largest file below a directory: where the data is.
-fn largest(dir: &Path) -> PathBuf {
+/// Returns the largest file below a directory, which is where the data is.
+fn largest_file(dir: &Path) -> PathBuf {
     fn walk(dir: &Path, found: &mut Vec<(u64, PathBuf)>) {
         for entry in std::fs::read_dir(dir).unwrap().flatten() {
             let metadata = entry.metadata().unwrap();
@@ -195,7 +209,7 @@ fn largest(dir: &Path) -> PathBuf {
     }
     let mut found = vec![];
     walk(dir, &mut found);
-    // Log segments are as long as they are whatever is in them.
+    // WAL segments have a fixed size, whatever is in them.
     found.retain(|(_, path)| !path.to_string_lossy().contains("pg_wal"));
     // In a repository with a small backup, its keys and its index are larger than its data.
     found
@@ -203,8 +217,8 @@ fn largest(dir: &Path) -> PathBuf {
     found.into_iter().max().expect("files").1
 }
 
-fn flip(dir: &Path) {
-    let file = largest(dir);
+fn flip_bit(dir: &Path) {
+    let file = largest_file(dir);
     let file = std::fs::File::options().read(true).write(true).open(file).unwrap();
     let at = file.metadata().unwrap().len() / 2;
     let mut byte = [0];
@@ -213,14 +227,14 @@ fn flip(dir: &Path) {
 }
 
 fn truncate(dir: &Path) {
-    let file = std::fs::File::options().write(true).open(largest(dir)).unwrap();
+    let file = std::fs::File::options().write(true).open(largest_file(dir)).unwrap();
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
 }
 
 fn remove(dir: &Path) {
-    std::fs::remove_file(largest(dir)).unwrap();
+    std::fs::remove_file(largest_file(dir)).unwrap();
 }
 
 fn empty(dir: &Path) {
-    std::fs::File::options().write(true).truncate(true).open(largest(dir)).unwrap();
+    std::fs::File::options().write(true).truncate(true).open(largest_file(dir)).unwrap();
 }

@@ -6,50 +6,50 @@ use mainstay_drivers::engine::Node;
 use std::time::Duration;
 use tokio_postgres::NoTls;
 
-const MADE: [&str; 4] = [
+const SETUP: [&str; 4] = [
     "CREATE TABLE metrics (at timestamptz NOT NULL, value int)",
     "SELECT create_hypertable('metrics', 'at')",
     "INSERT INTO metrics SELECT '2026-01-01 UTC'::timestamptz + n * interval '1 day', n FROM generate_series(0, 59) n",
     "CREATE DATABASE reports",
 ];
-const QUESTION: &str = "SELECT count(*), count(DISTINCT time_bucket('10 days', at)), (SELECT num_chunks > 5 FROM timescaledb_information.hypertables), \
+const QUERY: &str = "SELECT count(*), count(DISTINCT time_bucket('10 days', at)), (SELECT num_chunks > 5 FROM timescaledb_information.hypertables), \
                         current_setting('timescaledb.telemetry_level') FROM metrics";
 
-async fn is_whole(bed: &Bed, node: &Node) {
-    let answer = bed
+async fn assert_hypertable_is_complete(fixture: &Fixture, node: &Node) {
+    let answer = fixture
         .engine
         .capabilities()
         .assertion_queries
         .unwrap()
-        .run_query(node, QUESTION, Duration::from_secs(20))
+        .run_query(node, QUERY, Duration::from_secs(20))
         .await;
     assert_eq!(answer.as_deref(), Ok("60\t7\ttrue\toff"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hypertables_come_back_where_the_same_version_is() {
-    everywhere(async |bed| {
-        if bed.engine.info().name != "timescaledb" {
+    on_every_edition(async |fixture| {
+        if fixture.engine.info().name != "timescaledb" {
             return;
         }
-        let node = bed.primary("metrics").await;
-        let mut client = bed.client(&node).await;
-        for statement in MADE {
+        let node = fixture.primary("metrics").await;
+        let mut client = fixture.client(&node).await;
+        for statement in SETUP {
             client.run(statement).await.unwrap();
         }
-        is_whole(bed, &node).await;
-        let stored = bed.backup(&node).await;
+        assert_hypertable_is_complete(fixture, &node).await;
+        let stored = fixture.backup(&node).await;
         let version = &stored.facts.tools["timescaledb"];
-        let copy = bed.restored("metrics-copy", &stored.snapshot).await;
-        is_whole(bed, &copy).await;
-        bed.client(&copy).await.run("INSERT INTO metrics VALUES (now(), 1)").await.unwrap();
+        let copy = fixture.restore_to_new_cluster("metrics-copy", &stored.snapshot).await;
+        assert_hypertable_is_complete(fixture, &copy).await;
+        fixture.client(&copy).await.run("INSERT INTO metrics VALUES (now(), 1)").await.unwrap();
 
-        let checks = bed.restore_beside(&node, &stored.snapshot, "again").await.unwrap();
+        let checks = fixture.restore_beside(&node, &stored.snapshot, "again").await.unwrap();
         assert!(checks.iter().any(|c| c.name == "timescaledb" && c.ok), "{checks:?}");
-        let beside = bed.beside(&node, "newer").await;
-        let mut facts = bed.fetch(&beside, &stored.snapshot).await.unwrap();
-        facts.tools.insert("timescaledb".into(), "99.1".into());
-        let error = bed.backups().prepare_restore(&beside, &facts).await.unwrap_err();
+        let isolated = fixture.isolated_node(&node, "newer").await;
+        let mut metadata = fixture.fetch(&isolated, &stored.snapshot).await.unwrap();
+        metadata.tools.insert("timescaledb".into(), "99.1".into());
+        let error = fixture.backups().prepare_restore(&isolated, &metadata).await.unwrap_err();
         assert_eq!(error.code, "version_mismatch");
         assert!(
             error.message.contains(&format!("needs TimescaleDB 99.1, but this host has {version}")),
@@ -59,16 +59,16 @@ async fn hypertables_come_back_where_the_same_version_is() {
     .await;
 }
 
-/// The data say that they are of the version before, as after an upgrade of the package.
+/// The data claims to be of the previous version, as after an upgrade of the package.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_package_is_taken_up_by_a_restart() {
     const OLDER: &str = "UPDATE _timescaledb_catalog.metadata SET value = '2.19.2' WHERE key = 'timescaledb_version';
                          UPDATE pg_extension SET extversion = '2.19.2' WHERE extname = 'timescaledb'";
-    everywhere(async |bed| {
-        if bed.engine.info().name != "timescaledb" {
+    on_every_edition(async |fixture| {
+        if fixture.engine.info().name != "timescaledb" {
             return;
         }
-        let node = bed.primary("upgraded").await;
+        let node = fixture.primary("upgraded").await;
         let mut config = tokio_postgres::Config::new();
         config
             .host_path(&node.paths.sockets)
@@ -81,35 +81,37 @@ async fn a_newer_package_is_taken_up_by_a_restart() {
             client.batch_execute(OLDER).await.unwrap();
         }
         const CALL: &str = "SELECT time_bucket('1 day', now())";
-        bed.client(&node)
+        fixture
+            .client(&node)
             .await
             .run(CALL)
             .await
             .expect_err("the library of that version is not there");
-        bed.restart(&node).await;
-        bed.client(&node).await.run(CALL).await.unwrap();
-        bed.client(&node).await.run("CREATE DATABASE reports").await.unwrap();
+        fixture.restart(&node).await;
+        fixture.client(&node).await.run(CALL).await.unwrap();
+        fixture.client(&node).await.run("CREATE DATABASE reports").await.unwrap();
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn columnar_tables_come_back_and_can_become_plain() {
-    const MADE: [&str; 5] = [
+    const SETUP: [&str; 5] = [
         "CREATE TABLE visits (n int PRIMARY KEY, page text) USING columnar",
         "INSERT INTO visits SELECT n, md5(n::text) FROM generate_series(1, 200000) n",
         "DELETE FROM visits WHERE n % 100 = 0",
         "UPDATE visits SET page = 'changed' WHERE n = 7",
         "VACUUM visits",
     ];
-    const QUESTION: &str = "SELECT count(*), count(*) FILTER (WHERE page = 'changed'),
+    const QUERY: &str = "SELECT count(*), count(*) FILTER (WHERE page = 'changed'),
                             (SELECT amname::text FROM pg_class JOIN pg_am ON pg_am.oid = relam WHERE relname = 'visits') FROM visits";
-    everywhere(async |bed| {
-        if bed.engine.info().name != "hydra" {
+    on_every_edition(async |fixture| {
+        if fixture.engine.info().name != "hydra" {
             return;
         }
-        let ask = async |node: &Node, sql| {
-            bed.engine
+        let query = async |node: &Node, sql| {
+            fixture
+                .engine
                 .capabilities()
                 .assertion_queries
                 .unwrap()
@@ -117,41 +119,44 @@ async fn columnar_tables_come_back_and_can_become_plain() {
                 .await
                 .unwrap()
         };
-        let node = bed.primary("visits").await;
-        for statement in MADE {
-            bed.client(&node).await.run(statement).await.unwrap();
+        let node = fixture.primary("visits").await;
+        for statement in SETUP {
+            fixture.client(&node).await.run(statement).await.unwrap();
         }
         assert_eq!(
-            ask(&node, "SELECT count(*) FROM columnar.stripe").await,
+            query(&node, "SELECT count(*) FROM columnar.stripe").await,
             "3",
             "VACUUM has written no rows again"
         );
-        let stored = bed.backup(&node).await;
-        let checks = bed.restore_beside(&node, &stored.snapshot, "again").await.unwrap();
+        let stored = fixture.backup(&node).await;
+        let checks = fixture.restore_beside(&node, &stored.snapshot, "again").await.unwrap();
         assert!(checks.iter().any(|c| c.name == "columnar" && c.ok), "{checks:?}");
-        let copy = bed.restored("visits-copy", &stored.snapshot).await;
-        assert_eq!(ask(&copy, QUESTION).await, "198000\t1\tcolumnar");
-        bed.client(&copy).await.run("ALTER TABLE visits SET ACCESS METHOD heap").await.unwrap();
-        assert_eq!(ask(&copy, QUESTION).await, "198000\t1\theap");
+        let copy = fixture.restore_to_new_cluster("visits-copy", &stored.snapshot).await;
+        assert_eq!(query(&copy, QUERY).await, "198000\t1\tcolumnar");
+        fixture.client(&copy).await.run("ALTER TABLE visits SET ACCESS METHOD heap").await.unwrap();
+        assert_eq!(query(&copy, QUERY).await, "198000\t1\theap");
 
         let is_damaged = async || {
-            bed.backups()
+            fixture
+                .backups()
                 .run_test_checks(&node, &stored.facts)
                 .await
                 .unwrap()
                 .iter()
                 .any(|c| c.name == "amcheck" && c.failed())
         };
-        bed.client(&node)
+        fixture
+            .client(&node)
             .await
             .run("ALTER TABLE visits DROP CONSTRAINT visits_pkey")
             .await
             .unwrap();
         assert!(!is_damaged().await);
-        let file = node.paths.data.join(ask(&node, "SELECT pg_relation_filepath('visits')").await);
-        bed.stop(&node).await;
+        let file =
+            node.paths.data.join(query(&node, "SELECT pg_relation_filepath('visits')").await);
+        fixture.stop(&node).await;
         std::fs::File::options().write(true).open(file).unwrap().set_len(400 * 8192).unwrap();
-        bed.start(&node).await;
+        fixture.start(&node).await;
         assert!(is_damaged().await, "the last rows are gone");
     })
     .await;

@@ -1,5 +1,5 @@
-//! One table, or some keys, come back from a backup into the running cluster, and nothing else
-//! changes.
+//! Tests that one table, or some keys, are restored from a backup into the running cluster, and
+//! that nothing else changes.
 
 use crate::fixture::*;
 use mainstay_drivers::{
@@ -11,31 +11,31 @@ use mainstay_drivers::{
 use mainstay_model::{Result, backup::BackupMetadata, backup_contents::ExportFormat};
 use std::time::Duration;
 
-/// What the case about tables has in each dialect. All have the rows of `customers` (2),
-/// `Odd.Orders` (100) and `days` (20).
+/// The statements of the table case in one SQL dialect. Each dialect creates the rows of
+/// `customers` (2), `Odd.Orders` (100) and `days` (20).
 struct Dialect {
     engines: &'static [&'static str],
-    made: &'static [&'static str],
-    made_by_admin: &'static [&'static str],
-    /// Where tables are, if nothing else is said, and how odd names are written.
+    setup: &'static [&'static str],
+    admin_setup: &'static [&'static str],
+    /// The default schema, and the character that quotes unusual names.
     schema: &'static str,
     quote: char,
-    /// Rows, a sum and indexes of `Odd.Orders`.
+    /// A query for the rows, a sum and the indexes of `Odd.Orders`, with its result.
     orders: (&'static str, &'static str),
-    /// Values of `Odd.Orders`, which come back as they were.
+    /// A query for values of `Odd.Orders` that must be restored unchanged.
     values: &'static str,
-    /// Owners and grants, once all is copied.
+    /// A query for owners and grants after all copies, with its result.
     owned: (&'static str, &'static str),
-    /// How much is left of copies that are done.
+    /// A query that counts the staging objects that finished copies have left.
     stages: &'static str,
-    /// What a copy of the whole database says that it lacks.
+    /// The objects that a copy of the whole database must list as left out.
     left_out: &'static [&'static str],
 }
 
 static DIALECTS: [Dialect; 2] = [
     Dialect {
         engines: &["postgres"],
-        made: &[
+        setup: &[
             "CREATE TABLE customers (id int PRIMARY KEY)",
             "INSERT INTO customers VALUES (1), (2)",
             // Whatever a user's function does, it must never do it as the administrator.
@@ -51,7 +51,7 @@ static DIALECTS: [Dialect; 2] = [
             "CREATE ROLE reader",
             "GRANT SELECT ON days TO reader",
         ],
-        made_by_admin: &[],
+        admin_setup: &[],
         schema: "public",
         quote: '"',
         orders: (
@@ -65,7 +65,7 @@ static DIALECTS: [Dialect; 2] = [
     },
     Dialect {
         engines: &["mariadb", "mysql"],
-        made: &[
+        setup: &[
             "CREATE TABLE customers (id int PRIMARY KEY)",
             "INSERT INTO customers VALUES (1), (2)",
             "CREATE TABLE `Odd.Orders` (id int AUTO_INCREMENT PRIMARY KEY, customer int, n int, twice int AS (n * 2) STORED,
@@ -87,7 +87,7 @@ static DIALECTS: [Dialect; 2] = [
         ],
         // Whatever a user's trigger does, it must never do it as the administrator, and its definer
         // may be gone.
-        made_by_admin: &[
+        admin_setup: &[
             "CREATE DEFINER = 'gone user'@'%' TRIGGER app.asked BEFORE INSERT ON app.`Odd.Orders` FOR EACH ROW SET NEW.word = 'new'",
             "CREATE DEFINER = mainstay@localhost TRIGGER app.told BEFORE DELETE ON app.days FOR EACH ROW SET @told = CURRENT_USER()",
         ],
@@ -107,59 +107,61 @@ static DIALECTS: [Dialect; 2] = [
     },
 ];
 
-/// A backup that runs beside the node it was made of.
-pub struct Opened<'a> {
-    bed: &'a Bed,
+/// A backup that runs as an isolated instance beside the node that it was taken of.
+pub struct OpenedBackup<'a> {
+    fixture: &'a Fixture,
     target: &'a Node,
     pub source: Node,
     instance: InstanceId,
 }
 
-impl<'a> Opened<'a> {
-    pub async fn new(bed: &'a Bed, target: &'a Node, snapshot: &str, label: &str) -> Self {
-        bed.restore_beside(target, snapshot, label).await.unwrap();
-        let source = bed.beside(target, label).await;
+impl<'a> OpenedBackup<'a> {
+    pub async fn new(fixture: &'a Fixture, target: &'a Node, snapshot: &str, label: &str) -> Self {
+        fixture.restore_beside(target, snapshot, label).await.unwrap();
+        let source = fixture.isolated_node(target, label).await;
         assert_eq!(source.exposure, Exposure::Isolated);
         let instance = InstanceId(format!("{}.{label}", target.plan.id));
-        bed.launch(&source, &instance, Some(0)).await;
-        bed.wait(&source, &instance, is_ready).await;
-        Opened { bed, target, source, instance }
+        fixture.launch(&source, &instance, Some(0)).await;
+        fixture.wait_for(&source, &instance, is_ready).await;
+        OpenedBackup { fixture, target, source, instance }
     }
 
     pub fn engine(&self) -> &dyn Extractor {
-        self.bed.engine.capabilities().extract.unwrap()
+        self.fixture.engine.capabilities().extract.unwrap()
     }
 
-    pub async fn copy(&self, part: &ExtractSpec) -> Result<CopiedItem> {
-        self.engine().copy(&self.source, self.target, part, &Progress::default()).await
+    pub async fn copy(&self, spec: &ExtractSpec) -> Result<CopiedItem> {
+        self.engine().copy(&self.source, self.target, spec, &Progress::default()).await
     }
 
-    pub async fn place(&self, part: &ExtractSpec, placing: ExtractAction) -> Result<()> {
-        self.engine().apply_action(self.target, part, placing).await?;
-        // A repeated call finds its work done.
-        self.engine().apply_action(self.target, part, placing).await
+    pub async fn apply(&self, spec: &ExtractSpec, action: ExtractAction) -> Result<()> {
+        self.engine().apply_action(self.target, spec, action).await?;
+        // A repeated call must succeed too.
+        self.engine().apply_action(self.target, spec, action).await
     }
 
-    pub async fn all(&self, part: &ExtractSpec) -> CopiedItem {
-        let copied = self.copy(part).await.unwrap();
-        self.place(part, ExtractAction::Publish).await.unwrap();
-        self.place(part, ExtractAction::Finish).await.unwrap();
+    /// Copies, publishes and finishes.
+    pub async fn extract(&self, spec: &ExtractSpec) -> CopiedItem {
+        let copied = self.copy(spec).await.unwrap();
+        self.apply(spec, ExtractAction::Publish).await.unwrap();
+        self.apply(spec, ExtractAction::Finish).await.unwrap();
         copied
     }
 
-    /// Its tables are listed, their first rows can be asked for, and a table comes as a file.
-    async fn is_browsed(&self, odd: &str, sql: &Dialect) {
+    /// Checks that the backup's tables are listed, that their first rows can be queried, and that
+    /// they can be exported.
+    async fn assert_browsable(&self, odd: &str, sql: &Dialect) {
         let items = self.engine().list_contents(&self.source).await.unwrap().items;
         let item = items
             .iter()
             .find(|item| item.name.ends_with("days"))
             .unwrap_or_else(|| panic!("{items:?}"));
-        assert!(said(self.bed, &self.source, &item.query).await.starts_with("0\tx\n"));
+        assert!(query(self.fixture, &self.source, &item.query).await.starts_with("0\tx\n"));
         assert!(
             items.iter().any(|item| item.name.ends_with(odd) || item.name.ends_with("Odd.Orders")),
             "{items:?}"
         );
-        let path = self.bed.dir.path().join("file");
+        let path = self.fixture.dir.path().join("file");
         let typed = format!("{}.{odd}", sql.schema);
         for (name, format, expected) in [
             ("customers", ExportFormat::Csv, "id\n1\n2\n"),
@@ -174,12 +176,12 @@ impl<'a> Opened<'a> {
     }
 
     pub async fn close(self) {
-        self.bed.runtime.stop(&self.instance, StopMode::Kill).await.unwrap();
-        self.bed.runtime.remove(&self.instance).await.unwrap();
+        self.fixture.runtime.stop(&self.instance, StopMode::Kill).await.unwrap();
+        self.fixture.runtime.remove(&self.instance).await.unwrap();
     }
 }
 
-pub fn part(name: &str, stage: &str) -> ExtractSpec {
+pub fn extract_spec(name: &str, stage: &str) -> ExtractSpec {
     ExtractSpec {
         database: None,
         name: Some(name.into()),
@@ -189,58 +191,61 @@ pub fn part(name: &str, stage: &str) -> ExtractSpec {
     }
 }
 
-pub async fn said(bed: &Bed, node: &Node, question: &str) -> String {
-    let asked = bed
+/// Runs an assertion query, and returns its result.
+pub async fn query(fixture: &Fixture, node: &Node, query_text: &str) -> String {
+    let result = fixture
         .engine
         .capabilities()
         .assertion_queries
         .unwrap()
-        .run_query(node, question, Duration::from_secs(20))
+        .run_query(node, query_text, Duration::from_secs(20))
         .await;
-    asked.unwrap_or_else(|e| panic!("{question}: {e:?}"))
+    result.unwrap_or_else(|e| panic!("{query_text}: {e:?}"))
 }
 
-async fn is(bed: &Bed, node: &Node, question: &str, answer: &str) {
-    assert_eq!(said(bed, node, question).await, answer, "{question}");
+async fn assert_query(fixture: &Fixture, node: &Node, query_text: &str, expected: &str) {
+    assert_eq!(query(fixture, node, query_text).await, expected, "{query_text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_comes_back_and_everything_else_stays() {
-    on_newest(async |bed| {
-        let Some(sql) = DIALECTS.iter().find(|row| row.engines.contains(&bed.engine.info().name))
+    on_newest(async |fixture| {
+        let Some(sql) =
+            DIALECTS.iter().find(|row| row.engines.contains(&fixture.engine.info().name))
         else {
             return;
         };
         let odd = format!("{0}Odd.Orders{0}", sql.quote);
-        let node = bed.primary("shop").await;
-        let mut client = bed.client(&node).await;
-        for statement in sql.made {
+        let node = fixture.primary("shop").await;
+        let mut client = fixture.client(&node).await;
+        for statement in sql.setup {
             client.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        for statement in sql.made_by_admin {
-            bed.admin(&node)
+        for statement in sql.admin_setup {
+            fixture
+                .admin(&node)
                 .await
                 .run(statement)
                 .await
                 .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        let snapshot = bed.backup(&node).await.snapshot;
-        let values = said(bed, &node, sql.values).await;
+        let snapshot = fixture.backup(&node).await.snapshot;
+        let values = listed(fixture, &node, sql.values).await;
         client.run(&format!("DROP TABLE {odd}")).await.unwrap();
         client.run("INSERT INTO customers VALUES (3)").await.unwrap();
-        let opened = Opened::new(bed, &node, &snapshot, "opened").await;
-        opened.is_browsed(&odd, sql).await;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;
+        opened.assert_browsable(&odd, sql).await;
 
-        let missing = opened.copy(&part("day", "mainstay_a")).await.unwrap_err();
+        let missing = opened.copy(&extract_spec("day", "mainstay_a")).await.unwrap_err();
         assert!(
             missing.message.contains(&format!("did you mean {}.days?", sql.schema)),
             "{missing:?}"
         );
-        let copied = opened.all(&part("Odd.Orders", "mainstay_b")).await;
+        let copied = opened.extract(&extract_spec("Odd.Orders", "mainstay_b")).await;
         assert_eq!((copied.rows, copied.left_out), (100, vec![]));
-        is(bed, &node, sql.orders.0, sql.orders.1).await;
-        is(bed, &node, sql.values, &values).await;
-        is(bed, &node, "SELECT count(*) FROM customers", "3").await;
+        assert_query(fixture, &node, sql.orders.0, sql.orders.1).await;
+        assert_query(fixture, &node, sql.values, &values).await;
+        assert_query(fixture, &node, "SELECT count(*) FROM customers", "3").await;
         client
             .run(&format!("INSERT INTO {odd} (customer, n) VALUES (3, 1)"))
             .await
@@ -253,36 +258,36 @@ async fn a_table_comes_back_and_everything_else_stays() {
         assert_eq!(
             opened
                 .engine()
-                .check(&node, &BackupMetadata::default(), &part("days", "mainstay_c"))
+                .check(&node, &BackupMetadata::default(), &extract_spec("days", "mainstay_c"))
                 .await
                 .unwrap_err()
                 .code,
             "table_exists"
         );
         opened.close().await;
-        replaced_if_said(bed, &node, &snapshot).await;
-        if bed.engine.info().name != "postgres" {
-            placed_after_a_failover(bed, &node, &snapshot).await;
-            connected_once_others_are_done(bed, &node, &snapshot).await;
+        assert_replaced_only_on_request(fixture, &node, &snapshot).await;
+        if fixture.engine.info().name != "postgres" {
+            assert_applied_after_failover(fixture, &node, &snapshot).await;
+            assert_foreign_key_waits(fixture, &node, &snapshot).await;
         }
-        is(bed, &node, sql.owned.0, sql.owned.1).await;
+        assert_query(fixture, &node, sql.owned.0, sql.owned.1).await;
 
-        let opened = Opened::new(bed, &node, &snapshot, "whole").await;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "whole").await;
         let whole = ExtractSpec {
             name: None,
             rename: Some("shop_before".into()),
-            ..part("", "mainstay_f")
+            ..extract_spec("", "mainstay_f")
         };
-        let copied = opened.all(&whole).await;
+        let copied = opened.extract(&whole).await;
         assert_eq!(copied.rows, 122);
         assert!(
-            sql.left_out.iter().all(|what| copied.left_out.iter().any(|said| said == what)),
+            sql.left_out.iter().all(|object| copied.left_out.iter().any(|listed| listed == object)),
             "{copied:?}"
         );
         let mut before = node.clone();
         before.plan.accounts.user.database = Some("shop_before".into());
-        is(bed, &before, sql.orders.0, sql.orders.1).await;
-        is(bed, &before, sql.values, &values).await;
+        assert_query(fixture, &before, sql.orders.0, sql.orders.1).await;
+        assert_query(fixture, &before, sql.values, &values).await;
         assert_eq!(
             opened
                 .engine()
@@ -292,32 +297,33 @@ async fn a_table_comes_back_and_everything_else_stays() {
                 .code,
             "database_exists"
         );
-        is(bed, &node, sql.stages, "0").await;
+        assert_query(fixture, &node, sql.stages, "0").await;
         opened.close().await;
     })
     .await;
 }
 
-/// What is there is replaced only if that is said, and comes back if it is taken back. Of the 20
-/// days one is left.
-async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
-    let replacing = ExtractSpec { replace: true, ..part("days", "mainstay_d") };
+/// Checks that an existing table is replaced only on request, and returns if the extract is undone.
+/// One of the 20 days is left at the start.
+async fn assert_replaced_only_on_request(fixture: &Fixture, node: &Node, snapshot: &str) {
+    let replacing = ExtractSpec { replace: true, ..extract_spec("days", "mainstay_d") };
     for (label, end, left) in
         [("undone", ExtractAction::Withdraw, "1"), ("done", ExtractAction::Finish, "20")]
     {
-        let opened = Opened::new(bed, node, snapshot, label).await;
+        let opened = OpenedBackup::new(fixture, node, snapshot, label).await;
         assert_eq!(opened.copy(&replacing).await.unwrap().rows, 20);
-        is(bed, node, "SELECT count(*) FROM days", "1").await;
-        opened.place(&replacing, ExtractAction::Publish).await.unwrap();
-        is(bed, node, "SELECT count(*) FROM days", "20").await;
-        opened.place(&replacing, end).await.unwrap();
-        is(bed, node, "SELECT count(*) FROM days", left).await;
+        assert_query(fixture, node, "SELECT count(*) FROM days", "1").await;
+        opened.apply(&replacing, ExtractAction::Publish).await.unwrap();
+        assert_query(fixture, node, "SELECT count(*) FROM days", "20").await;
+        opened.apply(&replacing, end).await.unwrap();
+        assert_query(fixture, node, "SELECT count(*) FROM days", left).await;
         opened.close().await;
     }
-    let opened = Opened::new(bed, node, snapshot, "beside").await;
-    let needed = ExtractSpec { replace: true, ..part("customers", "mainstay_g") };
+    let opened = OpenedBackup::new(fixture, node, snapshot, "beside").await;
+    let needed = ExtractSpec { replace: true, ..extract_spec("customers", "mainstay_g") };
     assert_eq!(
-        bed.engine
+        fixture
+            .engine
             .capabilities()
             .extract
             .unwrap()
@@ -329,120 +335,132 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
     );
     opened.copy(&needed).await.unwrap();
     assert_eq!(
-        opened.place(&needed, ExtractAction::Publish).await.unwrap_err().code,
+        opened.apply(&needed, ExtractAction::Publish).await.unwrap_err().code,
         "table_needed"
     );
-    opened.place(&needed, ExtractAction::Withdraw).await.unwrap();
+    opened.apply(&needed, ExtractAction::Withdraw).await.unwrap();
     opened
-        .all(&ExtractSpec { rename: Some("days_before".into()), ..part("days", "mainstay_e") })
+        .extract(&ExtractSpec {
+            rename: Some("days_before".into()),
+            ..extract_spec("days", "mainstay_e")
+        })
         .await;
-    is(bed, node, "SELECT count(*) FROM days_before", "20").await;
+    assert_query(fixture, node, "SELECT count(*) FROM days_before", "20").await;
     opened.close().await;
 }
 
-/// The new primary may lack the last writes of the old one. A copy without its end replaces
-/// nothing, and one that has lost its final name gets it again.
-async fn placed_after_a_failover(bed: &Bed, node: &Node, snapshot: &str) {
-    let opened = Opened::new(bed, node, snapshot, "failover").await;
+/// Checks the states after a failover, where the new primary may lack the last writes of the old
+/// one. An incomplete copy replaces nothing, and one that has lost its final name gets it again.
+async fn assert_applied_after_failover(fixture: &Fixture, node: &Node, snapshot: &str) {
+    let opened = OpenedBackup::new(fixture, node, snapshot, "failover").await;
     let progress = Progress::default();
-    let cut = ExtractSpec { replace: true, ..part("days", "mainstay_h") };
+    let cut = ExtractSpec { replace: true, ..extract_spec("days", "mainstay_h") };
     progress.cancel();
     opened.engine().copy(&opened.source, node, &cut, &progress).await.unwrap_err();
-    for placing in [ExtractAction::Publish, ExtractAction::Finish] {
-        assert_eq!(opened.place(&cut, placing).await.unwrap_err().code, "copy_incomplete");
+    for action in [ExtractAction::Publish, ExtractAction::Finish] {
+        assert_eq!(opened.apply(&cut, action).await.unwrap_err().code, "copy_incomplete");
     }
-    opened.place(&cut, ExtractAction::Withdraw).await.unwrap();
-    is(bed, node, "SELECT count(*) FROM days", "20").await;
-    let unnamed = ExtractSpec { rename: Some("days_again".into()), ..part("days", "mainstay_i") };
+    opened.apply(&cut, ExtractAction::Withdraw).await.unwrap();
+    assert_query(fixture, node, "SELECT count(*) FROM days", "20").await;
+    let unnamed =
+        ExtractSpec { rename: Some("days_again".into()), ..extract_spec("days", "mainstay_i") };
     opened.copy(&unnamed).await.unwrap();
-    opened.place(&unnamed, ExtractAction::Finish).await.unwrap();
-    is(bed, node, "SELECT count(*) FROM days_again", "20").await;
+    opened.apply(&unnamed, ExtractAction::Finish).await.unwrap();
+    assert_query(fixture, node, "SELECT count(*) FROM days_again", "20").await;
     opened.close().await;
 }
 
-/// A foreign key waits for transactions that use the other table, longer than for one lock.
-async fn connected_once_others_are_done(bed: &Bed, node: &Node, snapshot: &str) {
-    let opened = Opened::new(bed, node, snapshot, "busy").await;
-    let mut reader = bed.client(node).await;
+/// Checks that adding a foreign key waits for transactions that use the other table, even beyond
+/// one lock timeout.
+async fn assert_foreign_key_waits(fixture: &Fixture, node: &Node, snapshot: &str) {
+    let opened = OpenedBackup::new(fixture, node, snapshot, "busy").await;
+    let mut reader = fixture.client(node).await;
     reader.run("START TRANSACTION").await.unwrap();
     reader.run("SELECT * FROM customers").await.unwrap();
-    let beside = ExtractSpec { rename: Some("gifts_again".into()), ..part("gifts", "mainstay_j") };
+    let isolated =
+        ExtractSpec { rename: Some("gifts_again".into()), ..extract_spec("gifts", "mainstay_j") };
     let end = async {
         tokio::time::sleep(Duration::from_secs(9)).await;
         reader.run("COMMIT").await.unwrap();
     };
-    let (copied, ()) = tokio::join!(opened.copy(&beside), end);
+    let (copied, ()) = tokio::join!(opened.copy(&isolated), end);
     assert_eq!(copied.unwrap().left_out, Vec::<String>::new());
-    opened.place(&beside, ExtractAction::Withdraw).await.unwrap();
+    opened.apply(&isolated, ExtractAction::Withdraw).await.unwrap();
     opened.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hypertable_comes_as_a_file_with_all_its_rows() {
-    const MADE: &str = "CREATE TABLE readings (at timestamptz NOT NULL, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);
+    const SETUP: &str = "CREATE TABLE readings (at timestamptz NOT NULL, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);
         SELECT create_hypertable('readings', 'at');
         INSERT INTO readings SELECT '2026-01-01 UTC'::timestamptz + n * interval '1 hour', n FROM generate_series(1, 500) n";
-    const HELD: &str = "SELECT count(*), md5(string_agg(r::text, ',' ORDER BY at)) FROM readings r";
-    everywhere(async |bed| {
-        if bed.engine.info().name != "timescaledb" {
+    const CONTENT_QUERY: &str =
+        "SELECT count(*), md5(string_agg(r::text, ',' ORDER BY at)) FROM readings r";
+    on_every_edition(async |fixture| {
+        if fixture.engine.info().name != "timescaledb" {
             return;
         }
-        let node = bed.primary("metrics").await;
-        bed.client(&node).await.run(MADE).await.unwrap();
-        let held = said(bed, &node, HELD).await;
-        let snapshot = bed.backup(&node).await.snapshot;
-        let opened = Opened::new(bed, &node, &snapshot, "opened").await;
-        let file = bed.dir.path().join("file");
+        let node = fixture.primary("metrics").await;
+        fixture.client(&node).await.run(SETUP).await.unwrap();
+        let held = query(fixture, &node, CONTENT_QUERY).await;
+        let snapshot = fixture.backup(&node).await.snapshot;
+        let opened = OpenedBackup::new(fixture, &node, &snapshot, "opened").await;
+        let file = fixture.dir.path().join("file");
         opened.engine().export(&opened.source, "readings", ExportFormat::Sql, std::fs::File::create(&file).unwrap()).await.unwrap();
-        assert!(opened.copy(&part("readings", "mainstay_a")).await.unwrap_err().message.contains("--file"));
+        assert!(opened.copy(&extract_spec("readings", "mainstay_a")).await.unwrap_err().message.contains("--file"));
         opened.close().await;
-        let other = bed.primary("other").await;
-        bed.engine.capabilities().migration.unwrap().load_dump(&other, &file, &Progress::default()).await.unwrap();
-        is(bed, &other, HELD, &held).await;
+        let other = fixture.primary("other").await;
+        fixture.engine.capabilities().migration.unwrap().load_dump(&other, &file, &Progress::default()).await.unwrap();
+        assert_query(fixture, &other, CONTENT_QUERY, &held).await;
         let converted = "SELECT create_hypertable('readings', 'at', migrate_data => true); INSERT INTO readings VALUES (now(), 1)";
-        bed.client(&other).await.run(converted).await.unwrap();
+        fixture.client(&other).await.run(converted).await.unwrap();
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_come_back_by_a_pattern() {
-    on_newest(async |bed| {
-        if bed.engine.info().url_scheme != "redis" || bed.engine.capabilities().extract.is_none() {
+    on_newest(async |fixture| {
+        if fixture.engine.info().url_scheme != "redis"
+            || fixture.engine.capabilities().extract.is_none()
+        {
             return;
         }
-        let node = bed.primary("cache").await;
-        let mut client = bed.client(&node).await;
+        let node = fixture.primary("cache").await;
+        let mut client = fixture.client(&node).await;
         for command in ["SET a:1 old", "SET a:2 old", "SET b:1 old", "EXPIRE a:2 1000"] {
             client.run(command).await.unwrap();
         }
-        let stored = bed.backup(&node).await;
+        let stored = fixture.backup(&node).await;
         for command in ["DEL a:1 a:2", "SET b:1 new"] {
             client.run(command).await.unwrap();
         }
-        let opened = Opened::new(bed, &node, &stored.snapshot, "opened").await;
-        assert_eq!(opened.copy(&part("c:*", "mainstay_a")).await.unwrap_err().code, "not_found");
-        assert_eq!(opened.all(&part("a:*", "mainstay_b")).await.rows, 2);
+        let opened = OpenedBackup::new(fixture, &node, &stored.snapshot, "opened").await;
+        assert_eq!(
+            opened.copy(&extract_spec("c:*", "mainstay_a")).await.unwrap_err().code,
+            "not_found"
+        );
+        assert_eq!(opened.extract(&extract_spec("a:*", "mainstay_b")).await.rows, 2);
         for (question, answer) in [("GET a:1", "old"), ("GET b:1", "new"), ("DBSIZE", "3")] {
-            is(bed, &node, question, answer).await;
+            assert_query(fixture, &node, question, answer).await;
         }
-        let replacing = ExtractSpec { replace: true, ..part("b:1", "mainstay_c") };
-        opened.copy(&part("b:1", "mainstay_d")).await.unwrap();
+        let replacing = ExtractSpec { replace: true, ..extract_spec("b:1", "mainstay_c") };
+        opened.copy(&extract_spec("b:1", "mainstay_d")).await.unwrap();
         assert_eq!(
             opened
-                .place(&part("b:1", "mainstay_d"), ExtractAction::Publish)
+                .apply(&extract_spec("b:1", "mainstay_d"), ExtractAction::Publish)
                 .await
                 .unwrap_err()
                 .code,
             "key_exists"
         );
-        opened.place(&part("b:1", "mainstay_d"), ExtractAction::Withdraw).await.unwrap();
+        opened.apply(&extract_spec("b:1", "mainstay_d"), ExtractAction::Withdraw).await.unwrap();
         opened.copy(&replacing).await.unwrap();
-        opened.place(&replacing, ExtractAction::Publish).await.unwrap();
-        is(bed, &node, "GET b:1", "old").await;
-        opened.place(&replacing, ExtractAction::Withdraw).await.unwrap();
-        is(bed, &node, "GET b:1", "new").await;
-        is(bed, &node, "DBSIZE", "3").await;
+        opened.apply(&replacing, ExtractAction::Publish).await.unwrap();
+        assert_query(fixture, &node, "GET b:1", "old").await;
+        opened.apply(&replacing, ExtractAction::Withdraw).await.unwrap();
+        assert_query(fixture, &node, "GET b:1", "new").await;
+        assert_query(fixture, &node, "DBSIZE", "3").await;
         opened.close().await;
     })
     .await;

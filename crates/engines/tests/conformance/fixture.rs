@@ -2,7 +2,7 @@
 //! and helpers that call the engine in the same order as the agent. Dropping it kills every process
 //! that the test started.
 
-use crate::probes::{self, Probe, Session};
+use crate::profiles::{self, EngineProfile, Session};
 pub use crate::ranges::*;
 use mainstay_drivers::{
     engine::{Isolation, *},
@@ -29,75 +29,79 @@ use std::{
     time::Duration,
 };
 
-/// How long anything may take that has no bound of its own.
+/// The time limit for anything that has none of its own.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-/// As the agent has it: a replica of a busy primary is always a little behind.
+/// The lag up to which a replica counts as caught up, as in the agent. A replica of a busy primary
+/// is always a little behind.
 const CAUGHT_UP_BYTES: u64 = 64 * 1024;
-/// What was acknowledged this long ago outlives a crash of the process: engines that hand their log
-/// to the disk once a second say that they may lose as much, and a look behind that is no fault.
+/// A write that was acknowledged this long ago survives a crash of the process. Engines that flush
+/// their log once a second may lose more recent writes.
 pub const DURABLE_AFTER: Duration = Duration::from_secs(3);
 const USER_PASSWORD: &str = "pä'ss \"w\\ord#1";
-pub const RECOVERY: &str = "recovery-key";
+pub const RECOVERY_KEY: &str = "recovery-key";
 
-pub struct Bed {
+pub struct Fixture {
     pub engine: Arc<dyn Engine>,
     pub installed: InstalledEngine,
-    pub probe: &'static Probe,
+    pub profile: &'static EngineProfile,
     pub runtime: Arc<dyn Runtime>,
     pub storage: Arc<dyn Storage>,
     pub repository: RepositoryRef,
-    /// Every version of this engine here.
+    /// All installed versions of this engine.
     pub versions: Vec<InstalledEngine>,
     pub dir: tempfile::TempDir,
     sockets: AtomicU32,
 }
 
-impl Drop for Bed {
-    /// Instances outlive whoever started them: that is what the runtime is for.
+impl Drop for Fixture {
+    /// Kills all instances, because the runtime lets them outlive the process that started them.
     fn drop(&mut self) {
-        let end = end_all(self.runtime.clone());
+        let end = kill_instances(self.runtime.clone());
         tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(end));
     }
 }
 
-/// Names a bed's directory, with the process it belongs to.
-const BED: &str = "mainstay-bed-";
+/// The prefix of a fixture's directory. The PID of the test process follows it.
+const DIR_PREFIX: &str = "mainstay-fixture-";
 
-/// A run that was killed could not end what it started. The next one does, by the records that run
-/// left: never by a name.
-pub async fn end_what_killed_runs_left() {
+/// Kills the instances that a killed test run has left. They are found through the records in its
+/// runtime's directory, never by name.
+pub async fn kill_leftover_instances() {
     static ONCE: tokio::sync::OnceCell<()> = tokio::sync::OnceCell::const_new();
     let sweep = async {
         for entry in std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let Some(pid) = name.strip_prefix(BED).and_then(|rest| rest.split('.').next()) else {
+            let Some(pid) = name.strip_prefix(DIR_PREFIX).and_then(|rest| rest.split('.').next())
+            else {
                 continue;
             };
             if Path::new("/proc").join(pid).exists() {
                 continue;
             }
-            end_all(ProcessRuntime::new(entry.path().join("runtime"), Options::default()).unwrap())
-                .await;
+            kill_instances(
+                ProcessRuntime::new(entry.path().join("runtime"), Options::default()).unwrap(),
+            )
+            .await;
             let _ = std::fs::remove_dir_all(entry.path());
         }
     };
     ONCE.get_or_init(|| sweep).await;
 }
 
-async fn end_all(runtime: Arc<dyn Runtime>) {
+async fn kill_instances(runtime: Arc<dyn Runtime>) {
     for instance in runtime.list().await.unwrap_or_default() {
         let _ = runtime.stop(&instance.id, StopMode::Kill).await;
     }
 }
 
-impl Bed {
+impl Fixture {
     pub async fn new(
         engine: Arc<dyn Engine>,
         installed: InstalledEngine,
         versions: Vec<InstalledEngine>,
-    ) -> Bed {
+    ) -> Fixture {
         let dir = tempfile::Builder::new()
-            .prefix(&format!("{BED}{}.", std::process::id()))
+            .prefix(&format!("{DIR_PREFIX}{}.", std::process::id()))
             .tempdir()
             .unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
@@ -118,15 +122,15 @@ impl Bed {
             chunking: engine.info().chunking,
             keys: RepositoryKeys {
                 own: Secret::new("own-key"),
-                recovery: vec![Secret::new(RECOVERY)],
+                recovery: vec![Secret::new(RECOVERY_KEY)],
             },
         };
         let storage = OpenStorages::new().open(&repository, true).await.unwrap();
-        let probe = probes::of(&engine.info());
-        Bed {
+        let profile = profiles::for_engine(&engine.info());
+        Fixture {
             engine,
             installed,
-            probe,
+            profile,
             runtime,
             storage,
             repository,
@@ -136,7 +140,8 @@ impl Bed {
         }
     }
 
-    /// A case that is not about this engine returns before it has a node.
+    /// Whether the case has created a node. A case that is not about this engine returns before
+    /// that.
     pub fn was_used(&self) -> bool {
         self.sockets.load(Ordering::Relaxed) > 0
     }
@@ -147,11 +152,11 @@ impl Bed {
     pub fn backups(&self) -> &dyn Backups {
         self.engine.capabilities().backups.expect("an engine is backed up")
     }
-    pub fn keeper(&self) -> &dyn AccountManager {
+    pub fn account_manager(&self) -> &dyn AccountManager {
         self.engine.capabilities().accounts.expect("an engine has accounts")
     }
 
-    /// The first node of a new cluster. Nothing of it exists yet.
+    /// Plans the first node of a new cluster, without creating anything.
     pub fn node(&self, cluster: &str) -> Node {
         let name = ClusterName::parse(cluster).unwrap();
         let plan = NodePlan {
@@ -174,7 +179,7 @@ impl Bed {
             accounts: Accounts {
                 users: vec![],
                 user: self
-                    .keeper()
+                    .account_manager()
                     .credentials_for(&name, Secret::new(format!("{USER_PASSWORD}{cluster}"))),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\"\\secret"),
@@ -184,23 +189,25 @@ impl Bed {
             masked: false,
             shard: None,
         };
-        self.placed(plan)
+        self.node_from_plan(plan)
     }
 
-    /// A further node of the same cluster.
-    pub fn sibling(&self, of: &Node, number: u32) -> Node {
-        let name = format!("{}-{number}", of.plan.cluster_name);
-        self.placed(NodePlan { id: NodeId::new(), name, ..of.plan.clone() })
+    /// Plans another node of the same cluster.
+    pub fn sibling(&self, node: &Node, number: u32) -> Node {
+        let name = format!("{}-{number}", node.plan.cluster_name);
+        self.node_from_plan(NodePlan { id: NodeId::new(), name, ..node.plan.clone() })
     }
 
-    fn placed(&self, mut plan: NodePlan) -> Node {
-        (plan.address, plan.port) = free_address();
+    fn node_from_plan(&self, mut plan: NodePlan) -> Node {
+        let (address, port) = free_address();
+        plan.address = address;
+        plan.port = port;
         let root = self.dir.path().join("nodes").join(plan.id.as_str());
         let paths = NodePaths {
             data: root.join("data"),
             run: root.join("run"),
             log: root.join("log"),
-            sockets: self.new_sockets(),
+            sockets: self.new_socket_dir(),
             root,
         };
         // Every case runs in the sandbox of an installation without root, whose data directory may
@@ -220,16 +227,16 @@ impl Bed {
         }
     }
 
-    pub fn new_sockets(&self) -> PathBuf {
+    pub fn new_socket_dir(&self) -> PathBuf {
         self.dir.path().join(format!("s{}", self.sockets.fetch_add(1, Ordering::Relaxed)))
     }
 
-    /// A directory of the engine's user, as every verb finds it.
-    pub async fn own_dir(&self, dir: &Path) {
+    /// Creates a directory that belongs to the engine's OS user.
+    pub async fn create_owned_dir(&self, dir: &Path) {
         self.runtime.put_dir(self.installed.user.as_deref(), dir, 0o700).await.unwrap();
     }
 
-    pub async fn prepare(&self, node: &Node) {
+    pub async fn create_dirs(&self, node: &Node) {
         std::fs::create_dir_all(self.dir.path().join("nodes")).unwrap();
         for dir in [
             &node.paths.root,
@@ -238,32 +245,33 @@ impl Bed {
             &node.paths.data,
             &node.paths.sockets,
         ] {
-            self.own_dir(dir).await;
+            self.create_owned_dir(dir).await;
         }
     }
 
+    /// Initializes and starts the node as a primary, with its accounts.
     pub async fn bootstrap(&self, node: &Node) {
-        self.prepare(node).await;
+        self.create_dirs(node).await;
         self.engine.server().unwrap().bootstrap(node).await.unwrap();
-        self.run(node, is_ready).await;
-        self.keeper().ensure(node).await.unwrap();
+        self.start_until(node, is_ready).await;
+        self.account_manager().ensure(node).await.unwrap();
     }
 
-    /// A running primary of a new cluster.
+    /// Creates and starts the primary of a new cluster.
     pub async fn primary(&self, cluster: &str) -> Node {
         let node = self.node(cluster);
-        self.prepare(&node).await;
-        self.initialise(&node).await;
+        self.create_dirs(&node).await;
+        self.init_from_template(&node).await;
         self.bootstrap(&node).await;
         node
     }
 
-    /// Some servers take longer to initialise than what is tried with them. Where new data has
-    /// nothing of its cluster but passwords, which are set after the start, the data of the first
-    /// cluster is copied for the others.
-    async fn initialise(&self, node: &Node) {
+    /// Fills the data directory from a cached template, because some servers take longer to
+    /// initialize than the test takes. This works if new data has nothing of its cluster but the
+    /// passwords, which are set after the start.
+    async fn init_from_template(&self, node: &Node) {
         let database = |cluster: &str| {
-            self.keeper()
+            self.account_manager()
                 .credentials_for(&ClusterName::parse(cluster).unwrap(), Secret::new("x"))
                 .database
         };
@@ -276,18 +284,18 @@ impl Bed {
         let template =
             cache.join(format!("{}-{}", self.engine.info().name, self.installed.version));
         if template.exists() {
-            return self.copy(&template, &node.paths.data).await;
+            return self.copy_dir(&template, &node.paths.data).await;
         }
         self.engine.server().unwrap().bootstrap(node).await.unwrap();
         let staged = tempfile::tempdir_in(cache).unwrap();
-        self.copy(&node.paths.data, staged.path()).await;
-        // The id of a server of MySQL: by it histories are told apart.
+        self.copy_dir(&node.paths.data, staged.path()).await;
+        // This file has MySQL's server UUID, which tells replication histories apart.
         let _ = std::fs::remove_file(staged.path().join("auto.cnf"));
-        // Another test may have been first.
+        // Another test may have created the template first.
         let _ = std::fs::rename(staged.path(), template);
     }
 
-    async fn copy(&self, from: &Path, to: &Path) {
+    async fn copy_dir(&self, from: &Path, to: &Path) {
         let args = vec![
             "-a".into(),
             "--reflink=auto".into(),
@@ -300,46 +308,48 @@ impl Bed {
         assert_eq!(copied.status, 0, "{}", copied.stderr);
     }
 
+    /// Starts the node as a replica of `primary`, and waits until it has caught up.
     pub async fn join(&self, node: &Node, primary: &Node) {
-        self.prepare(node).await;
+        self.create_dirs(node).await;
         self.engine
             .replicas()
             .unwrap()
-            .join(node, &upstream(primary), &Progress::default())
+            .join(node, &as_peer(primary), &Progress::default())
             .await
             .unwrap();
-        self.run(node, is_in_step).await;
+        self.start_until(node, is_caught_up).await;
     }
 
-    /// A running replica, in step.
+    /// Creates and starts a replica, and waits until it has caught up.
     pub async fn replica(&self, primary: &Node, number: u32) -> Node {
         let node = self.sibling(primary, number);
         self.join(&node, primary).await;
         node
     }
 
-    /// Makes a served node run, as often as asked.
-    pub async fn run(
+    /// Starts a served node unless it runs, and waits until its observation is accepted by
+    /// `is_wanted`.
+    pub async fn start_until(
         &self,
         node: &Node,
-        good: impl Fn(&NodeObservation) -> bool,
+        is_wanted: impl Fn(&NodeObservation) -> bool,
     ) -> NodeObservation {
-        self.launch(node, &served(node), None).await;
-        self.wait(node, &served(node), is_ready).await;
+        self.launch(node, &served_instance(node), None).await;
+        self.wait_for(node, &served_instance(node), is_ready).await;
         self.engine.after_start(node).await.unwrap();
-        self.wait(node, &served(node), good).await
+        self.wait_for(node, &served_instance(node), is_wanted).await
     }
 
     pub async fn start(&self, node: &Node) {
-        self.run(node, is_ready).await;
+        self.start_until(node, is_ready).await;
     }
 
     pub async fn follow(&self, node: &Node, primary: &Node) {
-        self.failover().follow(node, &upstream(primary)).await.unwrap();
-        self.run(node, follows).await;
+        self.failover().follow(node, &as_peer(primary)).await.unwrap();
+        self.start_until(node, is_replicating).await;
     }
 
-    /// Files first, then the process; what runs is left alone.
+    /// Writes the node's files and starts its process. Does nothing if the instance runs.
     pub async fn launch(&self, node: &Node, instance: &InstanceId, restarts: Option<u32>) {
         if self.runtime.inspect(instance).await.unwrap().state == InstanceState::Running {
             return;
@@ -350,110 +360,116 @@ impl Bed {
         self.runtime.ensure_running(instance, &service.spec).await.unwrap();
     }
 
-    pub async fn try_wait(
+    /// Waits until `is_wanted` accepts the node's observation. Fails with the log if the process
+    /// ends.
+    pub async fn try_wait_for(
         &self,
         node: &Node,
         instance: &InstanceId,
-        good: impl Fn(&NodeObservation) -> bool,
+        is_wanted: impl Fn(&NodeObservation) -> bool,
     ) -> std::result::Result<NodeObservation, String> {
         eventually(&format!("{} reaches the wanted state", node.plan.name), async || {
-            let seen = self.look(node).await;
-            if good(&seen) {
-                return Ok(Ok(seen));
+            let observed = self.observe(node).await;
+            if is_wanted(&observed) {
+                return Ok(Ok(observed));
             }
             let state = self.runtime.inspect(instance).await.unwrap().state;
             let log = saw(self.runtime.logs(instance, 15).await.unwrap_or_default().join("\n"));
             (state != InstanceState::Running)
                 .then(|| {
                     Err(format!(
-                        "{} does not get there: {state:?}, {seen:?}\n{log}",
+                        "{} does not get there: {state:?}, {observed:?}\n{log}",
                         node.plan.name
                     ))
                 })
-                .ok_or(seen)
+                .ok_or(observed)
         })
         .await
     }
 
-    pub async fn wait(
+    pub async fn wait_for(
         &self,
         node: &Node,
         instance: &InstanceId,
-        good: impl Fn(&NodeObservation) -> bool,
+        is_wanted: impl Fn(&NodeObservation) -> bool,
     ) -> NodeObservation {
-        self.try_wait(node, instance, good).await.unwrap_or_else(|e| panic!("{e}"))
+        self.try_wait_for(node, instance, is_wanted).await.unwrap_or_else(|e| panic!("{e}"))
     }
 
-    pub async fn look(&self, node: &Node) -> NodeObservation {
-        // As the agent does.
-        let seen =
+    pub async fn observe(&self, node: &Node) -> NodeObservation {
+        // The agent limits a probe in the same way.
+        let observed =
             tokio::time::timeout(Duration::from_secs(3), self.engine.probe(node, Time::default()))
                 .await;
-        saw(seen
+        saw(observed
             .unwrap_or_else(|_| NodeObservation::unknown(Time::default(), "no answer within 3 s")))
     }
 
     pub async fn stop(&self, node: &Node) {
-        if self.runtime.inspect(&served(node)).await.unwrap().state == InstanceState::Running {
-            // A node is stopped whatever comes of this.
+        if self.runtime.inspect(&served_instance(node)).await.unwrap().state
+            == InstanceState::Running
+        {
+            // The node is stopped even if this fails.
             let _ = self.engine.server().unwrap().before_stop(node).await;
         }
-        self.runtime.stop(&served(node), StopMode::Graceful).await.unwrap();
+        self.runtime.stop(&served_instance(node), StopMode::Graceful).await.unwrap();
     }
 
-    /// Signals the main process behind the runtime's back.
+    /// Sends a signal to the main process, without the runtime's knowledge.
     pub async fn signal(&self, node: &Node, signal: rustix::process::Signal) {
         let pid = self
             .runtime
-            .inspect(&served(node))
+            .inspect(&served_instance(node))
             .await
             .unwrap()
             .pid
             .and_then(rustix::process::Pid::from_raw);
         let pid = pid.expect("it runs");
         rustix::process::kill_process(pid, signal).unwrap();
-        // One thread takes the signal and stops the others, which answer until it gets a processor.
+        // One thread takes the signal and stops the others, which keep answering until it gets a
+        // processor.
         if signal == rustix::process::Signal::STOP {
             eventually("every thread has stopped", async || is_stopped(pid)).await;
         }
     }
 
-    /// The customer's own session.
+    /// Opens a session as the cluster's user.
     pub async fn client(&self, node: &Node) -> Box<dyn Session> {
-        self.probe
+        self.profile
             .login(node, &node.plan.accounts.user)
             .await
             .unwrap_or_else(|e| panic!("{}: {e}", node.plan.name))
     }
 
-    /// A session that may look at everything.
+    /// Opens a session as Mainstay's administrator.
     pub async fn admin(&self, node: &Node) -> Box<dyn Session> {
-        self.probe.admin(node).await.unwrap_or_else(|e| panic!("{}: {e}", node.plan.name))
+        self.profile.admin(node).await.unwrap_or_else(|e| panic!("{}: {e}", node.plan.name))
     }
 
+    /// Reads the numbers that the tests have written.
     pub async fn numbers(&self, node: &Node) -> std::collections::BTreeSet<u64> {
         saw(self.client(node).await.numbers().await.unwrap())
     }
 
-    /// Waits until the node shows exactly what its primary has.
-    pub async fn same_numbers(&self, node: &Node, as_on: &Node) {
+    /// Waits until the node has exactly the numbers of `primary`.
+    pub async fn wait_for_same_numbers(&self, node: &Node, primary: &Node) {
         eventually(
-            &format!("{} holds what {} holds", node.plan.name, as_on.plan.name),
+            &format!("{} holds what {} holds", node.plan.name, primary.plan.name),
             async || {
-                // What was made a moment ago may not be there yet at all.
-                let here = saw(self.client(node).await.numbers().await);
-                here.is_ok() && here == self.client(as_on).await.numbers().await
+                // The table may not have been replicated yet.
+                let numbers = saw(self.client(node).await.numbers().await);
+                numbers.is_ok() && numbers == self.client(primary).await.numbers().await
             },
         )
         .await;
     }
 }
 
-pub fn served(node: &Node) -> InstanceId {
+pub fn served_instance(node: &Node) -> InstanceId {
     InstanceId(node.plan.id.to_string())
 }
 
-pub fn upstream(node: &Node) -> ClusterPeer {
+pub fn as_peer(node: &Node) -> ClusterPeer {
     ClusterPeer {
         node: node.plan.id.clone(),
         name: node.plan.name.clone(),
@@ -462,43 +478,44 @@ pub fn upstream(node: &Node) -> ClusterPeer {
     }
 }
 
-pub fn is_ready(seen: &NodeObservation) -> bool {
-    seen.state == EngineState::Ready
+pub fn is_ready(observed: &NodeObservation) -> bool {
+    observed.state == EngineState::Ready
 }
 
-pub fn is_primary(seen: &NodeObservation) -> bool {
-    is_ready(seen) && seen.role == Some(NodeRole::Primary)
+pub fn is_primary(observed: &NodeObservation) -> bool {
+    is_ready(observed) && observed.role == Some(NodeRole::Primary)
 }
 
-pub fn follows(seen: &NodeObservation) -> bool {
-    is_ready(seen) && seen.role == Some(NodeRole::Replica) && seen.link_up == Some(true)
+pub fn is_replicating(observed: &NodeObservation) -> bool {
+    is_ready(observed) && observed.role == Some(NodeRole::Replica) && observed.link_up == Some(true)
 }
 
-pub fn is_in_step(seen: &NodeObservation) -> bool {
-    follows(seen) && seen.lag_bytes.is_none_or(|b| b <= CAUGHT_UP_BYTES)
+pub fn is_caught_up(observed: &NodeObservation) -> bool {
+    is_replicating(observed) && observed.lag_bytes.is_none_or(|bytes| bytes <= CAUGHT_UP_BYTES)
 }
 
-/// Each node has a network of its own in 127/8.
+/// Returns a random loopback address, so that nodes do not share one, and a free port on it.
 pub fn free_address() -> (IpAddr, u16) {
-    let b: [u8; 3] = rand::random();
-    let address = Ipv4Addr::new(127, 64 + b[0] % 64, b[1], 1 + b[2] % 250);
+    let random: [u8; 3] = rand::random();
+    let address = Ipv4Addr::new(127, 64 + random[0] % 64, random[1], 1 + random[2] % 250);
     (address.into(), reserve_port(address))
 }
 
-/// Gives a path to the engine's user, where we may.
-pub fn give(path: &Path, user: Option<&str>) {
+/// Makes the engine's OS user the owner of the path, if the test runs as root.
+pub fn chown_to(path: &Path, user: Option<&str>) {
     let Some(user) = user.filter(|_| rustix::process::geteuid().is_root()) else { return };
     let users = std::fs::read_to_string("/etc/passwd").unwrap();
-    let line = users.lines().find(|l| l.split(':').next() == Some(user)).expect("the user exists");
+    let line =
+        users.lines().find(|entry| entry.split(':').next() == Some(user)).expect("the user exists");
     let ids: Vec<u32> = line.split(':').skip(2).take(2).map(|n| n.parse().unwrap()).collect();
     chown(path, Some(ids[0]), Some(ids[1])).unwrap();
 }
 
-/// A verb that must fail, and say why in a sentence.
-pub fn refused<T>(done: Result<T>, what: &str) -> mainstay_model::Error {
-    let e = done.err().unwrap_or_else(|| panic!("{what} was not refused"));
-    assert!(e.kind != mainstay_model::ErrorKind::Internal, "{what}: {e:?}");
-    assert!(e.message.len() > 20, "{what}: {e:?}");
+/// Returns the error of a call that must fail with a helpful message.
+pub fn expect_error<T>(result: Result<T>, description: &str) -> mainstay_model::Error {
+    let e = result.err().unwrap_or_else(|| panic!("{description} was not refused"));
+    assert!(e.kind != mainstay_model::ErrorKind::Internal, "{description}: {e:?}");
+    assert!(e.message.len() > 20, "{description}: {e:?}");
     e
 }
 

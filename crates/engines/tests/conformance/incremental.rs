@@ -2,7 +2,7 @@
 //! backup.
 #![allow(clippy::disallowed_methods, reason = "cp copies a directory with its times")]
 
-use crate::fixture::{Bed, is_primary, on_every_version, on_newest};
+use crate::fixture::{Fixture, is_primary, on_every_version, on_newest};
 use mainstay_drivers::{
     engine::{IncrementalBackups, Node},
     progress::Progress,
@@ -15,16 +15,16 @@ use mainstay_model::{
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 use tokio_postgres::NoTls;
 
-/// Longer than the grain in which two changes may bear the same time.
-const SETTLED: Duration = Duration::from_millis(2300);
+/// A time after which a changed file has another modification time, even with coarse timestamps.
+const TIMESTAMP_MARGIN: Duration = Duration::from_millis(2300);
 
-/// A source for the one storage that holds the earlier backup.
-struct Built {
+/// An incremental backup source, with the ID of the earlier backup in the storage.
+struct IncrementalSource {
     source: Box<dyn SnapshotSource>,
-    on: String,
+    base: String,
 }
 
-impl SnapshotSource for Built {
+impl SnapshotSource for IncrementalSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         self.source.next()
     }
@@ -35,15 +35,15 @@ impl SnapshotSource for Built {
         self.source.expected_bytes()
     }
     fn base_snapshot(&self) -> Option<&str> {
-        Some(&self.on)
+        Some(&self.base)
     }
 }
 
-impl Bed {
-    /// The next backup, as an agent makes it where there is an earlier one.
-    async fn next_on(
+impl Fixture {
+    /// Takes an incremental backup on top of `earlier`, as an agent does.
+    async fn incremental_backup(
         &self,
-        able: &dyn IncrementalBackups,
+        incremental: &dyn IncrementalBackups,
         node: &Node,
         earlier: &StoredSnapshot,
     ) -> (StoredSnapshot, IncrementalState) {
@@ -51,15 +51,19 @@ impl Bed {
             .storage
             .bases()
             .expect("a restic repository can be built on")
-            .load_base(&earlier.snapshot, able.manifest_paths())
+            .load_base(&earlier.snapshot, incremental.manifest_paths())
             .await
             .unwrap();
         let backup = self.storage.metadata(&earlier.snapshot).await.unwrap().0.backup;
         let known = Arc::new(BaseBackup { backup, base, is_in_all_storages: true });
         let progress = Progress::default();
-        let source = able.capture_incremental(node, known, None, &progress).await.unwrap();
+        let source = incremental.capture_incremental(node, known, None, &progress).await.unwrap();
         let stored = self
-            .put(node, Box::new(Built { source, on: earlier.snapshot.clone() }), &progress)
+            .store_snapshot(
+                node,
+                Box::new(IncrementalSource { source, base: earlier.snapshot.clone() }),
+                &progress,
+            )
             .await
             .unwrap();
         assert!(stored.checks.iter().all(|c| c.ok), "{:?}", stored.checks);
@@ -74,17 +78,17 @@ impl Bed {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_incremental_backup_comes_back_without_the_one_before() {
-    on_every_version(async |bed| {
-        let Some(able) = bed.engine.capabilities().incremental else { return };
-        let primary = bed.primary("next").await;
-        bed.client(&primary).await.set_up().await.unwrap();
-        bed.client(&primary).await.fill(8).await.unwrap();
-        bed.client(&primary).await.write(1).await.unwrap();
-        bed.restart(&primary).await;
-        tokio::time::sleep(SETTLED).await;
-        let first = bed.backup(&primary).await;
-        bed.client(&primary).await.write(2).await.unwrap();
-        let (second, captured) = bed.next_on(able, &primary, &first).await;
+    on_every_version(async |fixture| {
+        let Some(incremental) = fixture.engine.capabilities().incremental else { return };
+        let primary = fixture.primary("next").await;
+        fixture.client(&primary).await.set_up().await.unwrap();
+        fixture.client(&primary).await.fill(8).await.unwrap();
+        fixture.client(&primary).await.write(1).await.unwrap();
+        fixture.restart(&primary).await;
+        tokio::time::sleep(TIMESTAMP_MARGIN).await;
+        let first = fixture.backup(&primary).await;
+        fixture.client(&primary).await.write(2).await.unwrap();
+        let (second, captured) = fixture.incremental_backup(incremental, &primary, &first).await;
         assert_eq!((captured.generation, captured.base.is_some()), (1, true));
         assert!(
             captured.kept_bytes > second.data_bytes / 2,
@@ -97,30 +101,30 @@ async fn an_incremental_backup_comes_back_without_the_one_before() {
             first.added_bytes,
             second.added_bytes
         );
-        bed.client(&primary).await.write(3).await.unwrap();
-        let (third, _) = bed.next_on(able, &primary, &second).await;
+        fixture.client(&primary).await.write(3).await.unwrap();
+        let (third, _) = fixture.incremental_backup(incremental, &primary, &second).await;
 
-        bed.storage.delete(&[first.snapshot.clone(), second.snapshot.clone()]).await.unwrap();
-        bed.storage.prune().await.unwrap();
-        let copy = bed.restored("next-copy", &third.snapshot).await;
-        assert!(is_primary(&bed.look(&copy).await));
-        assert_eq!(bed.numbers(&copy).await, [1, 2, 3].into());
+        fixture.storage.delete(&[first.snapshot.clone(), second.snapshot.clone()]).await.unwrap();
+        fixture.storage.prune().await.unwrap();
+        let copy = fixture.restore_to_new_cluster("next-copy", &third.snapshot).await;
+        assert!(is_primary(&fixture.observe(&copy).await));
+        assert_eq!(fixture.numbers(&copy).await, [1, 2, 3].into());
     })
     .await;
 }
 
-/// Everything is read where the data is not surely the same directory with the same history.
+/// All data is read again unless it is certainly the same directory with the same history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
-    on_newest(async |bed| {
-        let Some(able) = bed.engine.capabilities().incremental else { return };
-        let primary = bed.primary("moved").await;
-        bed.client(&primary).await.set_up().await.unwrap();
-        bed.client(&primary).await.write(1).await.unwrap();
-        let replica = bed.replica(&primary, 2).await;
-        tokio::time::sleep(SETTLED).await;
-        let first = bed.backup(&primary).await;
-        let of_replica = bed.backup(&replica).await;
+    on_newest(async |fixture| {
+        let Some(incremental) = fixture.engine.capabilities().incremental else { return };
+        let primary = fixture.primary("moved").await;
+        fixture.client(&primary).await.set_up().await.unwrap();
+        fixture.client(&primary).await.write(1).await.unwrap();
+        let replica = fixture.replica(&primary, 2).await;
+        tokio::time::sleep(TIMESTAMP_MARGIN).await;
+        let first = fixture.backup(&primary).await;
+        let of_replica = fixture.backup(&replica).await;
         let none = |what: &str, captured: &IncrementalState| {
             assert_eq!(
                 (captured.kept_bytes, captured.generation, &captured.base),
@@ -128,29 +132,29 @@ async fn nothing_is_kept_across_a_forgotten_moved_or_promoted_directory() {
                 "{what}"
             );
         };
-        none("another node's", &bed.next_on(able, &replica, &first).await.1);
-        assert!(bed.next_on(able, &primary, &first).await.1.kept_bytes > 0);
+        none("another node's", &fixture.incremental_backup(incremental, &replica, &first).await.1);
+        assert!(fixture.incremental_backup(incremental, &primary, &first).await.1.kept_bytes > 0);
 
-        // Set back as a whole, the machine remembers no capture since.
+        // A machine that was reset as a whole has no record of later captures.
         fs::remove_file(primary.paths.root.join("captures.json")).unwrap();
-        none("forgotten", &bed.next_on(able, &primary, &first).await.1);
+        none("forgotten", &fixture.incremental_backup(incremental, &primary, &first).await.1);
 
-        bed.stop(&primary).await;
-        let again = bed.primary_copied(&primary).await;
-        let (moved, captured) = bed.next_on(able, &again, &first).await;
+        fixture.stop(&primary).await;
+        let again = fixture.restart_from_copy(&primary).await;
+        let (moved, captured) = fixture.incremental_backup(incremental, &again, &first).await;
         none("copied to another directory", &captured);
-        assert!(bed.next_on(able, &again, &moved).await.1.kept_bytes > 0);
-        bed.stop(&again).await;
+        assert!(fixture.incremental_backup(incremental, &again, &moved).await.1.kept_bytes > 0);
+        fixture.stop(&again).await;
 
-        bed.failover().promote(&replica, &[]).await.unwrap();
-        bed.run(&replica, is_primary).await;
-        none("promoted", &bed.next_on(able, &replica, &of_replica).await.1);
+        fixture.failover().promote(&replica, &[]).await.unwrap();
+        fixture.start_until(&replica, is_primary).await;
+        none("promoted", &fixture.incremental_backup(incremental, &replica, &of_replica).await.1);
     })
     .await;
 }
 
-impl Bed {
-    /// The log in a backup, which is always read.
+impl Fixture {
+    /// Returns the size of the WAL in a backup, which is always read.
     async fn log_bytes(&self, stored: &StoredSnapshot) -> u64 {
         let entries = self.storage.entries(&stored.snapshot).await.unwrap();
         let size = |kind: &SnapshotEntryKind| {
@@ -159,8 +163,9 @@ impl Bed {
         entries.iter().filter(|e| e.path.starts_with("late")).map(|e| size(&e.kind)).sum()
     }
 
-    /// Puts a copy of a stopped node's directory in its place, with all times as they were.
-    async fn primary_copied(&self, node: &Node) -> Node {
+    /// Replaces a stopped node's data directory with a copy that has the same file times, and
+    /// starts the node.
+    async fn restart_from_copy(&self, node: &Node) -> Node {
         let aside = node.paths.root.join("original");
         fs::rename(&node.paths.data, &aside).unwrap();
         let args = [
@@ -175,7 +180,7 @@ impl Bed {
     }
 }
 
-async fn sql(node: &Node, database: &str) -> tokio_postgres::Client {
+async fn connect_as_admin(node: &Node, database: &str) -> tokio_postgres::Client {
     let mut config = tokio_postgres::Config::new();
     let port = node.plan.port;
     config
@@ -224,25 +229,26 @@ const BETWEEN: &str = "
     DROP TABLE gone;
     CREATE TABLE young AS SELECT g FROM generate_series(1, 3000) g";
 
-/// Relations that were emptied and filled, cut, written anew, dropped and made under old numbers.
+/// Covers relations that were emptied and filled, truncated, rewritten, dropped, and created under
+/// old numbers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_becomes_of_relations_in_between() {
-    on_every_version(async |bed| {
-        let Some(able) = bed
+    on_every_version(async |fixture| {
+        let Some(incremental) = fixture
             .engine
             .capabilities()
             .incremental
-            .filter(|_| bed.engine.info().url_scheme == "postgresql")
+            .filter(|_| fixture.engine.info().url_scheme == "postgresql")
         else {
             return;
         };
-        let node = bed.primary("awkward").await;
-        let client = sql(&node, "postgres").await;
+        let node = fixture.primary("awkward").await;
+        let client = connect_as_admin(&node, "postgres").await;
         client.batch_execute(BEFORE).await.unwrap();
         client.batch_execute("VACUUM").await.unwrap();
         client.batch_execute("CHECKPOINT").await.unwrap();
-        tokio::time::sleep(SETTLED).await;
-        let first = bed.backup(&node).await;
+        tokio::time::sleep(TIMESTAMP_MARGIN).await;
+        let first = fixture.backup(&node).await;
         client.batch_execute(BETWEEN).await.unwrap();
         client.batch_execute("VACUUM shrunk").await.unwrap();
         client.batch_execute("VACUUM FULL rewritten").await.unwrap();
@@ -250,12 +256,12 @@ async fn whatever_becomes_of_relations_in_between() {
             .batch_execute("CREATE DATABASE copied TEMPLATE template1 STRATEGY file_copy")
             .await
             .unwrap();
-        sql(&node, "copied")
+        connect_as_admin(&node, "copied")
             .await
             .batch_execute("CREATE TABLE here AS SELECT g FROM generate_series(1, 50) g")
             .await
             .unwrap();
-        let (second, captured) = bed.next_on(able, &node, &first).await;
+        let (second, captured) = fixture.incremental_backup(incremental, &node, &first).await;
         assert!(captured.kept_bytes > 0);
         // The same again, with a crash in between and the number of a dropped relation in use
         // again.
@@ -271,10 +277,10 @@ async fn whatever_becomes_of_relations_in_between() {
             .batch_execute("INSERT INTO reborn SELECT g, 'anew' FROM generate_series(1, 4000) g")
             .await
             .unwrap();
-        bed.signal(&node, rustix::process::Signal::KILL).await;
-        bed.wait(&node, &crate::fixture::served(&node), is_primary).await;
-        let client = sql(&node, "postgres").await;
-        let (third, captured) = bed.next_on(able, &node, &second).await;
+        fixture.signal(&node, rustix::process::Signal::KILL).await;
+        fixture.wait_for(&node, &crate::fixture::served_instance(&node), is_primary).await;
+        let client = connect_as_admin(&node, "postgres").await;
+        let (third, captured) = fixture.incremental_backup(incremental, &node, &second).await;
         assert_eq!(captured.generation, 2);
         let now: String =
             client.query_one("SELECT pg_relation_filepath('reborn')", &[]).await.unwrap().get(0);
@@ -286,7 +292,7 @@ async fn whatever_becomes_of_relations_in_between() {
         let summaries =
             client.query_one("SELECT current_setting('summarize_wal', true)", &[]).await.unwrap();
         if summaries.get::<_, Option<&str>>(0) == Some("on") {
-            let read = third.data_bytes - captured.kept_bytes - bed.log_bytes(&third).await;
+            let read = third.data_bytes - captured.kept_bytes - fixture.log_bytes(&third).await;
             assert!(
                 read < still.unsigned_abs() / 2,
                 "{read} bytes were read, of a table of {still}"
@@ -294,18 +300,18 @@ async fn whatever_becomes_of_relations_in_between() {
         }
 
         let wanted = digest(&client, &TABLES).await;
-        let copy = bed.restored("awkward-c", &third.snapshot).await;
-        assert_eq!(digest(&sql(&copy, "postgres").await, &TABLES).await, wanted);
+        let copy = fixture.restore_to_new_cluster("awkward-c", &third.snapshot).await;
+        assert_eq!(digest(&connect_as_admin(&copy, "postgres").await, &TABLES).await, wanted);
         assert_eq!(
-            digest(&sql(&copy, "postgres").await, &["unlogged"]).await[0].0,
+            digest(&connect_as_admin(&copy, "postgres").await, &["unlogged"]).await[0].0,
             0,
             "unlogged tables come back empty"
         );
-        assert_eq!(digest(&sql(&copy, "copied").await, &["here"]).await[0].0, 50);
-        bed.stop(&copy).await;
-        let copy = bed.restored("awkward-b", &second.snapshot).await;
+        assert_eq!(digest(&connect_as_admin(&copy, "copied").await, &["here"]).await[0].0, 50);
+        fixture.stop(&copy).await;
+        let copy = fixture.restore_to_new_cluster("awkward-b", &second.snapshot).await;
         assert_eq!(
-            digest(&sql(&copy, "postgres").await, &["grown", "shrunk", "young"]).await,
+            digest(&connect_as_admin(&copy, "postgres").await, &["grown", "shrunk", "young"]).await,
             [wanted[1].clone(), wanted[2].clone(), wanted[5].clone()]
         );
     })
@@ -315,17 +321,17 @@ async fn whatever_becomes_of_relations_in_between() {
 /// A change that leaves size and time as they were is found where the times are too close to tell.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_rewritten_within_the_grain_is_read() {
-    on_every_version(async |bed| {
-        let Some(able) = bed
+    on_every_version(async |fixture| {
+        let Some(incremental) = fixture
             .engine
             .capabilities()
             .incremental
-            .filter(|_| bed.engine.info().url_scheme == "postgresql")
+            .filter(|_| fixture.engine.info().url_scheme == "postgresql")
         else {
             return;
         };
-        let node = bed.primary("grain").await;
-        let client = sql(&node, "postgres").await;
+        let node = fixture.primary("grain").await;
+        let client = connect_as_admin(&node, "postgres").await;
         client
             .batch_execute("CREATE TABLE t (n int); INSERT INTO t VALUES (1); CHECKPOINT")
             .await
@@ -333,7 +339,8 @@ async fn a_file_rewritten_within_the_grain_is_read() {
         let file: String =
             client.query_one("SELECT pg_relation_filepath('t')", &[]).await.unwrap().get(0);
         let file: PathBuf = node.paths.data.join(file);
-        // Within the grain before the backup begins.
+        // Change the file so shortly before the backup that its timestamp cannot show a later
+        // change.
         fs::File::options()
             .write(true)
             .open(&file)
@@ -341,7 +348,7 @@ async fn a_file_rewritten_within_the_grain_is_read() {
             .set_modified(std::time::SystemTime::now())
             .unwrap();
         let then = fs::metadata(&file).unwrap();
-        let first = bed.backup(&node).await;
+        let first = fixture.backup(&node).await;
         client.batch_execute("INSERT INTO t VALUES (2); CHECKPOINT").await.unwrap();
         fs::File::options()
             .write(true)
@@ -355,9 +362,9 @@ async fn a_file_rewritten_within_the_grain_is_read() {
             (then.len(), then.modified().unwrap()),
             "as alike as can be"
         );
-        let (second, _) = bed.next_on(able, &node, &first).await;
-        let copy = bed.restored("grain-copy", &second.snapshot).await;
-        assert_eq!(digest(&sql(&copy, "postgres").await, &["t"]).await[0].0, 2);
+        let (second, _) = fixture.incremental_backup(incremental, &node, &first).await;
+        let copy = fixture.restore_to_new_cluster("grain-copy", &second.snapshot).await;
+        assert_eq!(digest(&connect_as_admin(&copy, "postgres").await, &["t"]).await[0].0, 2);
     })
     .await;
 }

@@ -7,9 +7,13 @@ use mainstay_drivers::{engine::Node, runtime::StopMode};
 use mainstay_model::{engine::ParameterKind, node::NodeObservation};
 use std::{collections::BTreeMap, time::Duration};
 
-/// All whole numbers that are read at a start, by so much above their defaults.
-fn raised(bed: &Bed, by: i64) -> BTreeMap<String, String> {
-    let all = bed.engine.parameters(&bed.installed.version).into_iter().filter(|p| p.needs_restart);
+/// Returns all integer settings that need a restart, each raised by `by` above its default.
+fn raised_settings(fixture: &Fixture, by: i64) -> BTreeMap<String, String> {
+    let all = fixture
+        .engine
+        .parameters(&fixture.installed.version)
+        .into_iter()
+        .filter(|p| p.needs_restart);
     let more = |now: &str, max: i64| (now.parse::<i64>().unwrap() + by).min(max).to_string();
     all.filter_map(|p| match p.kind {
         ParameterKind::Integer { max, .. } => Some((p.name, more(&p.default, max))),
@@ -18,66 +22,72 @@ fn raised(bed: &Bed, by: i64) -> BTreeMap<String, String> {
     .collect()
 }
 
-fn waits(seen: &NodeObservation) -> Vec<&str> {
-    seen.pending_settings.iter().map(|w| w.name.as_str()).collect()
+fn pending_names(observed: &NodeObservation) -> Vec<&str> {
+    observed.pending_settings.iter().map(|w| w.name.as_str()).collect()
 }
 
-/// Everything at once, as a power cut does it.
-async fn cut_power(bed: &Bed, nodes: &[&Node]) {
+/// Kills all nodes at once, as a power failure does.
+async fn cut_power(fixture: &Fixture, nodes: &[&Node]) {
     for node in nodes {
-        bed.runtime.stop(&served(node), StopMode::Kill).await.unwrap();
+        fixture.runtime.stop(&served_instance(node), StopMode::Kill).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_go_up_and_down_under_replicas() {
-    on_newest(async |bed| {
-        let mut primary = bed.node("limits");
-        primary.plan.settings = raised(bed, 40);
-        bed.bootstrap(&primary).await;
-        let mut replica = bed.replica(&primary, 2).await;
-        assert_eq!(waits(&bed.look(&primary).await), [""; 0]);
+    on_newest(async |fixture| {
+        let mut primary = fixture.node("limits");
+        primary.plan.settings = raised_settings(fixture, 40);
+        fixture.bootstrap(&primary).await;
+        let mut replica = fixture.replica(&primary, 2).await;
+        assert_eq!(pending_names(&fixture.observe(&primary).await), [""; 0]);
 
-        // Lowered and nowhere in force yet: a power cut, the replica back first, and another one
-        // made meanwhile.
-        (primary.plan.settings, replica.plan.settings) = (raised(bed, 10), raised(bed, 10));
+        // The limits are lowered, but not in force yet. Another replica is created, the power
+        // fails, and a replica starts first.
+        primary.plan.settings = raised_settings(fixture, 10);
+        replica.plan.settings = raised_settings(fixture, 10);
         for node in [&replica, &primary] {
-            bed.engine.configure(node).await.unwrap();
+            fixture.engine.configure(node).await.unwrap();
         }
-        let waiting = bed.look(&primary).await.pending_settings;
+        let waiting = fixture.observe(&primary).await.pending_settings;
         assert_eq!(waiting.len(), primary.plan.settings.len(), "{waiting:?}");
-        let second = bed.replica(&primary, 3).await;
-        cut_power(bed, &[&primary, &replica, &second]).await;
-        bed.launch(&replica, &served(&replica), None).await;
-        bed.run(&primary, is_primary).await;
+        let second = fixture.replica(&primary, 3).await;
+        cut_power(fixture, &[&primary, &replica, &second]).await;
+        fixture.launch(&replica, &served_instance(&replica), None).await;
+        fixture.start_until(&primary, is_primary).await;
         for node in [&replica, &second] {
-            bed.run(node, is_in_step).await;
+            fixture.start_until(node, is_caught_up).await;
         }
-        assert_eq!(waits(&bed.look(&primary).await), [""; 0], "the primary has what is wanted");
+        assert_eq!(
+            pending_names(&fixture.observe(&primary).await),
+            [""; 0],
+            "the primary has what is wanted"
+        );
 
         // Once they replayed the change the replicas can have it too.
-        let position = bed.failover().position(&primary).await.unwrap();
+        let position = fixture.failover().position(&primary).await.unwrap();
         for node in [&replica, &second] {
-            bed.failover()
+            fixture
+                .failover()
                 .wait_for_position(node, &position, Duration::from_secs(20))
                 .await
                 .unwrap();
-            bed.stop(node).await;
-            bed.run(node, is_in_step).await;
-            assert_eq!(waits(&bed.look(node).await), [""; 0]);
+            fixture.stop(node).await;
+            fixture.start_until(node, is_caught_up).await;
+            assert_eq!(pending_names(&fixture.observe(node).await), [""; 0]);
         }
 
-        // Raised: replicas first.
+        // When the limits are raised, the replicas restart first.
         for node in [&mut replica, &mut primary] {
-            node.plan.settings = raised(bed, 60);
-            bed.engine.configure(node).await.unwrap();
-            bed.stop(node).await;
-            bed.start(node).await;
+            node.plan.settings = raised_settings(fixture, 60);
+            fixture.engine.configure(node).await.unwrap();
+            fixture.stop(node).await;
+            fixture.start(node).await;
         }
-        bed.run(&replica, is_in_step).await;
-        bed.client(&primary).await.set_up().await.unwrap();
-        bed.client(&primary).await.write(1).await.unwrap();
-        bed.same_numbers(&replica, &primary).await;
+        fixture.start_until(&replica, is_caught_up).await;
+        fixture.client(&primary).await.set_up().await.unwrap();
+        fixture.client(&primary).await.write(1).await.unwrap();
+        fixture.wait_for_same_numbers(&replica, &primary).await;
     })
     .await;
 }

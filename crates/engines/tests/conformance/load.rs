@@ -1,7 +1,7 @@
 //! A write load: clients insert unique numbers continuously, and record which were acknowledged.
 //! When the target node changes, they disconnect and reconnect to the new one.
 
-use crate::{fixture::Bed, probes::Probe};
+use crate::{fixture::Fixture, profiles::EngineProfile};
 use mainstay_drivers::engine::Node;
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,7 @@ pub struct Load {
 }
 
 struct Shared {
-    probe: &'static Probe,
+    profile: &'static EngineProfile,
     target: watch::Sender<Node>,
     stop: AtomicBool,
     next: AtomicU64,
@@ -27,11 +27,11 @@ struct Shared {
 }
 
 impl Load {
-    /// With one writer the numbers that exist are at every moment all up to some number.
-    pub async fn on(bed: &Bed, node: &Node, writers: usize) -> Load {
-        bed.client(node).await.set_up().await.unwrap();
+    /// Starts the writers. With one writer, the numbers that exist never have a gap.
+    pub async fn start(fixture: &Fixture, node: &Node, writers: usize) -> Load {
+        fixture.client(node).await.set_up().await.unwrap();
         let shared = Arc::new(Shared {
-            probe: bed.probe,
+            profile: fixture.profile,
             target: watch::Sender::new(node.clone()),
             stop: AtomicBool::new(false),
             next: AtomicU64::new(0),
@@ -41,8 +41,8 @@ impl Load {
         Load { shared, tasks }
     }
 
-    /// Where the write path leads from now on.
-    pub fn lead_to(&self, node: &Node) {
+    /// Makes the writers reconnect to this node.
+    pub fn redirect_to(&self, node: &Node) {
         self.shared.target.send_replace(node.clone());
     }
 
@@ -50,12 +50,13 @@ impl Load {
         self.shared.acknowledged.lock().unwrap().clone()
     }
 
-    /// Numbers from this one on were not even sent yet.
-    pub fn not_sent(&self) -> u64 {
+    /// Returns the first number that has not been sent yet.
+    pub fn next_number(&self) -> u64 {
         self.shared.next.load(Ordering::SeqCst)
     }
 
-    pub async fn more(&self, writes: usize) {
+    /// Waits until this many more writes are acknowledged.
+    pub async fn wait_for_writes(&self, writes: usize) {
         let wanted = self.shared.acknowledged.lock().unwrap().len() + writes;
         crate::fixture::eventually("writes go on", async || {
             self.shared.acknowledged.lock().unwrap().len() >= wanted
@@ -63,7 +64,8 @@ impl Load {
         .await;
     }
 
-    pub async fn end(self) -> BTreeSet<u64> {
+    /// Stops the writers, and returns the acknowledged numbers.
+    pub async fn finish(self) -> BTreeSet<u64> {
         self.shared.stop.store(true, Ordering::SeqCst);
         for task in self.tasks {
             task.await.unwrap();
@@ -84,9 +86,9 @@ impl Shared {
         }
     }
 
-    /// One session, to its end.
+    /// Writes in one session, until it fails or the load is stopped.
     async fn write_to(&self, node: &Node) {
-        let Ok(mut session) = self.probe.login(node, &node.plan.accounts.user).await else {
+        let Ok(mut session) = self.profile.login(node, &node.plan.accounts.user).await else {
             return;
         };
         while !self.stop.load(Ordering::SeqCst) {

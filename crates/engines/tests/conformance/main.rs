@@ -1,6 +1,6 @@
 //! Conformance tests for every installed version of every engine, with real servers, the real
-//! runtime and a real repository. The shared cases name no engine: `probes.rs` defines how each one
-//! writes and reads a number.
+//! runtime and a real repository. The shared cases name no engine: `profiles.rs` defines how each
+//! one writes and reads a number.
 //!
 //! Where versions of an engine do not differ, a case runs with the newest one; `make soak` runs all
 //! with every version.
@@ -33,7 +33,7 @@ mod mysql;
 mod mysql_defaults;
 mod mysql_dumps;
 mod mysql_migration;
-mod probes;
+mod profiles;
 mod rabbitmq;
 mod ranges;
 mod redis;
@@ -46,7 +46,7 @@ mod states;
 mod tripwire;
 mod upgrade;
 mod voting;
-mod voting_probes;
+mod voting_profiles;
 mod wal_archive;
 
 #[test]

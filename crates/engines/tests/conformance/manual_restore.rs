@@ -4,7 +4,7 @@
 
 use crate::{
     fixture::*,
-    probes::{Session, Target},
+    profiles::{Session, Target},
 };
 use mainstay_drivers::{
     engine::Node,
@@ -17,9 +17,9 @@ use std::{
     time::Duration,
 };
 
-/// What a person knows: where things were restored to, and which port to use.
+/// A person who runs the printed commands, and knows the restored directory and the port to use.
 struct Person<'a> {
-    bed: &'a Bed,
+    fixture: &'a Fixture,
     dir: PathBuf,
     port: u16,
     server: PathBuf,
@@ -31,40 +31,40 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
     if !on_path("restic") {
         return missing("restic is not installed; apt install restic");
     }
-    with_voting(Range::All, async |bed| {
-        if bed.backups().caveat().is_some()
-            || ["opensearch", "kafka", "clickhouse"].contains(&bed.engine.info().name)
+    on_all_engines(Range::All, async |fixture| {
+        if fixture.backups().caveat().is_some()
+            || ["opensearch", "kafka", "clickhouse"].contains(&fixture.engine.info().name)
         {
             return skipped(&format!(
                 "the steps by hand of {}: they need its package's own service",
-                bed.engine.info().title
+                fixture.engine.info().title
             ));
         }
-        let node = bed.primary("by-hand").await;
-        let mut client = bed.client(&node).await;
+        let node = fixture.primary("by-hand").await;
+        let mut client = fixture.client(&node).await;
         client.set_up().await.unwrap();
         for n in 0..30 {
             client.write(n).await.unwrap();
         }
-        let stored = bed.backup(&node).await;
+        let stored = fixture.backup(&node).await;
         client.write(30).await.unwrap();
-        bed.stop(&node).await;
+        fixture.stop(&node).await;
 
-        let key = bed.dir.path().join("recovery-key");
-        std::fs::write(&key, RECOVERY).unwrap();
+        let key = fixture.dir.path().join("recovery-key");
+        std::fs::write(&key, RECOVERY_KEY).unwrap();
         let person = Person {
-            bed,
-            dir: bed.dir.path().join("by-hand"),
+            fixture,
+            dir: fixture.dir.path().join("by-hand"),
             port: reserve_port(Ipv4Addr::LOCALHOST),
-            server: bed.engine.server().unwrap().service(&node).spec.program,
+            server: fixture.engine.server().unwrap().service(&node).spec.program,
             instance: InstanceId("by-hand".into()),
         };
         let key = key.to_str().unwrap();
         let dir = person.dir.to_str().unwrap();
-        for line in bed.storage.manual_commands(&stored.snapshot, key, dir) {
+        for line in fixture.storage.manual_commands(&stored.snapshot, key, dir) {
             person.run(&line).await;
         }
-        for line in bed.backups().manual_steps(&bed.installed.version) {
+        for line in fixture.backups().manual_steps(&fixture.installed.version) {
             person.run(&line.replace("DIR", dir)).await;
         }
         let numbers = person.session(&node).await.numbers().await.unwrap();
@@ -75,8 +75,9 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
 }
 
 impl Person<'_> {
+    /// Runs one printed command line.
     async fn run(&self, line: &str) {
-        let mut words = words(line);
+        let mut words = split_words(line);
         if words.is_empty() {
             return;
         }
@@ -86,7 +87,7 @@ impl Person<'_> {
             assert!(words[3] == "--", "{line}");
             user = Some(words[2].clone())
                 .filter(|name| has_user(name))
-                .or_else(|| self.bed.installed.user.clone());
+                .or_else(|| self.fixture.installed.user.clone());
             words.drain(..4);
         }
         let program = self.program(&words.remove(0));
@@ -94,54 +95,54 @@ impl Person<'_> {
         if program.parent() == self.server.parent()
             && (is_server || program.to_string_lossy().ends_with("-cli"))
         {
-            // Somebody may use the usual port already: the user of this machine.
-            let aim = (self.bed.probe.aim)(&program.to_string_lossy(), self.port);
-            let place = if is_server { words.len() } else { 0 };
-            words.splice(place..place, aim);
+            // The default port may be in use on this machine.
+            let port_args = (self.fixture.profile.port_args)(&program.to_string_lossy(), self.port);
+            let position = if is_server { words.len() } else { 0 };
+            words.splice(position..position, port_args);
         }
-        let input = redirected(&mut words);
+        let input = take_stdin_file(&mut words);
         if program.ends_with("chown") {
-            self.owned_by_who_runs_it(&mut words);
+            self.replace_missing_owner(&mut words);
         }
         if is_server {
             self.serve(program, words, user).await
         } else {
-            self.finish(line, program, words, user, input).await
+            self.run_to_end(line, program, words, user, input).await
         }
     }
 
-    /// A package that is only unpacked has brought no user of its own.
-    fn owned_by_who_runs_it(&self, words: &mut [String]) {
+    /// Replaces an owner that does not exist, because an unpacked package has created no OS user.
+    fn replace_missing_owner(&self, words: &mut [String]) {
         for word in words {
             let Some(name) = word.strip_suffix(':') else { continue };
             if !has_user(name) {
-                *word = format!("{}:", self.bed.installed.user.as_deref().unwrap_or("root"));
+                *word = format!("{}:", self.fixture.installed.user.as_deref().unwrap_or("root"));
             }
         }
     }
 
     fn program(&self, name: &str) -> PathBuf {
-        let bin_dir = &self.bed.installed.bin_dir;
+        let bin_dir = &self.fixture.installed.bin_dir;
         let places =
             [bin_dir.clone(), bin_dir.with_file_name("bin"), "/usr/bin".into(), "/bin".into()];
-        // A package that is only unpacked lies elsewhere than where it would have been installed.
+        // The programs of an unpacked package are not at their installed paths.
         let unpacked =
-            Path::new(name).file_name().map(|file| self.bed.installed.bin_dir.join(file));
+            Path::new(name).file_name().map(|file| self.fixture.installed.bin_dir.join(file));
         let found = places.iter().map(|p| p.join(name)).chain(unpacked).find(|p| p.is_file());
         found.unwrap_or_else(|| panic!("there is no {name}"))
     }
 
     fn env(&self) -> std::collections::BTreeMap<String, String> {
-        let mut env = self.bed.installed.env.clone();
+        let mut env = self.fixture.installed.env.clone();
         env.insert("PATH".into(), "/usr/bin:/bin".into());
         env.insert(
             "RESTIC_CACHE_DIR".into(),
-            self.bed.dir.path().join("restic-cache").to_string_lossy().into_owned(),
+            self.fixture.dir.path().join("restic-cache").to_string_lossy().into_owned(),
         );
         env
     }
 
-    async fn finish(
+    async fn run_to_end(
         &self,
         line: &str,
         program: PathBuf,
@@ -156,7 +157,7 @@ impl Person<'_> {
             ..ToolCommand::new(program, args)
         };
         let ToolOutput { status, stdout, stderr } = self
-            .bed
+            .fixture
             .runtime
             .exec_with_streams(exec, ToolStreams { input, output: None })
             .await
@@ -165,8 +166,8 @@ impl Person<'_> {
     }
 
     async fn serve(&self, program: PathBuf, args: Vec<String>, user: Option<String>) {
-        let log_dir = self.bed.dir.path().join("by-hand-log");
-        self.bed.runtime.put_dir(user.as_deref(), &log_dir, 0o700).await.unwrap();
+        let log_dir = self.fixture.dir.path().join("by-hand-log");
+        self.fixture.runtime.put_dir(user.as_deref(), &log_dir, 0o700).await.unwrap();
         let spec = InstanceSpec {
             program,
             args,
@@ -183,19 +184,19 @@ impl Person<'_> {
             slow_log_file: None,
             sandbox: None,
         };
-        self.bed.runtime.ensure_running(&self.instance, &spec).await.unwrap();
+        self.fixture.runtime.ensure_running(&self.instance, &spec).await.unwrap();
         let address: IpAddr = Ipv4Addr::LOCALHOST.into();
         eventually("the server listens", async || {
-            let state = self.bed.runtime.inspect(&self.instance).await.unwrap().state;
+            let state = self.fixture.runtime.inspect(&self.instance).await.unwrap().state;
             let log =
-                self.bed.runtime.logs(&self.instance, 20).await.unwrap_or_default().join("\n");
+                self.fixture.runtime.logs(&self.instance, 20).await.unwrap_or_default().join("\n");
             assert_eq!(state, mainstay_drivers::runtime::InstanceState::Running, "{log}");
             std::net::TcpStream::connect((address, self.port)).is_ok()
         })
         .await;
     }
 
-    /// With what the customer knows: the passwords of that day.
+    /// Connects with the password that the cluster had at the time of the backup.
     async fn session(&self, node: &Node) -> Box<dyn Session> {
         let user = &node.plan.accounts.user;
         let target = Target {
@@ -205,15 +206,16 @@ impl Person<'_> {
             password: user.password.reveal().into(),
             database: user.database.clone(),
         };
-        let mut opened = self.bed.probe.open(&target).await;
+        let mut opened = self.fixture.profile.open(&target).await;
         for _ in 0..200 {
             if opened.is_ok() {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
-            opened = self.bed.probe.open(&target).await;
+            opened = self.fixture.profile.open(&target).await;
         }
-        let log = self.bed.runtime.logs(&self.instance, 20).await.unwrap_or_default().join("\n");
+        let log =
+            self.fixture.runtime.logs(&self.instance, 20).await.unwrap_or_default().join("\n");
         opened.unwrap_or_else(|e| panic!("{e}\n{log}"))
     }
 }
@@ -229,15 +231,15 @@ fn has_user(name: &str) -> bool {
         .any(|l| l.split(':').next() == Some(name))
 }
 
-/// The file behind a `<` at the end.
-fn redirected(words: &mut Vec<String>) -> Option<File> {
+/// Removes a final `< FILE` from the words, and opens that file.
+fn take_stdin_file(words: &mut Vec<String>) -> Option<File> {
     let at = words.iter().position(|w| w == "<")?;
     let file = words.drain(at..).nth(1).expect("a file follows");
     Some(File::open(file).unwrap())
 }
 
-/// The words of a command as a shell would part them; what follows `#` is for people.
-fn words(line: &str) -> Vec<String> {
+/// Splits a command into words as a shell does. A line that starts with `#` is a comment.
+fn split_words(line: &str) -> Vec<String> {
     let mut words = vec![];
     let mut word = None::<String>;
     let mut quoted = false;

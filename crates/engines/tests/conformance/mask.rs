@@ -5,8 +5,8 @@ use crate::fixture::*;
 use mainstay_drivers::script::Masking;
 use std::time::Duration;
 
-/// What makes derived data, and a query for all of it.
-fn derived(engine: &str) -> Option<(&'static [&'static str], &'static str)> {
+/// Returns statements that create derived data, and a query for all of that data.
+fn derived_data(engine: &str) -> Option<(&'static [&'static str], &'static str)> {
     match engine {
         "mariadb" => Some((
             &[
@@ -35,23 +35,25 @@ fn derived(engine: &str) -> Option<(&'static [&'static str], &'static str)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
-    everywhere(async |bed| {
-        let Some((statements, query)) = derived(bed.engine.info().name) else { return };
-        let primary = bed.primary("masked").await;
+    on_every_edition(async |fixture| {
+        let Some((statements, query)) = derived_data(fixture.engine.info().name) else { return };
+        let primary = fixture.primary("masked").await;
         let first = [
             "CREATE DATABASE personal",
             "CREATE TABLE people (mail varchar(20))",
             "INSERT INTO people VALUES ('real')",
         ];
         for statement in first.iter().chain(statements) {
-            bed.client(&primary)
+            fixture
+                .client(&primary)
                 .await
                 .run(statement)
                 .await
                 .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        let ask = async || {
-            bed.engine
+        let read_derived = async || {
+            fixture
+                .engine
                 .capabilities()
                 .assertion_queries
                 .unwrap()
@@ -59,9 +61,9 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
                 .await
                 .unwrap()
         };
-        assert_eq!(ask().await, "real");
+        assert_eq!(read_derived().await, "real");
 
-        let notes = bed
+        let notes = fixture
             .engine
             .capabilities()
             .scripts
@@ -71,8 +73,16 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
             .unwrap()
             .notes;
         assert!(matches!(&notes[..], [only] if only.contains("personal")), "{notes:?}");
-        assert_eq!(ask().await, if bed.engine.info().name == "mysql" { "" } else { "hidden" });
-        bed.client(&primary).await.run("CREATE DATABASE personal").await.expect("it was deleted");
+        assert_eq!(
+            read_derived().await,
+            if fixture.engine.info().name == "mysql" { "" } else { "hidden" }
+        );
+        fixture
+            .client(&primary)
+            .await
+            .run("CREATE DATABASE personal")
+            .await
+            .expect("it was deleted");
     })
     .await;
 }

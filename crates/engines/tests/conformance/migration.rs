@@ -1,10 +1,10 @@
-//! A database moves to another cluster: while it is written to, with its writes stopped, and as a
-//! dump.
+//! Tests the migration of a database to another cluster: while it is written to, with its writes
+//! stopped, and as a dump.
 
 use crate::{
     fixture::*,
     load::Load,
-    probes::{Dump, Moving},
+    profiles::{Dump, MigrationSetup},
 };
 use mainstay_drivers::{
     engine::Node,
@@ -20,9 +20,10 @@ use std::time::Duration;
 
 const NAME: &str = "mainstay_test";
 
-struct Move<'a> {
-    bed: &'a Bed,
-    moving: &'a Moving,
+/// The source and target cluster that all steps of the test share.
+struct Scenario<'a> {
+    fixture: &'a Fixture,
+    migration_setup: &'a MigrationSetup,
     migration: &'a dyn Migrator,
     old: Node,
     new: Node,
@@ -31,14 +32,14 @@ struct Move<'a> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_moves_with_every_acknowledged_write() {
-    on_newest(async |bed| {
-        let (Some(moving), Some(migration)) =
-            (&bed.probe.moving, bed.engine.capabilities().migration)
+    on_newest(async |fixture| {
+        let (Some(migration_setup), Some(migration)) =
+            (&fixture.profile.migration_setup, fixture.engine.capabilities().migration)
         else {
             return;
         };
-        let old = bed.primary("old").await;
-        let new = bed.primary("new").await;
+        let old = fixture.primary("old").await;
+        let new = fixture.primary("new").await;
         let source = SourceDatabase {
             host: old.plan.address.to_string(),
             address: old.plan.address,
@@ -51,121 +52,121 @@ async fn a_database_moves_with_every_acknowledged_write() {
             max_retained: None,
             options: Default::default(),
         };
-        let story = Move { bed, moving, migration, old, new, source };
-        story.is_checked().await;
-        story.is_followed().await;
-        story.is_copied_once().await;
-        story.is_loaded().await;
-        story.misses_nothing().await;
+        let scenario = Scenario { fixture, migration_setup, migration, old, new, source };
+        scenario.test_preflight().await;
+        scenario.test_live_migration().await;
+        scenario.test_one_time_copy().await;
+        scenario.test_dump_load().await;
+        scenario.test_unfollowed_statement().await;
     })
     .await;
 }
 
-impl Move<'_> {
+impl Scenario<'_> {
     async fn run(&self, by_admin: bool, statements: &[&str]) {
         let mut session = if by_admin {
-            self.bed.admin(&self.old).await
+            self.fixture.admin(&self.old).await
         } else {
-            self.bed.client(&self.old).await
+            self.fixture.client(&self.old).await
         };
         for statement in statements {
             session.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
     }
 
-    async fn obstacles(&self, source: &SourceDatabase) -> Option<String> {
+    async fn blockers(&self, source: &SourceDatabase) -> Option<String> {
         describe_blockers(&self.migration.check(&self.new, Some(source)).await.unwrap().checks)
     }
 
-    async fn is_all_there(&self) {
-        for (question, answer) in self.moving.found {
-            let asked = self
-                .bed
+    async fn assert_all_arrived(&self) {
+        for (question, answer) in self.migration_setup.expected {
+            let result = self
+                .fixture
                 .engine
                 .capabilities()
                 .assertion_queries
                 .unwrap()
                 .run_query(&self.new, question, Duration::from_secs(20))
                 .await;
-            assert_eq!(asked.as_deref(), Ok(*answer), "{question}");
+            assert_eq!(result.as_deref(), Ok(*answer), "{question}");
         }
-        assert_eq!(self.bed.numbers(&self.new).await, self.bed.numbers(&self.old).await);
+        assert_eq!(self.fixture.numbers(&self.new).await, self.fixture.numbers(&self.old).await);
     }
 
-    async fn is_checked(&self) {
-        self.run(true, self.moving.user).await;
-        self.run(false, self.moving.before).await;
+    async fn test_preflight(&self) {
+        self.run(true, self.migration_setup.user).await;
+        self.run(false, self.migration_setup.before).await;
         let wrong = SourceDatabase { password: Secret::new("wrong"), ..self.source.clone() };
-        assert!(self.obstacles(&wrong).await.is_some_and(|why| why.contains("logging in")));
+        assert!(self.blockers(&wrong).await.is_some_and(|text| text.contains("logging in")));
         let unproved = SourceDatabase { tls: SourceTls::Verify, ..self.source.clone() };
         assert!(
-            self.obstacles(&unproved)
+            self.blockers(&unproved)
                 .await
-                .is_some_and(|why| why.contains("--ca-file") || why.contains("--tls"))
+                .is_some_and(|text| text.contains("--ca-file") || text.contains("--tls"))
         );
         assert!(
-            self.obstacles(&self.source).await.is_some_and(|why| why.contains("stop")),
+            self.blockers(&self.source).await.is_some_and(|text| text.contains("stop")),
             "it has too few rights"
         );
-        self.run(true, self.moving.rights).await;
-        let survey = self.migration.check(&self.new, Some(&self.source)).await.unwrap();
-        assert!(describe_blockers(&survey.checks).is_none(), "{survey:?}");
-        assert!(survey.supports_live, "{survey:?}");
+        self.run(true, self.migration_setup.rights).await;
+        let preflight = self.migration.check(&self.new, Some(&self.source)).await.unwrap();
+        assert!(describe_blockers(&preflight.checks).is_none(), "{preflight:?}");
+        assert!(preflight.supports_live, "{preflight:?}");
     }
 
-    async fn is_followed(&self) {
+    async fn test_live_migration(&self) {
         let new = &self.new;
         let source = &self.source;
         let live = self.migration.live().unwrap();
-        let load = Load::on(self.bed, &self.old, 2).await;
-        load.more(50).await;
+        let load = Load::start(self.fixture, &self.old, 2).await;
+        load.wait_for_writes(50).await;
         live.follow(new, source, NAME, None, &Progress::default()).await.unwrap();
-        self.run(false, self.moving.meanwhile).await;
-        self.is_killed_in_a_change_of_a_definition().await;
-        // As if Mainstay were killed at different moments.
+        self.run(false, self.migration_setup.meanwhile).await;
+        self.cancel_during_schema_change().await;
+        // Cancel the work at different moments, as if Mainstay were killed.
         for milliseconds in [1, 40, 100, 200] {
-            load.more(20).await;
+            load.wait_for_writes(20).await;
             let _ = tokio::time::timeout(
                 Duration::from_millis(milliseconds),
                 live.lag(new, source, NAME),
             )
             .await;
         }
-        // A cutover that is given up.
+        // A cutover is abandoned.
         let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
         live.cut_over(new, source, NAME, &verified.mark).await.unwrap();
         self.migration.allow_writes(new, source, None).await.unwrap();
-        load.more(50).await;
+        load.wait_for_writes(50).await;
         live.lag(new, source, NAME).await.unwrap();
         let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
-        load.more(20).await;
+        load.wait_for_writes(20).await;
         let mark = live.cut_over(new, source, NAME, &verified.mark).await.unwrap();
         self.migration.compare(new, source, &mark, true).await.unwrap();
         live.detach(new, NAME).await.unwrap();
         live.clean_up_source(new, source, NAME, None).await.unwrap();
-        assert!(load.end().await.is_subset(&self.bed.numbers(new).await));
-        self.is_all_there().await;
+        assert!(load.finish().await.is_subset(&self.fixture.numbers(new).await));
+        self.assert_all_arrived().await;
         assert!(
-            self.bed.client(&self.old).await.write(u32::MAX.into()).await.is_err(),
+            self.fixture.client(&self.old).await.write(u32::MAX.into()).await.is_err(),
             "the source stays read-only"
         );
-        self.bed.client(new).await.write(u32::MAX.into()).await.unwrap();
+        self.fixture.client(new).await.write(u32::MAX.into()).await.unwrap();
         assert_eq!(
-            refused(self.migration.compare(new, source, &mark, false).await, "one more").kind,
+            expect_error(self.migration.compare(new, source, &mark, false).await, "one more").kind,
             ErrorKind::Integrity
         );
-        assert!(self.obstacles(source).await.is_some_and(|why| why.contains("new cluster")));
+        assert!(self.blockers(source).await.is_some_and(|text| text.contains("new cluster")));
     }
 
-    /// The change waits for a reader until its client is gone, and then takes effect without a note
-    /// of it.
-    async fn is_killed_in_a_change_of_a_definition(&self) {
-        let Some(read) = self.moving.reads_altered else { return };
-        let mut reader = self.bed.client(&self.new).await;
+    /// Cancels the migration during a change of a table's definition. The change waits for a reader
+    /// until its client is gone, and then takes effect without being recorded.
+    async fn cancel_during_schema_change(&self) {
+        let Some(read) = self.migration_setup.reads_altered else { return };
+        let mut reader = self.fixture.client(&self.new).await;
         reader.run("BEGIN").await.unwrap();
         reader.run(read).await.unwrap();
         let is_behind_the_change = async || {
-            let mut other = self.bed.client(&self.new).await;
+            let mut other = self.fixture.client(&self.new).await;
             tokio::time::timeout(Duration::from_millis(300), other.run(read)).await.is_err()
         };
         tokio::select! {
@@ -176,26 +177,28 @@ impl Move<'_> {
         reader.run(read).await.unwrap();
     }
 
-    async fn is_copied_once(&self) {
+    async fn test_one_time_copy(&self) {
         let new = &self.new;
         let source = &self.source;
         let mark = self.migration.stop_writes(new, source).await.unwrap();
         self.migration.copy(new, source, &Progress::default()).await.unwrap();
         self.migration.compare(new, source, &mark, false).await.unwrap();
-        self.is_all_there().await;
+        self.assert_all_arrived().await;
         self.migration.allow_writes(new, source, None).await.unwrap();
-        self.bed.client(&self.old).await.write(u32::MAX.into()).await.unwrap();
+        self.fixture.client(&self.old).await.write(u32::MAX.into()).await.unwrap();
         assert_eq!(
-            refused(self.migration.compare(new, source, &mark, false).await, "written to").code,
+            expect_error(self.migration.compare(new, source, &mark, false).await, "written to")
+                .code,
             "source_changed"
         );
     }
 
-    async fn is_loaded(&self) {
-        let (dump, file) = (self.dump().await, self.bed.dir.path().join("dump"));
+    async fn test_dump_load(&self) {
+        let dump = self.dump().await;
+        let file = self.fixture.dir.path().join("dump");
         std::fs::write(&file, &dump[..dump.len() - 30]).unwrap();
         assert!(
-            refused(
+            expect_error(
                 self.migration.load_dump(&self.new, &file, &Progress::default()).await,
                 "cut off"
             )
@@ -209,18 +212,16 @@ impl Move<'_> {
         );
         std::fs::write(&file, dump).unwrap();
         self.migration.load_dump(&self.new, &file, &Progress::default()).await.unwrap();
-        self.is_all_there().await;
-        assert_eq!(self.bed.runtime.list().await.unwrap().len(), 2, "nothing else runs");
+        self.assert_all_arrived().await;
+        assert_eq!(self.fixture.runtime.list().await.unwrap().len(), 2, "nothing else runs");
     }
 
-    async fn misses_nothing(&self) {
-        let (Some(statement), live) = (self.moving.unfollowed, self.migration.live().unwrap())
-        else {
-            return;
-        };
+    async fn test_unfollowed_statement(&self) {
+        let live = self.migration.live().unwrap();
+        let Some(statement) = self.migration_setup.unfollowed else { return };
         live.follow(&self.new, &self.source, NAME, None, &Progress::default()).await.unwrap();
         self.run(true, &[statement]).await;
-        let ended = refused(live.lag(&self.new, &self.source, NAME).await, statement);
+        let ended = expect_error(live.lag(&self.new, &self.source, NAME).await, statement);
         assert!(!ended.is_transient(), "{ended:?}");
         assert!(ended.message.contains(statement), "{ended:?}");
     }
@@ -228,7 +229,7 @@ impl Move<'_> {
     async fn dump(&self) -> Vec<u8> {
         let old = &self.old;
         let source = &self.source;
-        match self.moving.dump {
+        match self.migration_setup.dump {
             Dump::File(statement, name) => {
                 self.run(true, &[statement]).await;
                 std::fs::read(old.paths.data.join(name)).unwrap()
@@ -260,7 +261,7 @@ impl Move<'_> {
                     background: false,
                     sandbox: None,
                 };
-                let out = self.bed.runtime.exec(exec).await.unwrap();
+                let out = self.fixture.runtime.exec(exec).await.unwrap();
                 assert_eq!(out.status, 0, "{}", out.stderr);
                 out.stdout
             }

@@ -1,15 +1,18 @@
 //! The test client and test statements for MariaDB and MySQL.
 
-use crate::probes::{Dump, Moving, Ordinary, Probe, Session, Target, Told, megabyte};
+use crate::profiles::{
+    ClientResult, CommonObjects, Dump, EngineProfile, MigrationSetup, Session, Target,
+    megabyte_of_rows,
+};
 use async_trait::async_trait;
 use mainstay_drivers::engine::Node;
 use sqlx::{AssertSqlSafe, Column, ConnectOptions, Row, raw_sql};
 use sqlx_mysql::{MySqlConnectOptions, MySqlConnection, MySqlRow, MySqlSslMode};
 use std::{collections::BTreeSet, time::Duration};
 
-const ANSWER: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub const MARIADB: Probe = Probe {
+pub const MARIADB: EngineProfile = EngineProfile {
     scheme: "mariadb",
     allowed: &[
         "CREATE DATABASE other",
@@ -54,7 +57,7 @@ pub const MARIADB: Probe = Probe {
         "CHANGE MASTER TO MASTER_HOST = '127.0.0.1'",
         "SHUTDOWN",
     ],
-    questions: &[
+    queries: &[
         ("SELECT count(*) FROM numbers", "3"),
         ("SELECT max(n), min(n) FROM numbers; ", "3\t1"),
         ("WITH x AS (SELECT n FROM numbers) SELECT n FROM x ORDER BY n -- all of them", "1\n2\n3"),
@@ -62,7 +65,7 @@ pub const MARIADB: Probe = Probe {
         ("VALUES ('a;b')", "a;b"),
         ("(SELECT 1.50, DATE '2026-02-03')", "1.50\t2026-02-03"),
     ],
-    no_questions: &[
+    refused_queries: &[
         "DROP TABLE numbers",
         "INSERT INTO numbers VALUES (9) RETURNING n",
         "SELECT 1; DELETE FROM numbers",
@@ -75,16 +78,16 @@ pub const MARIADB: Probe = Probe {
         "SELECT 1 INTO OUTFILE '/tmp/mainstay-conformance'",
         "SELECT * FROM mysql.global_priv",
     ],
-    call_out: |port| {
+    outbound_statements: |port| {
         let source = format!(
             "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'x', MASTER_CONNECT_RETRY = 1"
         );
         vec!["SET GLOBAL server_id = 5".into(), source, "START SLAVE".into()]
     },
     admin: "mainstay",
-    aim: |_, port| vec![format!("--port={port}")],
-    ordinary: Ordinary {
-        made: &[
+    port_args: |_, port| vec![format!("--port={port}")],
+    common_objects: CommonObjects {
+        setup: &[
             "CREATE TABLE isam (n int, doubled int AS (n * 2) PERSISTENT) ENGINE = MyISAM",
             "CREATE TABLE old_text (t varchar(20)) CHARACTER SET utf8mb3",
             "INSERT INTO old_text VALUES ('naïve')",
@@ -95,12 +98,12 @@ pub const MARIADB: Probe = Probe {
             "CREATE TABLE parts (n int) PARTITION BY HASH (n) PARTITIONS 3",
             "INSERT INTO parts VALUES (1), (2), (3)",
         ],
-        made_by_admin: &[
+        admin_setup: &[
             "CREATE DEFINER = 'gone user'@'%' PROCEDURE app.p() SELECT 1",
             "CREATE DEFINER = 'gone user'@'%' EVENT app.daily ON SCHEDULE EVERY 1 DAY DO SELECT 1",
             "CREATE USER 'o''dd @name'@'10.0.0.0/255.0.0.0' IDENTIFIED BY 'x'",
         ],
-        found: &[
+        expected: &[
             ("SELECT doubled FROM seen", "6"),
             ("SELECT t FROM old_text ORDER BY t", "3\nnaïve"),
             ("SELECT count(*) FROM parts", "3"),
@@ -113,13 +116,13 @@ pub const MARIADB: Probe = Probe {
                 "gone user@%\tENABLED",
             ),
         ],
-        known_to_admin: &["SHOW GRANTS FOR 'o''dd @name'@'10.0.0.0/255.0.0.0'"],
+        admin_checks: &["SHOW GRANTS FOR 'o''dd @name'@'10.0.0.0/255.0.0.0'"],
     },
     backup_tool: Some(("mariadb-backup", "--tables-exclude=^app[.]isam$")),
-    moving: Some(MOVING),
+    migration_setup: Some(MIGRATION_SETUP),
 };
 
-const MOVING: Moving = Moving {
+const MIGRATION_SETUP: MigrationSetup = MigrationSetup {
     user: &[
         "CREATE USER mover IDENTIFIED BY 'mover''s#1'",
         "GRANT SELECT ON app.* TO mover",
@@ -157,7 +160,7 @@ const MOVING: Moving = Moving {
     ],
     reads_altered: Some("SELECT * FROM keyless"),
     unfollowed: Some("TRUNCATE app.a_child"),
-    found: &[
+    expected: &[
         ("SELECT n FROM exact", "2"),
         ("SELECT count(*) FROM information_schema.TRIGGERS WHERE TRIGGER_NAME = 'copied'", "1"),
         ("SELECT doubled FROM seen ORDER BY 1", "6\n8"),
@@ -173,7 +176,7 @@ const MOVING: Moving = Moving {
     dump: Dump::Tool("mariadb-dump"),
 };
 
-pub const MYSQL: Probe = Probe {
+pub const MYSQL: EngineProfile = EngineProfile {
     scheme: "mysql",
     allowed: &[
         "CREATE DATABASE other",
@@ -220,7 +223,7 @@ pub const MYSQL: Probe = Probe {
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'",
         "SHUTDOWN",
     ],
-    questions: &[
+    queries: &[
         ("SELECT count(*) FROM numbers", "3"),
         ("SELECT max(n), min(n) FROM numbers; ", "3\t1"),
         ("WITH x AS (SELECT n FROM numbers) SELECT n FROM x ORDER BY n -- all of them", "1\n2\n3"),
@@ -228,7 +231,7 @@ pub const MYSQL: Probe = Probe {
         ("VALUES ROW('a;b')", "a;b"),
         ("(SELECT 1.50, DATE '2026-02-03')", "1.50\t2026-02-03"),
     ],
-    no_questions: &[
+    refused_queries: &[
         "DROP TABLE numbers",
         "SELECT 1; DELETE FROM numbers",
         "COMMIT",
@@ -240,14 +243,14 @@ pub const MYSQL: Probe = Probe {
         "SELECT 1 INTO OUTFILE '/tmp/mainstay-conformance'",
         "SELECT * FROM mysql.user",
     ],
-    call_out: |port| {
+    outbound_statements: |port| {
         let source = format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'x'"
         );
         vec!["SET GLOBAL server_id = 5".into(), source, "START REPLICA".into()]
     },
-    ordinary: Ordinary {
-        made: &[
+    common_objects: CommonObjects {
+        setup: &[
             "CREATE TABLE twice (n int, doubled int AS (n * 2) STORED)",
             "CREATE TABLE old_text (t varchar(20)) CHARACTER SET utf8mb3",
             "INSERT INTO old_text VALUES ('naïve')",
@@ -257,21 +260,21 @@ pub const MYSQL: Probe = Probe {
             "CREATE TABLE parts (n int) PARTITION BY HASH (n) PARTITIONS 3",
             "INSERT INTO parts VALUES (1), (2), (3)",
         ],
-        ..MARIADB.ordinary
+        ..MARIADB.common_objects
     },
     backup_tool: None,
-    moving: Some(Moving {
+    migration_setup: Some(MigrationSetup {
         rights: &[
             "GRANT SHOW VIEW, TRIGGER, EVENT, EXECUTE, ALTER ON app.* TO mover",
             "GRANT SHOW_ROUTINE, REPLICATION SLAVE, REPLICATION CLIENT, RELOAD ON *.* TO mover",
         ],
         dump: Dump::Tool("mysqldump"),
-        ..MOVING
+        ..MIGRATION_SETUP
     }),
     ..MARIADB
 };
 
-struct Sql(MySqlConnection);
+struct MySqlSession(MySqlConnection);
 
 fn login(user: &str, password: &str) -> MySqlConnectOptions {
     MySqlConnectOptions::new()
@@ -281,16 +284,17 @@ fn login(user: &str, password: &str) -> MySqlConnectOptions {
         .disable_statement_logging()
 }
 
-async fn open(login: MySqlConnectOptions) -> Told<Box<dyn Session>> {
-    Ok(Box::new(Sql(login.connect().await.map_err(|e| e.to_string())?)))
+async fn open(login: MySqlConnectOptions) -> ClientResult<Box<dyn Session>> {
+    Ok(Box::new(MySqlSession(login.connect().await.map_err(|e| e.to_string())?)))
 }
 
-pub async fn session(at: &Target) -> Told<Box<dyn Session>> {
-    let login = login(&at.user, &at.password).host(&at.address.to_string()).port(at.port);
-    open(login.database(at.database.as_deref().unwrap_or_default())).await
+pub async fn session(target: &Target) -> ClientResult<Box<dyn Session>> {
+    let login =
+        login(&target.user, &target.password).host(&target.address.to_string()).port(target.port);
+    open(login.database(target.database.as_deref().unwrap_or_default())).await
 }
 
-pub async fn admin(node: &Node) -> Told<Box<dyn Session>> {
+pub async fn admin(node: &Node) -> ClientResult<Box<dyn Session>> {
     let mut entries = std::fs::read_dir(&node.paths.sockets)
         .map_err(|e| e.to_string())?
         .flatten()
@@ -299,43 +303,43 @@ pub async fn admin(node: &Node) -> Told<Box<dyn Session>> {
     open(login(MARIADB.admin, node.plan.accounts.admin.reveal()).socket(socket)).await
 }
 
-impl Sql {
-    async fn rows(&mut self, statement: &str) -> Told<Vec<MySqlRow>> {
-        let asked = tokio::time::timeout(
-            ANSWER,
+impl MySqlSession {
+    async fn rows(&mut self, statement: &str) -> ClientResult<Vec<MySqlRow>> {
+        let result = tokio::time::timeout(
+            REPLY_TIMEOUT,
             raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(&mut self.0),
         )
         .await;
-        asked.map_err(|_| "no answer".to_string())?.map_err(|e| e.to_string())
+        result.map_err(|_| "no answer".to_string())?.map_err(|e| e.to_string())
     }
 }
 
-fn text(row: &MySqlRow, at: usize) -> Option<String> {
-    row.try_get_unchecked::<Option<&[u8]>, _>(at)
+fn text(row: &MySqlRow, index: usize) -> Option<String> {
+    row.try_get_unchecked::<Option<&[u8]>, _>(index)
         .ok()
         .flatten()
         .map(|b| String::from_utf8_lossy(b).into_owned())
 }
 
 #[async_trait]
-impl Session for Sql {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for MySqlSession {
+    async fn set_up(&mut self) -> ClientResult<()> {
         self.run("CREATE TABLE IF NOT EXISTS numbers (n bigint unsigned PRIMARY KEY)").await
     }
 
-    async fn write(&mut self, n: u64) -> Told<()> {
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
         self.run(&format!("INSERT INTO numbers VALUES ({n})")).await
     }
 
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
         self.run("CREATE TABLE IF NOT EXISTS filler (t mediumtext)").await?;
         for _ in 0..megabytes {
-            self.run(&format!("INSERT INTO filler VALUES {}", megabyte())).await?;
+            self.run(&format!("INSERT INTO filler VALUES {}", megabyte_of_rows())).await?;
         }
         Ok(())
     }
 
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
         Ok(self
             .rows("SELECT n FROM numbers")
             .await?
@@ -344,11 +348,11 @@ impl Session for Sql {
             .collect())
     }
 
-    async fn run(&mut self, statement: &str) -> Told<()> {
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
         self.rows(statement).await.map(drop)
     }
 
-    async fn setting(&mut self, name: &str) -> Told<String> {
+    async fn setting(&mut self, name: &str) -> ClientResult<String> {
         let rows = self.rows(&format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?;
         rows.first()
             .and_then(|row| text(row, 1))
@@ -356,18 +360,18 @@ impl Session for Sql {
             .ok_or_else(|| format!("no setting {name}"))
     }
 
-    async fn left_behind(&mut self) -> Told<Vec<String>> {
+    async fn replica_resources(&mut self) -> ClientResult<Vec<String>> {
         let host =
             |row: &MySqlRow| text(row, row.columns().iter().position(|c| c.name() == "Host")?);
         let found = match self.rows("SHOW REPLICAS").await {
             Ok(rows) => rows,
-            // As MariaDB calls them.
+            // MariaDB has only this form of the statement.
             Err(_) => self.rows("SHOW SLAVE HOSTS").await?,
         };
         Ok(found.iter().filter_map(host).collect())
     }
 
-    async fn full_copies(&mut self) -> Told<Option<u64>> {
+    async fn full_sync_count(&mut self) -> ClientResult<Option<u64>> {
         Ok(None)
     }
 }

@@ -1,13 +1,13 @@
-//! What applications expect of MariaDB and MySQL is on every node: named time zones, hash
+//! Tests that every node of MariaDB and MySQL has what applications expect: named time zones, hash
 //! functions, and the same default collations after an upgrade.
 
 use crate::{
     fixture::*,
-    mysql_dumps::{client, is_mysql, is_of_the_family},
+    mysql_dumps::{is_mysql, is_mysql_family, run_client},
 };
 use mainstay_drivers::engine::Node;
 
-pub async fn has_defaults(node: &Node) {
+pub async fn assert_defaults(node: &Node) {
     for (expression, wanted) in [
         ("CONVERT_TZ('2024-05-05 12:00:00', 'UTC', 'Europe/Berlin')", "2024-05-05 14:00:00"),
         ("CONVERT_TZ('1975-07-01 12:00:00', 'UTC', 'Europe/Berlin')", "1975-07-01 13:00:00"),
@@ -20,7 +20,7 @@ pub async fn has_defaults(node: &Node) {
         ),
     ] {
         assert_eq!(
-            client(node, &format!("SET time_zone = 'UTC'; SELECT {expression}")).await,
+            run_client(node, &format!("SET time_zone = 'UTC'; SELECT {expression}")).await,
             wanted,
             "{}",
             node.plan.name
@@ -28,9 +28,9 @@ pub async fn has_defaults(node: &Node) {
     }
 }
 
-/// Makes a node one that an earlier release set up.
-async fn forget(bed: &Bed, node: &Node) {
-    let mut admin = bed.admin(node).await;
+/// Removes the defaults, so that the node is as an earlier release set it up.
+async fn remove_defaults(fixture: &Fixture, node: &Node) {
+    let mut admin = fixture.admin(node).await;
     admin.run("SET sql_log_bin = 0").await.unwrap();
     for table in
         ["time_zone", "time_zone_name", "time_zone_transition", "time_zone_transition_type"]
@@ -45,34 +45,34 @@ async fn forget(bed: &Bed, node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_node_has_time_zones_and_hashes_without_a_transaction() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let primary = bed.primary("zones").await;
-        forget(bed, &primary).await;
+        let primary = fixture.primary("zones").await;
+        remove_defaults(fixture, &primary).await;
         assert_eq!(
-            client(&primary, "SELECT CONVERT_TZ(NOW(), 'UTC', 'Europe/Berlin')").await,
+            run_client(&primary, "SELECT CONVERT_TZ(NOW(), 'UTC', 'Europe/Berlin')").await,
             "NULL"
         );
-        let snapshot = bed.backup(&primary).await.snapshot;
-        let replica = bed.replica(&primary, 2).await;
+        let snapshot = fixture.backup(&primary).await.snapshot;
+        let replica = fixture.replica(&primary, 2).await;
         let logged = if is_mysql(&primary) {
             "SELECT @@GLOBAL.gtid_executed"
         } else {
             "SELECT @@gtid_current_pos"
         };
-        let before = client(&primary, logged).await;
+        let before = run_client(&primary, logged).await;
         for _ in 0..2 {
-            let begun = std::time::Instant::now();
-            bed.engine.after_start(&primary).await.unwrap();
-            eprintln!("set up in {:?}", begun.elapsed());
+            let started = std::time::Instant::now();
+            fixture.engine.after_start(&primary).await.unwrap();
+            eprintln!("set up in {:?}", started.elapsed());
         }
         for node in [&primary, &replica] {
-            has_defaults(node).await;
-            assert_eq!(client(node, logged).await, before, "{}", node.plan.name);
+            assert_defaults(node).await;
+            assert_eq!(run_client(node, logged).await, before, "{}", node.plan.name);
         }
-        has_defaults(&bed.restored("older", &snapshot).await).await;
+        assert_defaults(&fixture.restore_to_new_cluster("older", &snapshot).await).await;
     })
     .await;
 }
@@ -83,30 +83,30 @@ const COLLATIONS: &str = "SET NAMES utf8mb4; CREATE OR REPLACE TEMPORARY TABLE t
 /// Without an older version here, the mark of upgraded data is set by hand.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgraded_data_keeps_its_default_collations() {
-    on_newest(async |bed| {
-        if bed.engine.info().name != "mariadb" {
+    on_newest(async |fixture| {
+        if fixture.engine.info().name != "mariadb" {
             return;
         }
-        let mut node = bed.node("upgraded");
-        if let Some(old) = bed.versions.iter().find(|old| old.version.starts_with("10.") && old.version != bed.installed.version) {
-            let old = bed.with(&node, old);
-            bed.bootstrap(&old).await;
-            client(&old, "CREATE TABLE gone (n int); CREATE VIEW broken AS SELECT n FROM gone; DROP TABLE gone").await;
-            bed.stop(&old).await;
-            let checks = bed.upgrade_beside(&old, &bed.installed).await.unwrap();
+        let mut node = fixture.node("upgraded");
+        if let Some(old) = fixture.versions.iter().find(|old| old.version.starts_with("10.") && old.version != fixture.installed.version) {
+            let old = fixture.with_version(&node, old);
+            fixture.bootstrap(&old).await;
+            run_client(&old, "CREATE TABLE gone (n int); CREATE VIEW broken AS SELECT n FROM gone; DROP TABLE gone").await;
+            fixture.stop(&old).await;
+            let checks = fixture.upgrade_beside(&old, &fixture.installed).await.unwrap();
             assert!(checks.iter().any(|check| !check.ok && check.detail.contains("app.broken")), "{checks:?}");
-            bed.swap(&old, "upgraded", "old");
+            fixture.swap_data_dir(&old, "upgraded", "old");
         } else {
-            node = bed.primary("marked").await;
-            bed.stop(&node).await;
+            node = fixture.primary("marked").await;
+            fixture.stop(&node).await;
             std::fs::write(node.paths.data.join("mysql/mainstay-old-collations.opt"), "").unwrap();
         }
-        bed.start(&node).await;
-        let replica = bed.replica(&node, 2).await;
-        let restored = bed.restored("restored", &bed.backup(&replica).await.snapshot).await;
+        fixture.start(&node).await;
+        let replica = fixture.replica(&node, 2).await;
+        let restored = fixture.restore_to_new_cluster("restored", &fixture.backup(&replica).await.snapshot).await;
         for node in [&node, &replica, &restored] {
-            assert_eq!(client(node, COLLATIONS).await, ["utf8mb4_general_ci"; 3].join("\t"), "{}", node.plan.name);
-            has_defaults(node).await;
+            assert_eq!(run_client(node, COLLATIONS).await, ["utf8mb4_general_ci"; 3].join("\t"), "{}", node.plan.name);
+            assert_defaults(node).await;
         }
     })
     .await;

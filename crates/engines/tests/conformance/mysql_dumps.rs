@@ -1,5 +1,5 @@
-//! Dumps of MariaDB and MySQL load as the engine's own client loads them, or are refused. The
-//! engine's dump tool is the judge.
+//! Tests that dumps of MariaDB and MySQL load as the engine's own client loads them, or are
+//! refused. The results are compared with the engine's dump tool.
 
 use crate::fixture::*;
 use mainstay_drivers::{
@@ -9,7 +9,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::Result;
 
-const UNTIDY: &str = r#"# it's a comment; with a delimiter
+const UNUSUAL_DUMP: &str = r#"# it's a comment; with a delimiter
 SET NAMES utf8mb4;
 use app;
 CREATE TABLE `o``dd; name` (id int AUTO_INCREMENT PRIMARY KEY, t text, b blob, at timestamp NULL) COMMENT 'ENGINE=MyISAM';
@@ -37,16 +37,16 @@ SET sql_mode = DEFAULT;
 INSERT INTO audit VALUES (7)
 "#;
 
-pub fn is_of_the_family(bed: &Bed) -> bool {
-    ["mariadb", "mysql"].contains(&bed.engine.info().name)
+pub fn is_mysql_family(fixture: &Fixture) -> bool {
+    ["mariadb", "mysql"].contains(&fixture.engine.info().name)
 }
 
 pub fn is_mysql(node: &Node) -> bool {
     node.plan.engine == "mysql"
 }
 
-/// A program of the engine, as the cluster's user.
-async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ToolOutput {
+/// Runs a program of the engine as the cluster's user.
+async fn run_tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ToolOutput {
     let mut env = node.installed.env.clone();
     let user = &node.plan.accounts.user;
     env.insert("MYSQL_PWD".into(), user.password.reveal().into());
@@ -67,9 +67,9 @@ async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ToolOutpu
     node.runtime.exec(exec).await.unwrap()
 }
 
-/// What the engine's client prints for these statements, or its error.
-pub async fn try_client(node: &Node, statements: &[u8]) -> std::result::Result<String, String> {
-    let out = tool(node, &node.plan.engine, &["--skip-column-names", "app"], statements).await;
+/// Returns what the engine's client prints for these statements, or its error.
+pub async fn try_run_client(node: &Node, statements: &[u8]) -> std::result::Result<String, String> {
+    let out = run_tool(node, &node.plan.engine, &["--skip-column-names", "app"], statements).await;
     if out.status == 0 {
         Ok(String::from_utf8_lossy(&out.stdout).trim_end().into())
     } else {
@@ -77,8 +77,10 @@ pub async fn try_client(node: &Node, statements: &[u8]) -> std::result::Result<S
     }
 }
 
-pub async fn client(node: &Node, statements: &str) -> String {
-    try_client(node, statements.as_bytes()).await.unwrap_or_else(|e| panic!("{statements}: {e}"))
+pub async fn run_client(node: &Node, statements: &str) -> String {
+    try_run_client(node, statements.as_bytes())
+        .await
+        .unwrap_or_else(|e| panic!("{statements}: {e}"))
 }
 
 async fn dump(node: &Node, args: &[&str]) -> Vec<u8> {
@@ -87,7 +89,7 @@ async fn dump(node: &Node, args: &[&str]) -> Vec<u8> {
     } else {
         ("mariadb-dump", "--opt")
     };
-    let out = tool(
+    let out = run_tool(
         node,
         name,
         &[&[own, "--no-tablespaces", "--skip-lock-tables", "--routines", "--events"], args]
@@ -99,35 +101,44 @@ async fn dump(node: &Node, args: &[&str]) -> Vec<u8> {
     out.stdout
 }
 
-/// All definitions and rows of the cluster's database.
-pub async fn content(node: &Node) -> String {
+/// Dumps all definitions and rows of the cluster's database.
+pub async fn dump_database(node: &Node) -> String {
     String::from_utf8(dump(node, &["--skip-comments", "--hex-blob", "--databases", "app"]).await)
         .unwrap()
 }
 
-async fn load(bed: &Bed, node: &Node, dump: &[u8]) -> Result<Vec<String>> {
-    let file = bed.dir.path().join("dump");
+async fn load(fixture: &Fixture, node: &Node, dump: &[u8]) -> Result<Vec<String>> {
+    let file = fixture.dir.path().join("dump");
     std::fs::write(&file, dump).unwrap();
-    bed.engine.capabilities().migration.unwrap().load_dump(node, &file, &Progress::default()).await
+    fixture
+        .engine
+        .capabilities()
+        .migration
+        .unwrap()
+        .load_dump(node, &file, &Progress::default())
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dump_loads_as_the_client_loads_it() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let node = bed.primary("loaded").await;
-        let migration = bed.engine.capabilities().migration.unwrap();
-        client(&node, UNTIDY).await;
+        let node = fixture.primary("loaded").await;
+        let migration = fixture.engine.capabilities().migration.unwrap();
+        run_client(&node, UNUSUAL_DUMP).await;
         let plain = dump(&node, &["app"]).await;
         let bare = dump(&node, &["--skip-comments", "app"]).await;
         let utf16: Vec<u8> =
-            format!("\u{feff}{UNTIDY}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let for_windows = UNTIDY.replace('\n', "\r\n");
-        let mut seen = vec![];
+            format!("\u{feff}{UNUSUAL_DUMP}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let for_windows = UNUSUAL_DUMP.replace('\n', "\r\n");
+        let mut observed = vec![];
         for (for_client, forms) in [
-            (UNTIDY.as_bytes(), vec![UNTIDY.into(), format!("\u{feff}{UNTIDY}").into(), utf16]),
+            (
+                UNUSUAL_DUMP.as_bytes(),
+                vec![UNUSUAL_DUMP.into(), format!("\u{feff}{UNUSUAL_DUMP}").into(), utf16],
+            ),
             (for_windows.as_bytes(), vec![for_windows.clone().into()]),
             (
                 plain.as_slice(),
@@ -135,23 +146,23 @@ async fn a_dump_loads_as_the_client_loads_it() {
             ),
         ] {
             migration.clear_target(&node).await.unwrap();
-            try_client(&node, for_client).await.unwrap();
-            let wanted = content(&node).await;
+            try_run_client(&node, for_client).await.unwrap();
+            let wanted = dump_database(&node).await;
             for form in forms {
-                load(bed, &node, &form).await.unwrap();
-                assert_eq!(content(&node).await, wanted);
+                load(fixture, &node, &form).await.unwrap();
+                assert_eq!(dump_database(&node).await, wanted);
                 let arrived = migration.count_target(&node).await.unwrap();
                 assert_eq!((arrived.tables, arrived.rows), (2, Some(5)));
             }
-            seen.push(wanted);
+            observed.push(wanted);
         }
-        client(&node, "UPDATE audit SET n = 8 WHERE n = 7").await;
-        assert!(!seen.contains(&content(&node).await), "the judge sees one value");
+        run_client(&node, "UPDATE audit SET n = 8 WHERE n = 7").await;
+        assert!(!observed.contains(&dump_database(&node).await), "the judge sees one value");
         let ends: Vec<usize> = (2..bare.len()).filter(|at| bare[..*at].ends_with(b";\n")).collect();
         for cut in
             [ends[ends.len() / 4], ends[ends.len() / 2], ends[ends.len() * 3 / 4], bare.len() / 2]
         {
-            let error = refused(load(bed, &node, &bare[..cut]).await, "a part");
+            let error = expect_error(load(fixture, &node, &bare[..cut]).await, "a part");
             assert!(error.message.contains("not complete"), "{error}");
         }
     })
@@ -160,34 +171,34 @@ async fn a_dump_loads_as_the_client_loads_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dump_of_another_server_is_made_to_fit_or_refused_with_advice() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let node = bed.primary("fitted").await;
+        let node = fixture.primary("fitted").await;
         let made = "CREATE DATABASE old CHARACTER SET latin1; USE old; CREATE TABLE t (n int) ENGINE = MyISAM; INSERT INTO t VALUES (1);
             CREATE TRIGGER twice BEFORE INSERT ON t FOR EACH ROW SET NEW.n = NEW.n * 2; ALTER DATABASE old CHARACTER SET utf8mb4;
             CREATE FUNCTION f() RETURNS int RETURN 3; CREATE VIEW v AS SELECT old.f() + n AS n FROM t;
             /*M! CREATE SEQUENCE s START WITH 5 */; /*M! CREATE TABLE counted (id int DEFAULT nextval(s)) */;";
-        client(&node, made).await;
+        run_client(&node, made).await;
         let text = String::from_utf8(dump(&node, &["old"]).await).unwrap().replace("`app`@`%`", "`root`@`localhost`");
         let text =
             text.replace("ENGINE=MyISAM", "ENGINE = myisam").replace("STRICT_TRANS_TABLES,", "STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER,");
-        let notes = load(bed, &node, format!("SET @@SESSION.SQL_LOG_BIN = 0;\n{text}").as_bytes()).await.unwrap().join("\n");
+        let notes = load(fixture, &node, format!("SET @@SESSION.SQL_LOG_BIN = 0;\n{text}").as_bytes()).await.unwrap().join("\n");
         assert!(["old is replaced with app", "belong to the cluster's user", "old server"].iter().all(|n| notes.contains(n)), "{notes}");
-        assert_eq!(client(&node, "INSERT INTO t VALUES (2); SELECT n FROM v ORDER BY n").await, "4\n7");
+        assert_eq!(run_client(&node, "INSERT INTO t VALUES (2); SELECT n FROM v ORDER BY n").await, "4\n7");
         if is_mysql(&node) {
             assert!(notes.contains("InnoDB"), "{notes}");
             assert!(notes.contains("NO_AUTO_CREATE_USER"), "{notes}");
-            bed.backup(&node).await;
+            fixture.backup(&node).await;
             let loose = b"CREATE TABLE a (n int, KEY (n)); CREATE TABLE b (n int, FOREIGN KEY (n) REFERENCES a (n));";
-            assert!(refused(load(bed, &node, loose).await, "a loose key").message.contains("make that key unique"));
+            assert!(expect_error(load(fixture, &node, loose).await, "a loose key").message.contains("make that key unique"));
         } else {
-            assert_eq!(client(&node, "INSERT INTO counted VALUES (); SELECT id FROM counted").await, "5");
+            assert_eq!(run_client(&node, "INSERT INTO counted VALUES (); SELECT id FROM counted").await, "5");
         }
 
         let cut_short = b"SET sql_mode = ''; CREATE TABLE t (c char(2)); INSERT INTO t VALUES ('abc');";
-        let notes = load(bed, &node, cut_short).await.unwrap();
+        let notes = load(fixture, &node, cut_short).await.unwrap();
         assert!(matches!(notes.as_slice(), [note] if note.contains("column 'c'")), "{notes:?}");
 
         let file = node.paths.run.join("escaped");
@@ -201,7 +212,7 @@ async fn a_dump_of_another_server_is_made_to_fit_or_refused_with_advice() {
             (format!("SELECT 1 INTO OUTFILE '{}';", file.display()), "rights of the cluster's user"),
             ("CREATE TABLE t (c text COLLATE utf8mb4_unheard_ci);".into(), "replace that name"),
         ] {
-            let error = refused(load(bed, &node, text.as_bytes()).await, &text);
+            let error = expect_error(load(fixture, &node, text.as_bytes()).await, &text);
             assert!(error.message.contains(cause), "{text}: {error}");
             assert!(!file.exists(), "{text}: {error}");
         }

@@ -1,5 +1,5 @@
-//! Copies of MariaDB and MySQL have the same content as their originals, or fail. The engines' own
-//! tools judge that.
+//! Tests that copies of MariaDB and MySQL have the same content as their originals, or fail. The
+//! results are compared with the engines' own tools.
 
 use crate::{fixture::*, load::Load};
 use mainstay_drivers::{
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const NAME: &str = "mainstay_test";
 
 /// Values that old applications leave, and definitions that the server does not print as they are.
-const UNTIDY: &str = r#"
+const UNUSUAL_SCHEMA: &str = r#"
 ALTER DATABASE app COLLATE utf8mb4_bin;
 SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00';
 CREATE TABLE votes (id int AUTO_INCREMENT PRIMARY KEY, kind enum('👍', '👎', '?', '', '2', 'it''s') NOT NULL DEFAULT '👎',
@@ -48,7 +48,7 @@ END//
 DELIMITER ;
 "#;
 
-/// What a dump does not show. It ends with a row that has all defaults.
+/// Queries for what a dump does not show. The last row has all defaults.
 const UNPRINTED: &str = "SELECT CAST(f AS DOUBLE), JSON_TYPE(JSON_EXTRACT(j, '$.price')), hidden FROM kinds;
 BEGIN; INSERT INTO votes (id) VALUES (-1);
 SELECT id, kind + 0, HEX(kind), HEX(tags), HEX(raw), HEX(word), HEX(why), HEX(bytes), HEX(long_word) FROM votes ORDER BY id; ROLLBACK;";
@@ -57,12 +57,12 @@ fn is_mysql(node: &Node) -> bool {
     node.plan.engine == "mysql"
 }
 
-fn is_of_the_family(bed: &Bed) -> bool {
-    ["mariadb", "mysql"].contains(&bed.engine.info().name)
+fn is_mysql_family(fixture: &Fixture) -> bool {
+    ["mariadb", "mysql"].contains(&fixture.engine.info().name)
 }
 
-/// A tool of the engine, as the administrator. `suffix` follows the name of its client.
-async fn tool(node: &Node, suffix: &str, args: &[&str], stdin: &[u8]) -> String {
+/// Runs a tool of the engine as the administrator. `suffix` follows the name of its client.
+async fn run_tool(node: &Node, suffix: &str, args: &[&str], stdin: &[u8]) -> String {
     let name = if is_mysql(node) {
         format!("mysql{}", suffix.trim_start_matches('-'))
     } else {
@@ -93,27 +93,29 @@ async fn tool(node: &Node, suffix: &str, args: &[&str], stdin: &[u8]) -> String 
 }
 
 async fn sql_in(node: &Node, database: &str, statements: &str) -> String {
-    tool(node, "", &["--comments", "-NB", database], statements.as_bytes()).await
+    run_tool(node, "", &["--comments", "-NB", database], statements.as_bytes()).await
 }
 
 async fn sql(node: &Node, statements: &str) -> String {
     sql_in(node, "app", statements).await
 }
 
-async fn untidy(bed: &Bed, cluster: &str) -> Node {
-    let node = bed.primary(cluster).await;
-    sql(&node, &format!("CREATE TABLE days_of (id int PRIMARY KEY); {UNTIDY}")).await;
+async fn primary_with_unusual_schema(fixture: &Fixture, cluster: &str) -> Node {
+    let node = fixture.primary(cluster).await;
+    sql(&node, &format!("CREATE TABLE days_of (id int PRIMARY KEY); {UNUSUAL_SCHEMA}")).await;
     node
 }
 
-/// The lines of the dump, without definers. MySQL names a column's character set too, once its
-/// collation was stated.
-async fn dump(node: &Node, what: &[&str]) -> Vec<String> {
+/// Returns the lines of a dump, without definers. It also drops the character set that MySQL prints
+/// for a column with a stated collation.
+async fn dump(node: &Node, selection: &[&str]) -> Vec<String> {
     let own = if is_mysql(node) { "--set-gtid-purged=OFF" } else { "--skip-dump-date" };
-    let args =
-        [&["--compact", "--hex-blob", "--skip-extended-insert", "--skip-lock-tables", own], what]
-            .concat();
-    let text = tool(node, "-dump", &args, b"").await;
+    let args = [
+        &["--compact", "--hex-blob", "--skip-extended-insert", "--skip-lock-tables", own],
+        selection,
+    ]
+    .concat();
+    let text = run_tool(node, "-dump", &args, b"").await;
     let text = text.replace(" CHARACTER SET utf8mb4 COLLATE ", " COLLATE ");
     text.replace("`mainstay`@`localhost`", "`app`@`%`").lines().map(String::from).collect()
 }
@@ -132,7 +134,8 @@ fn assert_same(original: &[String], copy: &[String]) {
     assert!(original.len() == copy.len(), "{differing:#?}");
 }
 
-struct Pair<'a> {
+/// The source and the target of a migration.
+struct MigrationPair<'a> {
     old: Node,
     new: Node,
     source: SourceDatabase,
@@ -140,8 +143,8 @@ struct Pair<'a> {
     live: &'a dyn LiveMigration,
 }
 
-impl<'a> Pair<'a> {
-    async fn new(bed: &'a Bed, old: Node) -> Self {
+impl<'a> MigrationPair<'a> {
+    async fn new(fixture: &'a Fixture, old: Node) -> Self {
         sql(&old, "CREATE USER mover IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO mover").await;
         let source = SourceDatabase {
             host: old.plan.address.to_string(),
@@ -155,10 +158,10 @@ impl<'a> Pair<'a> {
             max_retained: None,
             options: Default::default(),
         };
-        let migration = bed.engine.capabilities().migration.unwrap();
-        Pair {
+        let migration = fixture.engine.capabilities().migration.unwrap();
+        MigrationPair {
             old,
-            new: bed.primary("new").await,
+            new: fixture.primary("new").await,
             source,
             migration,
             live: migration.live().unwrap(),
@@ -173,31 +176,31 @@ impl<'a> Pair<'a> {
         Ok(self.live.verify(&self.new, &self.source, NAME, &Progress::default()).await?.mark)
     }
 
-    /// The source takes writes again afterwards.
+    /// Cuts over and compares, and then lets the source accept writes again.
     async fn cut_over(&self, verified: &str) -> Result<MigratedData> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mark = self.live.cut_over(&self.new, &self.source, NAME, verified).await.unwrap();
         let arrived = self.migration.compare(&self.new, &self.source, &mark, true).await;
-        mainstay_testkit::assert_fast("the cutover", begun.elapsed(), Duration::from_secs(2));
+        mainstay_testkit::assert_fast("the cutover", started.elapsed(), Duration::from_secs(2));
         self.migration.allow_writes(&self.new, &self.source, None).await.unwrap();
         arrived
     }
 
-    async fn is_the_same(&self) {
-        let what = ["--routines", "--databases", "app"];
-        assert_same(&dump(&self.old, &what).await, &dump(&self.new, &what).await);
+    async fn assert_equal(&self) {
+        let selection = ["--routines", "--databases", "app"];
+        assert_same(&dump(&self.old, &selection).await, &dump(&self.new, &selection).await);
         assert_eq!(sql(&self.old, UNPRINTED).await, sql(&self.new, UNPRINTED).await);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_untidy_database_arrives_equal_and_any_changed_value_is_noticed() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let pair = Pair::new(bed, untidy(bed, "old").await).await;
-        let Pair { old, new, source, migration, .. } = &pair;
+        let pair = MigrationPair::new(fixture, primary_with_unusual_schema(fixture, "old").await).await;
+        let MigrationPair { old, new, source, migration, .. } = &pair;
         if !is_mysql(old) {
             let own = "CREATE TABLE own (u uuid, i inet6); INSERT INTO own VALUES (UUID(), '::1'); CREATE SEQUENCE s; DO NEXTVAL(s)";
             sql(old, own).await;
@@ -222,14 +225,14 @@ async fn an_untidy_database_arrives_equal_and_any_changed_value_is_noticed() {
             let row = if table == "kinds" { "z = 7" } else { "id = 3" };
             let set = |value: &str| format!("SET sql_mode = 'ALLOW_INVALID_DATES'; UPDATE {table} SET {column} = {value} WHERE {row}");
             sql(new, &set(other)).await;
-            let e = refused(compare().await, column);
+            let e = expect_error(compare().await, column);
             let named = format!("{table} has other values than its copy in the column {column};");
             assert!(e.kind == ErrorKind::Integrity, "{e:?}");
             assert!(e.message.contains(&named), "{e:?}");
             sql(new, &set(back)).await;
         }
         migration.allow_writes(new, source, None).await.unwrap();
-        pair.is_the_same().await;
+        pair.assert_equal().await;
         let mark = migration.stop_writes(new, source).await.unwrap();
         sql(new, "DROP TRIGGER marked; DROP VIEW seen; ALTER TABLE days REMOVE PARTITIONING; ALTER TABLE votes ADD UNIQUE (id, word)")
             .await;
@@ -240,19 +243,19 @@ async fn an_untidy_database_arrives_equal_and_any_changed_value_is_noticed() {
             assert!(notes.contains(lacking), "{lacking}: {notes}");
         }
         sql(new, "SET sql_mode = ''; ALTER TABLE votes MODIFY tags set('😀', 'x', '🙃') DEFAULT '😀,x'").await;
-        assert!(refused(migration.compare(new, source, &mark, false).await, "another member").message.contains("column tags of votes"));
+        assert!(expect_error(migration.compare(new, source, &mark, false).await, "another member").message.contains("column tags of votes"));
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_followed_source_arrives_equal_with_its_new_definitions_and_counters() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let pair = Pair::new(bed, untidy(bed, "old").await).await;
-        let load = Load::on(bed, &pair.old, 2).await;
+        let pair = MigrationPair::new(fixture, primary_with_unusual_schema(fixture, "old").await).await;
+        let load = Load::start(fixture, &pair.old, 2).await;
         pair.follow().await.unwrap();
         let meanwhile = "CREATE TABLE before_change AS SELECT id, why FROM votes; UPDATE before_change SET why = 'b';
             CREATE TABLE none AS SELECT d FROM days WHERE FALSE; ALTER TABLE days ADD mood enum('🙂', '🙁') DEFAULT '🙁';
@@ -260,15 +263,15 @@ async fn a_followed_source_arrives_equal_with_its_new_definitions_and_counters()
             BEGIN; INSERT INTO votes () VALUES (); SAVEPOINT s; DELETE FROM days; ROLLBACK TO s; COMMIT";
         sql(&pair.old, meanwhile).await;
         pair.verify().await.unwrap();
-        load.more(20).await;
+        load.wait_for_writes(20).await;
         let verified = pair.verify().await.unwrap();
-        load.more(20).await;
-        load.end().await;
+        load.wait_for_writes(20).await;
+        load.finish().await;
         sql(&pair.old, "BEGIN; INSERT INTO votes () VALUES (), (); ROLLBACK").await;
         assert_eq!(pair.cut_over(&verified).await.unwrap().notes, Vec::<String>::new());
-        pair.is_the_same().await;
+        pair.assert_equal().await;
         sql(&pair.old, "CREATE VIEW later AS SELECT 1").await;
-        let e = refused(pair.live.lag(&pair.new, &pair.source, NAME).await, "a new view");
+        let e = expect_error(pair.live.lag(&pair.new, &pair.source, NAME).await, "a new view");
         assert!(e.code == "statement_missed", "{e:?}");
         assert!(e.message.contains("later"), "{e:?}");
     })
@@ -277,11 +280,11 @@ async fn a_followed_source_arrives_equal_with_its_new_definitions_and_counters()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_the_log_lacks_ends_in_no_success() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let pair = Pair::new(bed, bed.primary("old").await).await;
+        let pair = MigrationPair::new(fixture, fixture.primary("old").await).await;
         let tables = "CREATE TABLE small (n int); INSERT INTO small VALUES (100); CREATE TABLE large (n int, b longblob);
             INSERT INTO large VALUES (100, REPEAT('a', 6000000)), (1, REPEAT('b', 6000000)), (2, REPEAT('c', 6000000)); ANALYZE TABLE large";
         sql(&pair.old, tables).await;
@@ -290,7 +293,7 @@ async fn a_write_that_the_log_lacks_ends_in_no_success() {
             sql(&pair.old, &format!("SET sql_log_bin = 0; UPDATE {table} SET n = {to} WHERE n = {from}")).await
         };
         unlogged("small", 100, 5).await;
-        let e = refused(pair.verify().await, "before the comparison");
+        let e = expect_error(pair.verify().await, "before the comparison");
         assert!(e.kind == ErrorKind::Integrity, "{e:?}");
         assert!(e.message.contains("small"), "{e:?}");
         unlogged("small", 5, 100).await;
@@ -298,60 +301,60 @@ async fn a_write_that_the_log_lacks_ends_in_no_success() {
         eventually("the copy is some seconds old", async || sql(&pair.new, is_quiet).await == "1").await;
         let verified = pair.verify().await.unwrap();
         unlogged("large", 100, 5).await;
-        let e = refused(pair.cut_over(&verified).await, "to a large table after the comparison");
+        let e = expect_error(pair.cut_over(&verified).await, "to a large table after the comparison");
         assert!(e.code == "source_unlogged", "{e:?}");
         assert!(e.message.contains("large"), "{e:?}");
         sql(&pair.old, "INSERT INTO small VALUES (1)").await;
         unlogged("small", 100, 5).await;
-        assert_eq!(refused(pair.cut_over(&verified).await, "to a small table after the comparison").kind, ErrorKind::Integrity);
-        is_not_followed_with_a_partial_log(bed, &pair).await;
+        assert_eq!(expect_error(pair.cut_over(&verified).await, "to a small table after the comparison").kind, ErrorKind::Integrity);
+        assert_partial_log_is_refused(fixture, &pair).await;
     })
     .await;
 }
 
-async fn is_not_followed_with_a_partial_log(bed: &Bed, pair: &Pair<'_>) {
-    let Pair { old, new, source, migration, .. } = pair;
-    bed.stop(old).await;
-    let mut service = bed.engine.service_for(old).await.unwrap();
+async fn assert_partial_log_is_refused(fixture: &Fixture, pair: &MigrationPair<'_>) {
+    let MigrationPair { old, new, source, migration, .. } = pair;
+    fixture.stop(old).await;
+    let mut service = fixture.engine.service_for(old).await.unwrap();
     service
         .spec
         .args
         .extend(["--binlog-ignore-db=app", "--log-slave-updates=OFF"].map(String::from));
-    bed.runtime.put_files(old.installed.user.as_deref(), service.files).await.unwrap();
-    bed.runtime.ensure_running(&served(old), &service.spec).await.unwrap();
-    bed.start(old).await;
+    fixture.runtime.put_files(old.installed.user.as_deref(), service.files).await.unwrap();
+    fixture.runtime.ensure_running(&served_instance(old), &service.spec).await.unwrap();
+    fixture.start(old).await;
     let change = if is_mysql(old) {
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST"
     } else {
         "CHANGE MASTER TO MASTER_HOST"
     };
     sql(old, &format!("{change} = '{}'", new.plan.address)).await;
-    let survey = migration.check(new, Some(source)).await.unwrap();
-    let live = survey.checks.iter().find(|check| check.name == "live replication").unwrap();
-    assert!(!survey.supports_live, "{live:?}");
+    let preflight = migration.check(new, Some(source)).await.unwrap();
+    let live = preflight.checks.iter().find(|check| check.name == "live replication").unwrap();
+    assert!(!preflight.supports_live, "{live:?}");
     assert!(live.detail.contains("binlog_ignore_db"), "{live:?}");
     assert!(live.detail.contains("other servers"), "{live:?}");
-    assert_eq!(refused(pair.follow().await, "following").code, "source_unlogged");
+    assert_eq!(expect_error(pair.follow().await, "following").code, "source_unlogged");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
-    on_newest(async |bed| {
-        if !is_of_the_family(bed) {
+    on_newest(async |fixture| {
+        if !is_mysql_family(fixture) {
             return;
         }
-        let node = untidy(bed, "shop").await;
-        let extract = bed.engine.capabilities().extract.unwrap();
+        let node = primary_with_unusual_schema(fixture, "shop").await;
+        let extract = fixture.engine.capabilities().extract.unwrap();
         let watched = "CREATE TABLE watched (n int); CREATE TABLE seen_by (n int);
             CREATE TRIGGER plus BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n + 1;
             CREATE TRIGGER times BEFORE INSERT ON watched FOR EACH ROW SET NEW.n = NEW.n * 10;
             CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW INSERT INTO app.seen_by VALUES (NEW.n)";
         sql(&node, watched).await;
-        bed.restore_beside(&node, &bed.backup(&node).await.snapshot, "opened").await.unwrap();
-        let backup = bed.beside(&node, "opened").await;
+        fixture.restore_beside(&node, &fixture.backup(&node).await.snapshot, "opened").await.unwrap();
+        let backup = fixture.isolated_node(&node, "opened").await;
         let instance = InstanceId(format!("{}.opened", node.plan.id));
-        bed.launch(&backup, &instance, Some(0)).await;
-        bed.wait(&backup, &instance, is_ready).await;
+        fixture.launch(&backup, &instance, Some(0)).await;
+        fixture.wait_for(&backup, &instance, is_ready).await;
         let copy = async |part: ExtractSpec| {
             let copied = extract.copy(&backup, &node, &part, &Progress::default()).await.unwrap();
             extract.apply_action(&node, &part, ExtractAction::Publish).await.unwrap();
@@ -369,9 +372,9 @@ async fn extracted_and_exported_tables_are_equal_and_no_id_is_given_twice() {
         assert_eq!(sql(&node, &format!("INSERT INTO watched VALUES (1); SELECT n, ({names}) FROM seen_by")).await, "20\tplus,tell,times");
         sql(&node, "CREATE DATABASE loaded").await;
         for table in ["votes", "kinds"] {
-            let path = bed.dir.path().join("table.sql");
+            let path = fixture.dir.path().join("table.sql");
             extract.export(&backup, table, ExportFormat::Sql, std::fs::File::create(&path).unwrap()).await.unwrap();
-            tool(&node, "", &["loaded"], &std::fs::read(path).unwrap()).await;
+            run_tool(&node, "", &["loaded"], &std::fs::read(path).unwrap()).await;
         }
         let rows = async |database: &str| dump(&node, &["--no-create-info", "--skip-triggers", database, "votes", "kinds"]).await;
         for database in ["copied", "loaded"] {

@@ -1,6 +1,6 @@
-//! Which engines and versions a case runs with.
+//! Selects the engines and versions that a case runs with.
 
-use crate::fixture::{Bed, end_what_killed_runs_left, missing};
+use crate::fixture::{Fixture, kill_leftover_instances, missing};
 use mainstay_drivers::engine::{ClientRouting, Engine, InstalledEngine};
 use mainstay_runtimes::{Options, ProcessRuntime};
 use std::{
@@ -9,29 +9,30 @@ use std::{
     sync::Arc,
 };
 
-/// Runs a case for every version of every engine with replicas that is installed here.
-pub async fn everywhere(case: impl AsyncFn(&Bed)) {
-    run(Nodes::Replicate, Range::All, case).await;
+/// Runs a case with every installed version of every engine with replicas.
+pub async fn on_every_edition(case: impl AsyncFn(&Fixture)) {
+    run(EngineKind::Replicating, Range::All, case).await;
 }
 
-/// The same without engines that are another one with an extension.
-pub async fn on_every_version(case: impl AsyncFn(&Bed)) {
-    run(Nodes::Replicate, Range::Versions, case).await;
+/// Does the same, but without the [`EDITIONS`] of PostgreSQL.
+pub async fn on_every_version(case: impl AsyncFn(&Fixture)) {
+    run(EngineKind::Replicating, Range::Versions, case).await;
 }
 
-/// For cases about which versions of an engine do not differ: its newest one.
-pub async fn on_newest(case: impl AsyncFn(&Bed)) {
-    run(Nodes::Replicate, Range::Newest, case).await;
+/// Runs a case with the newest version of each engine with replicas, for behaviour that all
+/// versions share.
+pub async fn on_newest(case: impl AsyncFn(&Fixture)) {
+    run(EngineKind::Replicating, Range::Newest, case).await;
 }
 
-/// For engines without replicas.
-pub async fn on_voting(case: impl AsyncFn(&Bed)) {
-    run(Nodes::Vote, Range::All, case).await;
+/// Runs a case with the engines without replicas, whose nodes vote.
+pub async fn on_voting(case: impl AsyncFn(&Fixture)) {
+    run(EngineKind::Voting, Range::All, case).await;
 }
 
-/// For what all engines owe.
-pub async fn with_voting(range: Range, case: impl AsyncFn(&Bed)) {
-    run(Nodes::Any, range, case).await;
+/// Runs a case with both kinds of engines.
+pub async fn on_all_engines(range: Range, case: impl AsyncFn(&Fixture)) {
+    run(EngineKind::Any, range, case).await;
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -42,48 +43,56 @@ pub enum Range {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Nodes {
-    Replicate,
-    Vote,
+enum EngineKind {
+    Replicating,
+    Voting,
     Any,
 }
 
-/// Names the one engine to try. The runner sets it, so that each case is one test for each engine.
-const ONLY: &str = "MAINSTAY_ENGINE";
-/// PostgreSQL with an extension.
+/// The variable that names the one engine to test. The runner sets it, so that each case is one
+/// test for each engine.
+const ENGINE_VARIABLE: &str = "MAINSTAY_ENGINE";
+/// The engines that are PostgreSQL with an extension.
 const EDITIONS: [&str; 2] = ["timescaledb", "hydra"];
-/// Versions that are tried only under a name of their own, so that fetching them changes no other
-/// test: that name, as `scripts/fetch.sh` has it, the engine, and the major version.
+/// Versions that are tested only under their own name, so that fetching them changes no other test.
+/// Each has that name, as in `scripts/fetch.sh`, the engine, and the major version.
 pub const LATER: [(&str, &str, &str); 3] =
     [("postgresql18", "postgres", "18"), ("valkey9", "valkey", "9"), ("redis8", "redis", "8")];
 
-async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
-    end_what_killed_runs_left().await;
+async fn run(wanted_kind: EngineKind, range: Range, case: impl AsyncFn(&Fixture)) {
+    kill_leftover_instances().await;
     let range = if mainstay_testkit::soaks() { Range::All } else { range };
     if !mainstay_testkit::soaks() {
         mainstay_drivers::background::use_normal_priority();
     }
-    let only = std::env::var(ONLY).ok();
+    let only = std::env::var(ENGINE_VARIABLE).ok();
     let mut applies = false;
     for engine in engines() {
         let name = only.as_deref().unwrap_or(engine.info().name);
         let info = engine.info();
-        let kind =
-            if engine.capabilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote };
-        let is_in_range = [Nodes::Any, kind].contains(&nodes)
+        let kind = if engine.capabilities().failover.is_some() {
+            EngineKind::Replicating
+        } else {
+            EngineKind::Voting
+        };
+        let is_in_range = [EngineKind::Any, kind].contains(&wanted_kind)
             && (range == Range::All || !EDITIONS.contains(&info.name));
         if !is_in_range || engine_of(name) != info.name {
             continue;
         }
-        let (tried, versions) = versions(engine.as_ref(), name).await;
-        let most = if range == Range::Newest && kind == Nodes::Replicate { 1 } else { tried.len() };
-        for installed in tried.iter().take(most) {
-            let bed = Bed::new(engine.clone(), installed.clone(), versions.clone()).await;
-            // Shown where the case fails.
+        let (tested, versions) = versions(engine.as_ref(), name).await;
+        let most = if range == Range::Newest && kind == EngineKind::Replicating {
+            1
+        } else {
+            tested.len()
+        };
+        for installed in tested.iter().take(most) {
+            let fixture = Fixture::new(engine.clone(), installed.clone(), versions.clone()).await;
+            // The runner shows this line if the case fails.
             eprintln!("{} {}", info.title, installed.version);
-            case(&bed).await;
-            applies |= bed.was_used();
-            if bed.was_used() && info.experimental.is_some() {
+            case(&fixture).await;
+            applies |= fixture.was_used();
+            if fixture.was_used() && info.experimental.is_some() {
                 let server =
                     if is_stub(info.name, installed) { "a stub" } else { "the real server" };
                 mainstay_testkit::used_server(&format!(
@@ -98,8 +107,8 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     }
 }
 
-/// Attached engines have no server here, and Keycloak's nodes are PostgreSQL's. Tests of the whole
-/// product try them.
+/// Returns the engines that this suite tests. Attached engines have no server here, and Keycloak's
+/// nodes are PostgreSQL's, so only the tests of the whole product cover them.
 pub fn engines() -> impl Iterator<Item = Arc<dyn Engine>> {
     mainstay_engines::all().into_iter().filter(|engine| {
         engine.capabilities().attached.is_none()
@@ -111,14 +120,14 @@ fn engine_of(name: &str) -> &str {
     LATER.iter().find(|later| later.0 == name).map_or(name, |later| later.1)
 }
 
-/// The newest version of another engine, or one of [`LATER`].
-pub async fn bed_of(name: &str) -> Option<Bed> {
+/// Returns a fixture for the newest version of another engine, or of one of [`LATER`].
+pub async fn fixture_for(name: &str) -> Option<Fixture> {
     let engine = mainstay_engines::by_name(engine_of(name)).unwrap();
-    let (tried, versions) = versions(engine.as_ref(), name).await;
-    Some(Bed::new(engine, tried.into_iter().next()?, versions).await)
+    let (tested, versions) = versions(engine.as_ref(), name).await;
+    Some(Fixture::new(engine, tested.into_iter().next()?, versions).await)
 }
 
-/// Those that are tried under this name, and all. Newest first.
+/// Returns the versions to test under this name, and all installed versions, newest first.
 async fn versions(engine: &dyn Engine, name: &str) -> (Vec<InstalledEngine>, Vec<InstalledEngine>) {
     let scratch = tempfile::tempdir().unwrap();
     let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
@@ -129,12 +138,12 @@ async fn versions(engine: &dyn Engine, name: &str) -> (Vec<InstalledEngine>, Vec
         all.retain(is_real);
     }
     let major = LATER.iter().find(|later| later.0 == name).map(|later| later.2);
-    let is_tried = |installed: &&InstalledEngine| {
+    let is_tested = |installed: &&InstalledEngine| {
         major.is_none() || installed.version.split('.').next() == major
     };
-    let tried: Vec<_> = all.iter().filter(is_tried).cloned().collect();
+    let tested: Vec<_> = all.iter().filter(is_tested).cloned().collect();
     match major {
-        _ if !tried.is_empty() => {}
+        _ if !tested.is_empty() => {}
         Some(_) => {
             missing(&format!("{name} is not here; scripts/fetch.sh {name} .deps/{name} unpacks it"))
         }
@@ -144,7 +153,7 @@ async fn versions(engine: &dyn Engine, name: &str) -> (Vec<InstalledEngine>, Vec
             engine.info().install_hint
         )),
     }
-    (tried, all)
+    (tested, all)
 }
 
 /// Whether the server's program is a script that `tests/stubs` has under that name.
@@ -158,7 +167,8 @@ fn is_stub(engine: &str, installed: &InstalledEngine) -> bool {
     })
 }
 
-/// Folders with unpacked packages: those that are named, and those that scripts fetched.
+/// Returns the folders with unpacked packages: those in `MAINSTAY_ENGINE_DIRS`, and those that
+/// scripts fetched.
 fn extra_dirs(name: &str) -> Vec<PathBuf> {
     /// Only the tests of upgrades to the next minor version use these.
     const EARLIER: [&str; 2] = ["kafka43", "rabbitmq41"];

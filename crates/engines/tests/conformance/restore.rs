@@ -1,7 +1,7 @@
 //! Test helpers that take and restore backups as the agent does, and the sink that writes the
 //! restored files.
 
-use crate::fixture::{Bed, give, is_ready, served};
+use crate::fixture::{Fixture, chown_to, is_ready, served_instance};
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePaths, RestoreHooks},
     progress::Progress,
@@ -23,14 +23,15 @@ use std::{
     sync::Arc,
 };
 
-impl Bed {
+impl Fixture {
+    /// Takes a backup, and stores it in the repository.
     pub async fn capture(&self, node: &Node) -> Result<StoredSnapshot> {
         let progress = Progress::default();
         let source = self.backups().capture(node, &progress).await?;
-        self.put(node, source, &progress).await
+        self.store_snapshot(node, source, &progress).await
     }
 
-    pub async fn put(
+    pub async fn store_snapshot(
         &self,
         node: &Node,
         source: Box<dyn SnapshotSource>,
@@ -47,7 +48,7 @@ impl Bed {
         self.storage.put(&label, source, progress).await
     }
 
-    /// A backup that was read back in full.
+    /// Takes a backup, checks its metadata, and reads it back in full.
     pub async fn backup(&self, node: &Node) -> StoredSnapshot {
         let stored = self.capture(node).await.unwrap();
         assert!(stored.checks.iter().all(|c| c.ok), "{:?}", stored.checks);
@@ -61,60 +62,67 @@ impl Bed {
         stored
     }
 
-    /// The node as it is while a restore is checked beside its live data. It shares no file with
-    /// it.
-    pub async fn beside(&self, node: &Node, label: &str) -> Node {
-        let own = format!("beside-{label}");
+    /// Returns an isolated twin of the node, in which a restore is checked beside the live data.
+    /// The two share no file.
+    pub async fn isolated_node(&self, node: &Node, label: &str) -> Node {
+        let subdir = format!("beside-{label}");
         let paths = NodePaths {
             root: node.paths.root.clone(),
             data: node.paths.root.join(label),
-            run: node.paths.run.join(&own),
-            log: node.paths.log.join(&own),
-            sockets: self.new_sockets(),
+            run: node.paths.run.join(&subdir),
+            log: node.paths.log.join(&subdir),
+            sockets: self.new_socket_dir(),
         };
         for dir in [&paths.run, &paths.log, &paths.sockets, &paths.data] {
-            self.own_dir(dir).await;
+            self.create_owned_dir(dir).await;
         }
         Node { paths, exposure: Exposure::Isolated, ..node.clone() }
     }
 
-    pub async fn fetch(&self, beside: &Node, snapshot: &str) -> Result<BackupMetadata> {
-        self.fetch_through(beside, snapshot, None, false).await
+    /// Writes the files of a backup to the isolated node's data directory.
+    pub async fn fetch(&self, isolated: &Node, snapshot: &str) -> Result<BackupMetadata> {
+        self.fetch_through(isolated, snapshot, None, false).await
     }
 
-    /// With `flips`, some bits change before `restore` sees them.
+    /// Fetches through the engine's restore hooks. With `flips_bits`, some bits change before the
+    /// hooks see them.
     pub async fn fetch_through(
         &self,
-        beside: &Node,
+        isolated: &Node,
         snapshot: &str,
         restore: Option<Arc<dyn RestoreHooks>>,
-        flips: bool,
+        flips_bits: bool,
     ) -> Result<BackupMetadata> {
-        let (_, facts) = self.storage.metadata(snapshot).await?;
+        let (_, metadata) = self.storage.metadata(snapshot).await?;
         let engine = self.engine.clone();
         let user = self.installed.user.clone();
-        let place =
+        let map_path =
             Box::new(move |captured: &Path| engine.capabilities().backups?.restored_path(captured));
-        let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place, restore, flips });
+        let sink = Arc::new(DirectorySink {
+            root: isolated.paths.data.clone(),
+            user,
+            map_path,
+            restore,
+            flips_bits,
+        });
         self.storage.get(snapshot, sink, &Progress::default()).await?;
-        Ok(facts)
+        Ok(metadata)
     }
 
-    /// Restores beside the live data and checks; nothing isolated outlives this.
+    /// Restores a backup beside the live data, and checks it. No isolated instance is left running.
     pub async fn restore_beside(
         &self,
         node: &Node,
         snapshot: &str,
         label: &str,
     ) -> Result<Vec<Check>> {
-        let beside = self.beside(node, label).await;
-        let restore = self.backups().begin_restore(&beside);
-        let facts = self.fetch_through(&beside, snapshot, restore.clone(), false).await?;
-        self.check_fetched(node, &beside, label, &facts, restore.as_deref()).await
+        let isolated = self.isolated_node(node, label).await;
+        let restore = self.backups().begin_restore(&isolated);
+        let metadata = self.fetch_through(&isolated, snapshot, restore.clone(), false).await?;
+        self.check_fetched(node, &isolated, label, &metadata, restore.as_deref()).await
     }
 
-    /// As [`Self::restore_beside`], with something happening to the files before they are looked
-    /// at.
+    /// Like [`Self::restore_beside`], but `alter` changes the files before they are checked.
     pub async fn restore_altered(
         &self,
         node: &Node,
@@ -122,49 +130,49 @@ impl Bed {
         label: &str,
         alter: impl Fn(&Path),
     ) -> Result<Vec<Check>> {
-        let beside = self.beside(node, label).await;
-        let facts = self.fetch(&beside, snapshot).await?;
-        alter(&beside.paths.data);
-        self.check_fetched(node, &beside, label, &facts, None).await
+        let isolated = self.isolated_node(node, label).await;
+        let metadata = self.fetch(&isolated, snapshot).await?;
+        alter(&isolated.paths.data);
+        self.check_fetched(node, &isolated, label, &metadata, None).await
     }
 
     pub async fn check_fetched(
         &self,
         node: &Node,
-        beside: &Node,
+        isolated: &Node,
         label: &str,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         restore: Option<&dyn RestoreHooks>,
     ) -> Result<Vec<Check>> {
-        let mut checks = good(
+        let mut checks = require_passed(
             restore
                 .map_or_else(
-                    || self.backups().prepare_restore(beside, facts),
-                    |restore| restore.prepare_restore(facts),
+                    || self.backups().prepare_restore(isolated, metadata),
+                    |restore| restore.prepare_restore(metadata),
                 )
                 .await?,
         )?;
         let instance = InstanceId(format!("{}.{label}", node.plan.id));
-        let checked = self.check_running(beside, &instance, facts, node).await;
+        let checked = self.check_running(isolated, &instance, metadata, node).await;
         self.runtime.stop(&instance, StopMode::Kill).await?;
         self.runtime.remove(&instance).await?;
         checks.extend(checked?);
         restore
-            .map_or_else(|| self.backups().finish_restore(beside), RestoreHooks::finish_restore)
+            .map_or_else(|| self.backups().finish_restore(isolated), RestoreHooks::finish_restore)
             .await?;
         Ok(checks)
     }
 
     async fn check_running(
         &self,
-        beside: &Node,
+        isolated: &Node,
         instance: &InstanceId,
-        facts: &BackupMetadata,
+        metadata: &BackupMetadata,
         node: &Node,
     ) -> Result<Vec<Check>> {
         let listened = TcpStream::connect((node.plan.address, node.plan.port)).is_ok();
-        self.launch(beside, instance, Some(0)).await;
-        self.try_wait(beside, instance, is_ready)
+        self.launch(isolated, instance, Some(0)).await;
+        self.try_wait_for(isolated, instance, is_ready)
             .await
             .map_err(|e| Error::failed(ErrorCode::StartFailed, e))?;
         if !listened {
@@ -173,38 +181,39 @@ impl Bed {
                 "an isolated instance can be reached"
             );
         }
-        let checks = good(self.backups().check_restore(beside, facts).await?)?;
+        let checks = require_passed(self.backups().check_restore(isolated, metadata).await?)?;
         self.runtime.stop(instance, StopMode::Graceful).await?;
         Ok(checks)
     }
 
-    /// Puts the restored directory in the place of the data of a stopped node.
-    pub fn swap(&self, node: &Node, label: &str, aside: &str) {
+    /// Replaces the data of a stopped node with the directory `label`, and keeps the old data as
+    /// `aside`.
+    pub fn swap_data_dir(&self, node: &Node, label: &str, aside: &str) {
         std::fs::rename(&node.paths.data, node.paths.root.join(aside)).unwrap();
         std::fs::rename(node.paths.root.join(label), &node.paths.data).unwrap();
     }
 
-    /// A new cluster from a backup, running.
-    pub async fn restored(&self, cluster: &str, snapshot: &str) -> Node {
+    /// Restores a backup to a new cluster, and starts it.
+    pub async fn restore_to_new_cluster(&self, cluster: &str, snapshot: &str) -> Node {
         let node = self.node(cluster);
-        self.prepare(&node).await;
+        self.create_dirs(&node).await;
         let checks = self.restore_beside(&node, snapshot, "restored").await.unwrap();
         assert!(checks.len() >= 2, "{checks:?}");
-        self.swap(&node, "restored", "before-restore");
+        self.swap_data_dir(&node, "restored", "before-restore");
         self.start(&node).await;
-        self.keeper().ensure(&node).await.unwrap();
+        self.account_manager().ensure(&node).await.unwrap();
         node
     }
 
     /// Stops the instance and starts it from what is on disk.
     pub async fn restart(&self, node: &Node) {
-        self.runtime.stop(&served(node), StopMode::Graceful).await.unwrap();
+        self.runtime.stop(&served_instance(node), StopMode::Graceful).await.unwrap();
         self.start(node).await;
     }
 }
 
-/// The checks if all are good, as an agent sees them.
-fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
+/// Returns the checks if all have passed, and otherwise an error, as an agent does.
+fn require_passed(checks: Vec<Check>) -> Result<Vec<Check>> {
     assert!(!checks.is_empty(), "nothing was checked");
     match checks.iter().find(|c| !c.ok) {
         None => Ok(checks),
@@ -212,35 +221,36 @@ fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
     }
 }
 
-/// Where a captured path belongs; `None` leaves it out.
-type Place = Box<dyn Fn(&Path) -> Option<PathBuf> + Send + Sync>;
+/// Maps a path in a backup to its path in the data directory. `None` leaves it out.
+type PathMapper = Box<dyn Fn(&Path) -> Option<PathBuf> + Send + Sync>;
 
-struct Plain {
+/// Writes the entries of a backup to a data directory.
+struct DirectorySink {
     root: PathBuf,
     user: Option<String>,
-    place: Place,
+    map_path: PathMapper,
     restore: Option<Arc<dyn RestoreHooks>>,
-    flips: bool,
+    flips_bits: bool,
 }
 
-impl Plain {
-    fn at(&self, entry: &SnapshotEntry) -> PathBuf {
-        self.root.join((self.place)(&entry.path).expect("only what is wanted comes"))
+impl DirectorySink {
+    fn target_path(&self, entry: &SnapshotEntry) -> PathBuf {
+        self.root.join((self.map_path)(&entry.path).expect("only what is wanted comes"))
     }
 }
 
-impl SnapshotSink for Plain {
+impl SnapshotSink for DirectorySink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
-        (self.place)(&entry.path).is_some()
+        (self.map_path)(&entry.path).is_some()
     }
 
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
         use std::os::unix::fs::DirBuilderExt;
-        let path = self.at(entry);
+        let path = self.target_path(entry);
         match std::fs::DirBuilder::new().mode(0o700).create(&path) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
             _ => {
-                give(&path, self.user.as_deref());
+                chown_to(&path, self.user.as_deref());
                 Ok(())
             }
         }
@@ -252,17 +262,17 @@ impl SnapshotSink for Plain {
 
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         use std::os::unix::fs::OpenOptionsExt;
-        let path = self.at(entry);
+        let path = self.target_path(entry);
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        give(&path, self.user.as_deref());
+        chown_to(&path, self.user.as_deref());
         let out: Box<dyn FileSink> = match &self.restore {
             Some(restore) => restore
-                .wrap_file(path.strip_prefix(&self.root).unwrap(), Box::new(Written(file)))?,
-            None => Box::new(Written(file)),
+                .wrap_file(path.strip_prefix(&self.root).unwrap(), Box::new(PlainFileSink(file)))?,
+            None => Box::new(PlainFileSink(file)),
         };
-        // A log has room at its end that nothing reads.
-        Ok(if self.flips && !entry.path.starts_with("late") {
-            Box::new(Flipping(out))
+        // A log file has unused space at its end, where a flipped bit would go unnoticed.
+        Ok(if self.flips_bits && !entry.path.starts_with("late") {
+            Box::new(BitFlippingSink(out))
         } else {
             out
         })
@@ -270,9 +280,9 @@ impl SnapshotSink for Plain {
 }
 
 /// Changes one bit of each large write.
-struct Flipping(Box<dyn FileSink>);
+struct BitFlippingSink(Box<dyn FileSink>);
 
-impl FileSink for Flipping {
+impl FileSink for BitFlippingSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut bytes = bytes.to_vec();
         bytes.iter_mut().skip(500_000).take(1).for_each(|byte| *byte ^= 1);
@@ -283,9 +293,9 @@ impl FileSink for Flipping {
     }
 }
 
-struct Written(File);
+struct PlainFileSink(File);
 
-impl FileSink for Written {
+impl FileSink for PlainFileSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.write_all(bytes)
     }

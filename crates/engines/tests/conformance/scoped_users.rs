@@ -1,6 +1,6 @@
 //! Tests the additional users of etcd, OpenSearch and ClickHouse, and their health checks.
 
-use crate::fixture::{Bed, on_voting, upstream};
+use crate::fixture::{Fixture, as_peer, on_voting};
 use mainstay_drivers::engine::Node;
 use mainstay_model::{
     Secret, Time,
@@ -16,8 +16,8 @@ struct Case {
     databases: &'static [&'static str],
     /// The cluster's user runs these first.
     set_up: &'static [&'static str],
-    /// What `read-only`, `read-write` and `owner` each add. The first statement of a level is
-    /// refused below it.
+    /// The statements that `read-only`, `read-write` and `owner` each add. The first statement of a
+    /// level is refused below it.
     levels: [&'static [&'static str]; 3],
     /// Whether an owner can have the limit. Otherwise it has none, and reaches what is `outside`.
     limits_owners: bool,
@@ -110,9 +110,9 @@ fn login(name: &str, password: &str) -> Credentials {
     Credentials { user: name.into(), password: Secret::new(password), database: None }
 }
 
-/// Makes the calls of the control plane.
-async fn set(bed: &Bed, node: &mut Node, name: &str, account: Option<DbAccount>) {
-    let users = bed.engine.capabilities().users.unwrap();
+/// Creates, changes or deletes a user with the calls of the control plane.
+async fn set_account(fixture: &Fixture, node: &mut Node, name: &str, account: Option<DbAccount>) {
+    let users = fixture.engine.capabilities().users.unwrap();
     match &account {
         Some(account) => users.check_new(node, &account.user).await.unwrap(),
         None => drop(users.check_removal(node, name).await.unwrap()),
@@ -122,9 +122,16 @@ async fn set(bed: &Bed, node: &mut Node, name: &str, account: Option<DbAccount>)
     users.enforce(node, name).await.unwrap();
 }
 
-async fn assert_level(bed: &Bed, node: &Node, case: &Case, who: Credentials, level: usize) {
-    let name = &who.user;
-    let mut session = bed.probe.login(node, &who).await.unwrap_or_else(|e| panic!("{name}: {e}"));
+async fn assert_level(
+    fixture: &Fixture,
+    node: &Node,
+    case: &Case,
+    credentials: Credentials,
+    level: usize,
+) {
+    let name = &credentials.user;
+    let mut session =
+        fixture.profile.login(node, &credentials).await.unwrap_or_else(|e| panic!("{name}: {e}"));
     let (own, higher) = case.levels.split_at(level + 1);
     for statement in own.concat() {
         session.run(statement).await.unwrap_or_else(|e| panic!("{name}, {statement}: {e}"));
@@ -138,60 +145,61 @@ async fn assert_level(bed: &Bed, node: &Node, case: &Case, who: Credentials, lev
     }
 }
 
-async fn assert_users(bed: &Bed, node: &Node, case: &Case) {
-    assert_level(bed, node, case, login("demoted", "demoted1"), 0).await;
-    assert_level(bed, node, case, login("writer", "writer1"), 1).await;
-    assert_level(bed, node, case, login("writer_alt", "writer2"), 1).await;
-    assert_level(bed, node, case, login("shop-owner", "shop-owner2"), 2).await;
+async fn assert_users(fixture: &Fixture, node: &Node, case: &Case) {
+    assert_level(fixture, node, case, login("demoted", "demoted1"), 0).await;
+    assert_level(fixture, node, case, login("writer", "writer1"), 1).await;
+    assert_level(fixture, node, case, login("writer_alt", "writer2"), 1).await;
+    assert_level(fixture, node, case, login("shop-owner", "shop-owner2"), 2).await;
     for name in ["shop-owner", "deleted", "disabled"] {
         let old = login(name, &format!("{name}1"));
-        assert!(bed.probe.login(node, &old).await.is_err(), "{name} came in");
+        assert!(fixture.profile.login(node, &old).await.is_err(), "{name} came in");
     }
 }
 
-async fn warnings(bed: &Bed, node: &Node) -> Vec<EngineWarningKind> {
-    let health = bed.engine.capabilities().health.unwrap();
+async fn warnings(fixture: &Fixture, node: &Node) -> Vec<EngineWarningKind> {
+    let health = fixture.engine.capabilities().health.unwrap();
     let report = health.check_health(node, Time(0)).await.unwrap();
     report.warnings.iter().map(|warning| warning.kind).collect()
 }
 
-async fn assert_warnings(bed: &Bed, node: &Node) {
-    assert_eq!(warnings(bed, node).await, []);
+async fn assert_warnings(fixture: &Fixture, node: &Node) {
+    assert_eq!(warnings(fixture, node).await, []);
     let mut changed = node.clone();
     changed.plan.accounts.user.password = Secret::new("another");
-    assert_eq!(warnings(bed, &changed).await, [EngineWarningKind::LoginRefused]);
+    assert_eq!(warnings(fixture, &changed).await, [EngineWarningKind::LoginRefused]);
     if node.plan.engine == OPENSEARCH.engine {
         // The plan has a second node, which does not run.
         let mut changed = node.clone();
-        changed.plan.peers = Some(vec![upstream(&bed.sibling(node, 2))]);
+        changed.plan.peers = Some(vec![as_peer(&fixture.sibling(node, 2))]);
         changed.plan.accounts.users[0].password = Secret::new("another");
         let both = [EngineWarningKind::TooFewCopies, EngineWarningKind::LoginRefused];
-        assert_eq!(warnings(bed, &changed).await, both);
+        assert_eq!(warnings(fixture, &changed).await, both);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_have_their_current_rights_before_and_after_a_restore() {
-    on_voting(async |bed| {
-        let engine = bed.engine.info().name;
+    on_voting(async |fixture| {
+        let engine = fixture.engine.info().name;
         let cases = [ETCD, OPENSEARCH, CLICKHOUSE];
         let Some(case) = cases.iter().find(|case| case.engine == engine) else { return };
-        let mut node = bed.primary("scoped").await;
-        let mut client = bed.client(&node).await;
+        let mut node = fixture.primary("scoped").await;
+        let mut client = fixture.client(&node).await;
         for statement in case.set_up {
             client.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         for name in ["demoted", "writer", "shop-owner", "deleted", "disabled"] {
-            set(bed, &mut node, name, Some(account(case, name, DbAccess::ReadWrite))).await;
+            set_account(fixture, &mut node, name, Some(account(case, name, DbAccess::ReadWrite)))
+                .await;
         }
-        assert_level(bed, &node, case, login("deleted", "deleted1"), 1).await;
-        let snapshot = bed.backup(&node).await.snapshot;
+        assert_level(fixture, &node, case, login("deleted", "deleted1"), 1).await;
+        let snapshot = fixture.backup(&node).await.snapshot;
 
         let mut disabled = account(case, "disabled", DbAccess::ReadWrite);
         disabled.user.disabled = true;
         let mut owner = account(case, "shop-owner", DbAccess::Owner);
         owner.password = Secret::new("shop-owner2");
-        let users = bed.engine.capabilities().users.unwrap();
+        let users = fixture.engine.capabilities().users.unwrap();
         if !case.limits_owners {
             assert!(users.check_new(&node, &owner.user).await.is_err(), "an owner got a limit");
             owner.user.databases.clear();
@@ -201,27 +209,27 @@ async fn users_have_their_current_rights_before_and_after_a_restore() {
         let writer = writer.rotate_with_overlap(Secret::new("writer2"), Time(1), second);
         for changed in [disabled, owner, writer, account(case, "demoted", DbAccess::ReadOnly)] {
             let name = changed.user.name.clone();
-            set(bed, &mut node, &name, Some(changed)).await;
+            set_account(fixture, &mut node, &name, Some(changed)).await;
         }
-        set(bed, &mut node, "deleted", None).await;
-        assert_users(bed, &node, case).await;
-        assert_warnings(bed, &node).await;
+        set_account(fixture, &mut node, "deleted", None).await;
+        assert_users(fixture, &node, case).await;
+        assert_warnings(fixture, &node).await;
 
         let writer = login("writer", "writer1");
-        bed.keeper().refuse_clients(&node).await.unwrap();
-        assert!(bed.probe.login(&node, &writer).await.is_err(), "a refused client came in");
-        bed.keeper().ensure(&node).await.unwrap();
-        assert_level(bed, &node, case, writer, 1).await;
-        bed.stop(&node).await;
+        fixture.account_manager().refuse_clients(&node).await.unwrap();
+        assert!(fixture.profile.login(&node, &writer).await.is_err(), "a refused client came in");
+        fixture.account_manager().ensure(&node).await.unwrap();
+        assert_level(fixture, &node, case, writer, 1).await;
+        fixture.stop(&node).await;
 
-        let mut copy = bed.node("copy");
+        let mut copy = fixture.node("copy");
         copy.plan.accounts.users = node.plan.accounts.users.clone();
-        bed.prepare(&copy).await;
-        bed.restore_beside(&copy, &snapshot, "restored").await.unwrap();
-        bed.swap(&copy, "restored", "before-restore");
-        bed.start(&copy).await;
-        bed.keeper().ensure(&copy).await.unwrap();
-        assert_users(bed, &copy, case).await;
+        fixture.create_dirs(&copy).await;
+        fixture.restore_beside(&copy, &snapshot, "restored").await.unwrap();
+        fixture.swap_data_dir(&copy, "restored", "before-restore");
+        fixture.start(&copy).await;
+        fixture.account_manager().ensure(&copy).await.unwrap();
+        assert_users(fixture, &copy, case).await;
     })
     .await;
 }

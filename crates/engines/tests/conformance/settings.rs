@@ -3,125 +3,137 @@
 
 use crate::{
     fixture::*,
-    probes::{number, same},
+    profiles::{is_same_value, parse_amount},
 };
 use mainstay_drivers::engine::{ConfigureOutcome, Node};
 use mainstay_model::engine::{Parameter, ParameterKind, TextForm};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_parameter_is_what_it_says() {
-    on_every_version(async |bed| {
-        let mut node = bed.primary("settings").await;
-        let mut parameters = bed.engine.parameters(&bed.installed.version);
+    on_every_version(async |fixture| {
+        let mut node = fixture.primary("settings").await;
+        let mut parameters = fixture.engine.parameters(&fixture.installed.version);
         // It exists only once its library is loaded. The tests of top queries use it.
         parameters.retain(|parameter| parameter.name != "pg_stat_statements.track");
         assert!(!parameters.is_empty());
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
+        assert_eq!(fixture.engine.configure(&node).await.unwrap(), ConfigureOutcome::Unchanged);
         for parameter in &parameters {
-            assert_has(bed, &node, parameter, &parameter.default, "by default").await;
+            assert_setting(fixture, &node, parameter, &parameter.default, "by default").await;
         }
-        let shown = bed.engine.current_settings(&node).await.unwrap();
+        let shown = fixture.engine.current_settings(&node).await.unwrap();
         for parameter in &parameters {
             let found = &shown[&parameter.name];
-            let fits =
-                *found == parameter.default || same(parameter, &parameter.default, &plain(found));
+            let fits = *found == parameter.default
+                || is_same_value(parameter, &parameter.default, &without_unit(found));
             assert!(fits, "{} is {found}", parameter.name);
         }
         for parameter in &parameters {
-            one(bed, &mut node, parameter).await;
+            test_parameter(fixture, &mut node, parameter).await;
         }
-        all_at_once(bed, &mut node, &parameters).await;
+        test_all_at_once(fixture, &mut node, &parameters).await;
     })
     .await;
 }
 
-/// Without its unit: bytes and milliseconds.
-fn plain(value: &str) -> String {
+/// Removes the unit from a value: sizes become bytes, and durations milliseconds.
+fn without_unit(value: &str) -> String {
     let is_amount = value.starts_with(|c: char| c.is_ascii_digit()) && !value.contains('.');
-    number(value).filter(|_| is_amount).map_or_else(|| value.into(), |n| n.to_string())
+    parse_amount(value).filter(|_| is_amount).map_or_else(|| value.into(), |n| n.to_string())
 }
 
-/// Changed alone and taken back.
-async fn one(bed: &Bed, node: &mut Node, parameter: &Parameter) {
+/// Changes one parameter alone, and resets it.
+async fn test_parameter(fixture: &Fixture, node: &mut Node, parameter: &Parameter) {
     let name = &parameter.name;
-    let value = other(parameter);
+    let value = non_default_value(parameter);
     let wanted = if parameter.needs_restart {
         ConfigureOutcome::RestartNeeded
     } else {
         ConfigureOutcome::Reloaded
     };
     node.plan.settings.insert(name.clone(), value.clone());
-    assert_eq!(bed.engine.configure(node).await.unwrap(), wanted, "{name} = {value}");
+    assert_eq!(fixture.engine.configure(node).await.unwrap(), wanted, "{name} = {value}");
     let now = if parameter.needs_restart { &parameter.default } else { &value };
-    assert_has(bed, node, parameter, now, "after a change").await;
+    assert_setting(fixture, node, parameter, now, "after a change").await;
     let again = if parameter.needs_restart {
         ConfigureOutcome::RestartNeeded
     } else {
         ConfigureOutcome::Unchanged
     };
-    assert_eq!(bed.engine.configure(node).await.unwrap(), again, "{name} a second time");
+    assert_eq!(fixture.engine.configure(node).await.unwrap(), again, "{name} a second time");
     node.plan.settings.remove(name);
-    bed.engine.configure(node).await.unwrap();
-    assert_has(bed, node, parameter, &parameter.default, "after the way back").await;
+    fixture.engine.configure(node).await.unwrap();
+    assert_setting(fixture, node, parameter, &parameter.default, "after the way back").await;
     assert_eq!(
-        bed.engine.configure(node).await.unwrap(),
+        fixture.engine.configure(node).await.unwrap(),
         ConfigureOutcome::Unchanged,
         "{name} was taken back"
     );
     if !parameter.needs_restart {
-        at_its_bounds(bed, node, parameter).await;
+        test_bounds(fixture, node, parameter).await;
     }
 }
 
-/// A value that is listed as possible is taken, or refused in words; never passed over in silence.
-async fn at_its_bounds(bed: &Bed, node: &mut Node, parameter: &Parameter) {
+/// Checks that each extreme value of a parameter is applied or refused with a message, but never
+/// ignored.
+async fn test_bounds(fixture: &Fixture, node: &mut Node, parameter: &Parameter) {
     for value in bounds(&parameter.kind) {
         node.plan.settings.insert(parameter.name.clone(), value.clone());
-        match bed.engine.configure(node).await {
-            Ok(_) => assert_has(bed, node, parameter, &value, "at its bound").await,
+        match fixture.engine.configure(node).await {
+            Ok(_) => assert_setting(fixture, node, parameter, &value, "at its bound").await,
             Err(e) => eprintln!("{} = {value}: {}", parameter.name, e.message),
         }
     }
     node.plan.settings.remove(&parameter.name);
-    bed.engine.configure(node).await.unwrap();
+    fixture.engine.configure(node).await.unwrap();
 }
 
-async fn all_at_once(bed: &Bed, node: &mut Node, parameters: &[Parameter]) {
-    // A number without a unit means the same to everybody.
-    let values: Vec<_> = parameters.iter().map(|p| (p, plain(&other(p)))).collect();
+async fn test_all_at_once(fixture: &Fixture, node: &mut Node, parameters: &[Parameter]) {
+    // A number without a unit means the same to Mainstay and to the server.
+    let values: Vec<_> =
+        parameters.iter().map(|p| (p, without_unit(&non_default_value(p)))).collect();
     node.plan.settings.extend(values.iter().map(|(p, v)| (p.name.clone(), v.clone())));
     let waits = parameters.iter().any(|p| p.needs_restart);
     let wanted = if waits { ConfigureOutcome::RestartNeeded } else { ConfigureOutcome::Reloaded };
-    assert_eq!(bed.engine.configure(node).await.unwrap(), wanted);
-    bed.stop(node).await;
-    bed.run(node, is_primary).await;
+    assert_eq!(fixture.engine.configure(node).await.unwrap(), wanted);
+    fixture.stop(node).await;
+    fixture.start_until(node, is_primary).await;
     for (parameter, value) in &values {
-        assert_has(bed, node, parameter, value, "after a restart").await;
+        assert_setting(fixture, node, parameter, value, "after a restart").await;
     }
-    assert_eq!(bed.engine.configure(node).await.unwrap(), ConfigureOutcome::Unchanged);
+    assert_eq!(fixture.engine.configure(node).await.unwrap(), ConfigureOutcome::Unchanged);
     node.plan.settings.clear();
     assert_eq!(
-        bed.engine.configure(node).await.unwrap(),
+        fixture.engine.configure(node).await.unwrap(),
         wanted,
         "all were removed while they were in force"
     );
     node.plan.settings = parameters.iter().map(|p| (p.name.clone(), p.default.clone())).collect();
-    bed.engine.configure(node).await.unwrap();
-    bed.stop(node).await;
-    bed.run(node, is_primary).await;
+    fixture.engine.configure(node).await.unwrap();
+    fixture.stop(node).await;
+    fixture.start_until(node, is_primary).await;
     for parameter in parameters {
-        assert_has(bed, node, parameter, &parameter.default, "as a chosen value").await;
+        assert_setting(fixture, node, parameter, &parameter.default, "as a chosen value").await;
     }
 }
 
-async fn assert_has(bed: &Bed, node: &Node, parameter: &Parameter, value: &str, when: &str) {
-    let found = bed.admin(node).await.setting(&parameter.name).await.unwrap();
-    assert!(same(parameter, value, &found), "{} {when}: {found}, not {value}", parameter.name);
+async fn assert_setting(
+    fixture: &Fixture,
+    node: &Node,
+    parameter: &Parameter,
+    value: &str,
+    when: &str,
+) {
+    let found = fixture.admin(node).await.setting(&parameter.name).await.unwrap();
+    assert!(
+        is_same_value(parameter, value, &found),
+        "{} {when}: {found}, not {value}",
+        parameter.name
+    );
 }
 
-/// A value that is not the default.
-fn other(parameter: &Parameter) -> String {
-    let default = number(&parameter.default);
+/// Returns a valid value that is not the default.
+fn non_default_value(parameter: &Parameter) -> String {
+    let default = parse_amount(&parameter.default);
     match &parameter.kind {
         ParameterKind::Integer { min, max, .. } => {
             let now: i64 = parameter.default.parse().unwrap();

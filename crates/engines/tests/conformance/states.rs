@@ -9,105 +9,109 @@ use std::time::Instant;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_probe_tells_every_state_apart() {
-    on_newest(async |bed| {
-        let node = bed.node("states");
-        bed.prepare(&node).await;
-        bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
-        assert_nothing_good(&bed.look(&node).await, EngineState::Stopped);
-        comes_up(bed, &node).await;
-        bed.keeper().ensure(&node).await.unwrap();
+    on_newest(async |fixture| {
+        let node = fixture.node("states");
+        fixture.create_dirs(&node).await;
+        fixture.engine.server().unwrap().bootstrap(&node).await.unwrap();
+        assert_only_state(&fixture.observe(&node).await, EngineState::Stopped);
+        assert_starts(fixture, &node).await;
+        fixture.account_manager().ensure(&node).await.unwrap();
 
-        let seen = bed.look(&node).await;
+        let observed = fixture.observe(&node).await;
         assert_eq!(
-            (seen.state, seen.role, seen.link_up),
+            (observed.state, observed.role, observed.link_up),
             (EngineState::Ready, Some(NodeRole::Primary), None)
         );
-        assert!(seen.replicas.is_empty(), "{seen:?}");
-        assert!(seen.detail.is_none(), "{seen:?}");
-        let two = [bed.client(&node).await, bed.client(&node).await];
-        eventually("two clients are seen", async || bed.look(&node).await.connections == Some(2))
-            .await;
+        assert!(observed.replicas.is_empty(), "{observed:?}");
+        assert!(observed.detail.is_none(), "{observed:?}");
+        let two = [fixture.client(&node).await, fixture.client(&node).await];
+        eventually("two clients are seen", async || {
+            fixture.observe(&node).await.connections == Some(2)
+        })
+        .await;
         drop(two);
-        moves_on(bed, &node).await;
+        assert_position_advances(fixture, &node).await;
 
-        frozen(bed, &node).await;
-        crashes(bed, &node).await;
-        bed.stop(&node).await;
-        assert_nothing_good(&bed.look(&node).await, EngineState::Stopped);
+        assert_frozen_is_unknown(fixture, &node).await;
+        assert_crashes_are_handled(fixture, &node).await;
+        fixture.stop(&node).await;
+        assert_only_state(&fixture.observe(&node).await, EngineState::Stopped);
     })
     .await;
 }
 
-/// From the start until ready it is starting, and nothing else.
-async fn comes_up(bed: &Bed, node: &Node) {
-    bed.launch(node, &served(node), None).await;
-    let begun = Instant::now();
+/// Starts the node, and checks that it is reported as starting until it is ready.
+async fn assert_starts(fixture: &Fixture, node: &Node) {
+    fixture.launch(node, &served_instance(node), None).await;
+    let started = Instant::now();
     loop {
-        let seen = bed.look(node).await;
-        if seen.state == EngineState::Ready {
+        let observed = fixture.observe(node).await;
+        if observed.state == EngineState::Ready {
             break;
         }
-        assert_nothing_good(&seen, EngineState::Starting);
+        assert_only_state(&observed, EngineState::Starting);
         assert!(
-            begun.elapsed() < bed.engine.server().unwrap().service(node).ready_within,
-            "{seen:?}"
+            started.elapsed() < fixture.engine.server().unwrap().service(node).ready_within,
+            "{observed:?}"
         );
     }
-    bed.engine.after_start(node).await.unwrap();
+    fixture.engine.after_start(node).await.unwrap();
 }
 
-async fn moves_on(bed: &Bed, node: &Node) {
-    let mut client = bed.client(node).await;
+async fn assert_position_advances(fixture: &Fixture, node: &Node) {
+    let mut client = fixture.client(node).await;
     client.set_up().await.unwrap();
     client.fill(1).await.unwrap();
-    let before = bed.look(node).await.position.expect("a primary knows its position");
+    let before = fixture.observe(node).await.position.expect("a primary knows its position");
     client.fill(1).await.unwrap();
-    let after = bed.look(node).await.position.unwrap();
+    let after = fixture.observe(node).await.position.unwrap();
     assert_eq!((after.history == before.history, before.bytes_behind(&before)), (true, Some(0)));
     assert!(after.bytes >= before.bytes);
 }
 
-/// A process that hangs is not known to be anything, and a probe gets the answer of one that is
-/// only slow.
-async fn frozen(bed: &Bed, node: &Node) {
-    bed.signal(node, Signal::STOP).await;
+/// Checks that the state of a frozen process is unknown, and that a probe gets the reply of one
+/// that is only slow.
+async fn assert_frozen_is_unknown(fixture: &Fixture, node: &Node) {
+    fixture.signal(node, Signal::STOP).await;
     let wake = async {
-        let seen = [bed.look(node).await, bed.look(node).await];
-        bed.signal(node, Signal::CONT).await;
-        seen
+        let observed = [fixture.observe(node).await, fixture.observe(node).await];
+        fixture.signal(node, Signal::CONT).await;
+        observed
     };
     let (late, meanwhile) =
-        tokio::join!(bed.engine.probe(node, mainstay_model::Time::default()), wake);
-    meanwhile.iter().for_each(|seen| assert_nothing_good(seen, EngineState::Unknown));
+        tokio::join!(fixture.engine.probe(node, mainstay_model::Time::default()), wake);
+    meanwhile.iter().for_each(|observed| assert_only_state(observed, EngineState::Unknown));
     assert!(is_primary(&late), "{late:?}");
 }
 
-/// The runtime brings a crashed server back; where it may not, that is told.
-async fn crashes(bed: &Bed, node: &Node) {
-    bed.client(node).await.write(1).await.unwrap();
+/// Checks that the runtime restarts a crashed server, and that the crash is reported if it may not.
+async fn assert_crashes_are_handled(fixture: &Fixture, node: &Node) {
+    fixture.client(node).await.write(1).await.unwrap();
     tokio::time::sleep(DURABLE_AFTER).await;
-    bed.signal(node, Signal::KILL).await;
-    eventually("it comes back by itself", async || is_primary(&bed.look(node).await)).await;
-    assert_eq!(bed.numbers(node).await.len(), 1);
-    bed.stop(node).await;
+    fixture.signal(node, Signal::KILL).await;
+    eventually("it comes back by itself", async || is_primary(&fixture.observe(node).await)).await;
+    assert_eq!(fixture.numbers(node).await.len(), 1);
+    fixture.stop(node).await;
 
-    bed.launch(node, &served(node), Some(0)).await;
-    bed.wait(node, &served(node), is_ready).await;
-    bed.signal(node, Signal::KILL).await;
-    eventually("the crash is seen", async || bed.look(node).await.state == EngineState::Crashed)
-        .await;
-    let seen = bed.look(node).await;
-    assert_nothing_good(&seen, EngineState::Crashed);
-    assert!(seen.detail.is_some());
-    bed.stop(node).await;
-    bed.run(node, is_primary).await;
-    assert_eq!(bed.numbers(node).await.len(), 1);
+    fixture.launch(node, &served_instance(node), Some(0)).await;
+    fixture.wait_for(node, &served_instance(node), is_ready).await;
+    fixture.signal(node, Signal::KILL).await;
+    eventually("the crash is seen", async || {
+        fixture.observe(node).await.state == EngineState::Crashed
+    })
+    .await;
+    let observed = fixture.observe(node).await;
+    assert_only_state(&observed, EngineState::Crashed);
+    assert!(observed.detail.is_some());
+    fixture.stop(node).await;
+    fixture.start_until(node, is_primary).await;
+    assert_eq!(fixture.numbers(node).await.len(), 1);
 }
 
-fn assert_nothing_good(seen: &NodeObservation, state: EngineState) {
-    assert_eq!(seen.state, state, "{seen:?}");
-    assert!(seen.position.is_none(), "{seen:?}");
-    assert!(seen.connections.is_none(), "{seen:?}");
-    assert!(seen.link_up.is_none(), "{seen:?}");
-    assert!(seen.replicas.is_empty(), "{seen:?}");
+fn assert_only_state(observed: &NodeObservation, state: EngineState) {
+    assert_eq!(observed.state, state, "{observed:?}");
+    assert!(observed.position.is_none(), "{observed:?}");
+    assert!(observed.connections.is_none(), "{observed:?}");
+    assert!(observed.link_up.is_none(), "{observed:?}");
+    assert!(observed.replicas.is_empty(), "{observed:?}");
 }

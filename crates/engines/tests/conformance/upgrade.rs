@@ -10,29 +10,29 @@ use mainstay_drivers::{
 use mainstay_model::backup::Check;
 use std::cmp::Ordering;
 
-impl Bed {
-    /// The same node with another version.
-    pub fn with(&self, node: &Node, installed: &InstalledEngine) -> Node {
+impl Fixture {
+    /// Returns the same node with another version.
+    pub fn with_version(&self, node: &Node, installed: &InstalledEngine) -> Node {
         let mut node = Node { installed: installed.clone(), ..node.clone() };
         node.plan.version.clone_from(&installed.version);
         node
     }
 
-    /// Upgrades the data of a stopped node beside them, as an agent does it.
+    /// Upgrades the data of a stopped node into a directory beside it, as an agent does.
     pub async fn upgrade_beside(
         &self,
         node: &Node,
         to: &InstalledEngine,
     ) -> mainstay_model::Result<Vec<Check>> {
-        let beside = self.with(&self.beside(node, "upgraded").await, to);
-        std::fs::remove_dir(&beside.paths.data).unwrap();
+        let isolated = self.with_version(&self.isolated_node(node, "upgraded").await, to);
+        std::fs::remove_dir(&isolated.paths.data).unwrap();
         let upgrades = self.engine.capabilities().upgrades.unwrap();
         let progress = Progress::default();
-        upgrades.convert(node, &beside, &progress).await?;
+        upgrades.convert(node, &isolated, &progress).await?;
         let instance = InstanceId(format!("{}.upgraded", node.plan.id));
-        self.launch(&beside, &instance, Some(0)).await;
-        self.wait(&beside, &instance, is_ready).await;
-        let checks = upgrades.finish(&beside, &progress).await;
+        self.launch(&isolated, &instance, Some(0)).await;
+        self.wait_for(&isolated, &instance, is_ready).await;
+        let checks = upgrades.finish(&isolated, &progress).await;
         self.runtime.stop(&instance, StopMode::Graceful).await?;
         self.runtime.remove(&instance).await?;
         checks
@@ -41,57 +41,64 @@ impl Bed {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
-    everywhere(async |bed| {
+    on_every_edition(async |fixture| {
         let is_upgrade = |to: &&InstalledEngine| {
-            let from = &bed.installed.version;
+            let from = &fixture.installed.version;
             compare_versions(from, &to.version) == Ordering::Less
-                && !bed.engine.info().is_data_compatible(from, &to.version)
+                && !fixture.engine.info().is_data_compatible(from, &to.version)
         };
-        for to in bed
+        for to in fixture
             .versions
             .iter()
             .filter(is_upgrade)
-            .filter(|_| bed.engine.capabilities().upgrades.is_some())
+            .filter(|_| fixture.engine.capabilities().upgrades.is_some())
         {
             eprintln!("to {}", to.version);
-            let node = bed.primary("upgraded").await;
-            bed.client(&node).await.set_up().await.unwrap();
+            let node = fixture.primary("upgraded").await;
+            fixture.client(&node).await.set_up().await.unwrap();
             for n in 1..=3 {
-                bed.client(&node).await.write(n).await.unwrap();
+                fixture.client(&node).await.write(n).await.unwrap();
             }
-            let history = bed.look(&node).await.position.unwrap().history;
-            let next = bed.with(&node, to);
+            let history = fixture.observe(&node).await.position.unwrap().history;
+            let next = fixture.with_version(&node, to);
             assert_eq!(
-                bed.engine.capabilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(),
+                fixture
+                    .engine
+                    .capabilities()
+                    .upgrades
+                    .unwrap()
+                    .obstacles(&node, &next)
+                    .await
+                    .unwrap(),
                 [""; 0]
             );
-            bed.stop(&node).await;
-            let checks = bed.upgrade_beside(&node, to).await.unwrap();
+            fixture.stop(&node).await;
+            let checks = fixture.upgrade_beside(&node, to).await.unwrap();
             assert!(!checks.is_empty(), "{checks:?}");
             assert!(checks.iter().all(|c| c.ok), "{checks:?}");
 
-            bed.swap(&node, "upgraded", "old");
-            bed.start(&next).await;
-            bed.keeper().ensure(&next).await.unwrap();
-            assert_eq!(bed.numbers(&next).await, [1, 2, 3].into());
-            bed.client(&next).await.write(4).await.unwrap();
+            fixture.swap_data_dir(&node, "upgraded", "old");
+            fixture.start(&next).await;
+            fixture.account_manager().ensure(&next).await.unwrap();
+            assert_eq!(fixture.numbers(&next).await, [1, 2, 3].into());
+            fixture.client(&next).await.write(4).await.unwrap();
             assert_ne!(
-                bed.look(&next).await.position.unwrap().history,
+                fixture.observe(&next).await.position.unwrap().history,
                 history,
                 "both versions may take writes"
             );
-            let copy = bed.with(&bed.sibling(&next, 2), to);
-            bed.join(&copy, &next).await;
-            bed.same_numbers(&copy, &next).await;
+            let copy = fixture.with_version(&fixture.sibling(&next, 2), to);
+            fixture.join(&copy, &next).await;
+            fixture.wait_for_same_numbers(&copy, &next).await;
 
             // Back to the old version, with its data as they were.
             for stopped in [&copy, &next] {
-                bed.stop(stopped).await;
+                fixture.stop(stopped).await;
             }
-            bed.swap(&node, "old", "newer");
-            bed.start(&node).await;
-            assert_eq!(bed.numbers(&node).await, [1, 2, 3].into());
-            bed.stop(&node).await;
+            fixture.swap_data_dir(&node, "old", "newer");
+            fixture.start(&node).await;
+            assert_eq!(fixture.numbers(&node).await, [1, 2, 3].into());
+            fixture.stop(&node).await;
         }
     })
     .await;

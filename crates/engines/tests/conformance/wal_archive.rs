@@ -4,7 +4,7 @@
 mod mysql;
 
 use crate::{
-    fixture::{Bed, eventually, give, is_ready, on_every_version, on_newest, upstream},
+    fixture::{Fixture, as_peer, chown_to, eventually, is_ready, on_every_version, on_newest},
     handover::hand_over,
 };
 use mainstay_drivers::{
@@ -19,18 +19,27 @@ use std::{
     time::Duration,
 };
 
-/// Some logs note the second in which something was written, and no more.
+/// Some logs record only the second in which something was written.
 const SECOND: Duration = Duration::from_secs(1);
 
-fn keeper(node: &Node) -> InstanceId {
+/// Returns the ID of the process that copies the cluster's WAL to the spool.
+fn receiver_id(node: &Node) -> InstanceId {
     InstanceId(format!("{}-log", node.plan.cluster))
 }
 
-async fn keep(bed: &Bed, segments: &dyn WalArchiver, node: &Node, spool: &Path, fresh: bool) {
-    if let Some(keeper_of) = segments.ensure_archiving(node, spool, fresh).await.unwrap() {
-        bed.runtime.put_files(bed.installed.user.as_deref(), keeper_of.files).await.unwrap();
-        bed.runtime
-            .ensure_running(&keeper(node), &keeper_of.spec.with_access(spool))
+/// Starts archiving the node's WAL to the spool, if it does not run yet.
+async fn ensure_archiving(
+    fixture: &Fixture,
+    archiver: &dyn WalArchiver,
+    node: &Node,
+    spool: &Path,
+    fresh: bool,
+) {
+    if let Some(service) = archiver.ensure_archiving(node, spool, fresh).await.unwrap() {
+        fixture.runtime.put_files(fixture.installed.user.as_deref(), service.files).await.unwrap();
+        fixture
+            .runtime
+            .ensure_running(&receiver_id(node), &service.spec.with_access(spool))
             .await
             .unwrap();
     }
@@ -41,95 +50,107 @@ fn now() -> Time {
     Time::from_micros(since.as_micros() as i64)
 }
 
-/// Waits until everything until `at` is in the spool.
-async fn reached(segments: &dyn WalArchiver, node: &Node, spool: &Path, at: Time) -> SpoolEnd {
+/// Waits until the spool has all WAL up to the time `at`.
+async fn wait_for_spool(
+    archiver: &dyn WalArchiver,
+    node: &Node,
+    spool: &Path,
+    at: Time,
+) -> SpoolEnd {
     let mut last = None;
     eventually("the log is kept", async || {
-        let reach = segments.spool_end(node, spool).await.unwrap();
-        assert_eq!(reach.broken, None);
-        last = Some(reach.clone());
-        reach.at.is_some_and(|reached| reached >= at)
+        let spool_end = archiver.spool_end(node, spool).await.unwrap();
+        assert_eq!(spool_end.broken, None);
+        last = Some(spool_end.clone());
+        spool_end.at.is_some_and(|reached| reached >= at)
     })
     .await;
     last.unwrap()
 }
 
-/// The pieces as a restore finds them: a copy, below `fetched/0`.
-fn lay(bed: &Bed, segments: &dyn WalArchiver, spool: &Path, reach: &SpoolEnd, fetched: &Path) {
-    let place = fetched.join("0").join(SEGMENTS_DIR);
-    std::fs::create_dir_all(&place).unwrap();
-    for piece in segments.list_segments(spool, 0, reach.position.bytes).unwrap() {
-        let path = if piece.path.exists() { piece.path } else { piece.completed.unwrap() };
-        std::fs::copy(path, place.join(&piece.name)).unwrap();
-        give(&place.join(&piece.name), bed.installed.user.as_deref());
+/// Copies the spool's segments below `fetched/0`, where a restore expects them.
+fn copy_segments(
+    fixture: &Fixture,
+    archiver: &dyn WalArchiver,
+    spool: &Path,
+    spool_end: &SpoolEnd,
+    fetched: &Path,
+) {
+    let segments_dir = fetched.join("0").join(SEGMENTS_DIR);
+    std::fs::create_dir_all(&segments_dir).unwrap();
+    for segment in archiver.list_segments(spool, 0, spool_end.position.bytes).unwrap() {
+        let path = if segment.path.exists() { segment.path } else { segment.completed.unwrap() };
+        std::fs::copy(path, segments_dir.join(&segment.name)).unwrap();
+        chown_to(&segments_dir.join(&segment.name), fixture.installed.user.as_deref());
     }
 }
 
-/// What a node restored from the backup and the log holds.
-async fn replayed(
-    bed: &Bed,
-    segments: &dyn WalArchiver,
+/// Restores to the time `until`, and returns the numbers that the restored node has.
+async fn numbers_at(
+    fixture: &Fixture,
+    archiver: &dyn WalArchiver,
     name: &str,
     snapshot: &str,
     spool: (&PathBuf, &SpoolEnd),
     until: Time,
 ) -> BTreeSet<u64> {
-    let (node, _) = recovered(bed, segments, name, snapshot, spool, until).await;
-    let numbers = bed.numbers(&node).await;
-    bed.stop(&node).await;
+    let (node, _) = restore_to_time(fixture, archiver, name, snapshot, spool, until).await;
+    let numbers = fixture.numbers(&node).await;
+    fixture.stop(&node).await;
     numbers
 }
 
-/// A running node that was restored from the backup and the log, and what its replay says.
-async fn recovered(
-    bed: &Bed,
-    segments: &dyn WalArchiver,
+/// Restores a new node to the time `until`, and starts it. Returns it with the report of its
+/// replay.
+async fn restore_to_time(
+    fixture: &Fixture,
+    archiver: &dyn WalArchiver,
     name: &str,
     snapshot: &str,
     spool: (&PathBuf, &SpoolEnd),
     until: Time,
 ) -> (Node, String) {
-    let node = bed.node(name);
-    bed.prepare(&node).await;
-    let beside = bed.beside(&node, "restored").await;
-    let facts = bed.fetch(&beside, snapshot).await.unwrap();
-    bed.backups().prepare_restore(&beside, &facts).await.unwrap();
-    let fetched = beside.paths.data.join("fetched");
-    lay(bed, segments, spool.0, spool.1, &fetched);
-    segments.prepare_replay(&beside, &fetched, until).await.unwrap();
+    let node = fixture.node(name);
+    fixture.create_dirs(&node).await;
+    let isolated = fixture.isolated_node(&node, "restored").await;
+    let metadata = fixture.fetch(&isolated, snapshot).await.unwrap();
+    fixture.backups().prepare_restore(&isolated, &metadata).await.unwrap();
+    let fetched = isolated.paths.data.join("fetched");
+    copy_segments(fixture, archiver, spool.0, spool.1, &fetched);
+    archiver.prepare_replay(&isolated, &fetched, until).await.unwrap();
     assert!(!fetched.exists());
     let instance = InstanceId(format!("{}.restored", node.plan.id));
-    bed.launch(&beside, &instance, Some(0)).await;
-    bed.try_wait(&beside, &instance, is_ready).await.unwrap();
+    fixture.launch(&isolated, &instance, Some(0)).await;
+    fixture.try_wait_for(&isolated, &instance, is_ready).await.unwrap();
     let check =
-        segments.finish_replay(&beside, ReplayTarget { until, is_end: false }).await.unwrap();
+        archiver.finish_replay(&isolated, ReplayTarget { until, is_end: false }).await.unwrap();
     assert!(check.ok, "{check:?}");
     let uncounted =
-        BackupMetadata { exact: Default::default(), estimates: Default::default(), ..facts };
-    let checks = bed.backups().check_restore(&beside, &uncounted).await.unwrap();
+        BackupMetadata { exact: Default::default(), estimates: Default::default(), ..metadata };
+    let checks = fixture.backups().check_restore(&isolated, &uncounted).await.unwrap();
     assert!(checks.iter().all(|c| c.ok), "{checks:?}");
-    bed.runtime.stop(&instance, StopMode::Graceful).await.unwrap();
-    bed.runtime.remove(&instance).await.unwrap();
-    bed.backups().finish_restore(&beside).await.unwrap();
-    bed.swap(&node, "restored", "before-restore");
-    bed.start(&node).await;
-    bed.keeper().ensure(&node).await.unwrap();
+    fixture.runtime.stop(&instance, StopMode::Graceful).await.unwrap();
+    fixture.runtime.remove(&instance).await.unwrap();
+    fixture.backups().finish_restore(&isolated).await.unwrap();
+    fixture.swap_data_dir(&node, "restored", "before-restore");
+    fixture.start(&node).await;
+    fixture.account_manager().ensure(&node).await.unwrap();
     (node, check.detail)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_is_replayed_and_nothing_after_it() {
-    on_every_version(async |bed| {
-        let Some(segments) = bed.engine.capabilities().wal_archive else { return };
-        let node = bed.primary("shop").await;
+    on_every_version(async |fixture| {
+        let Some(archiver) = fixture.engine.capabilities().wal_archive else { return };
+        let node = fixture.primary("shop").await;
         let spool = node.paths.root.join("spool");
-        bed.own_dir(&spool).await;
-        keep(bed, segments, &node, &spool, true).await;
-        keep(bed, segments, &node, &spool, false).await;
-        let mut client = bed.client(&node).await;
+        fixture.create_owned_dir(&spool).await;
+        ensure_archiving(fixture, archiver, &node, &spool, true).await;
+        ensure_archiving(fixture, archiver, &node, &spool, false).await;
+        let mut client = fixture.client(&node).await;
         client.set_up().await.unwrap();
         client.write(1).await.unwrap();
-        let snapshot = bed.backup(&node).await.snapshot;
+        let snapshot = fixture.backup(&node).await.snapshot;
         let mut moments = vec![];
         for n in 2..=4 {
             client.write(n).await.unwrap();
@@ -138,138 +159,161 @@ async fn a_moment_is_replayed_and_nothing_after_it() {
             tokio::time::sleep(SECOND).await;
         }
         let end = now();
-        let reach = reached(segments, &node, &spool, end).await;
+        let spool_end = wait_for_spool(archiver, &node, &spool, end).await;
         let of = |n: u64| (1..=n).collect::<BTreeSet<_>>();
         for (n, until) in [(2, moments[0]), (3, moments[1]), (4, end)] {
-            let held =
-                replayed(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), until)
-                    .await;
+            let held = numbers_at(
+                fixture,
+                archiver,
+                &format!("copy-{n}"),
+                &snapshot,
+                (&spool, &spool_end),
+                until,
+            )
+            .await;
             assert_eq!(held, of(n), "as of {until}");
         }
-        // Let go: nobody holds log any more, twice is once, and a fresh beginning works.
-        bed.runtime.stop(&keeper(&node), StopMode::Graceful).await.unwrap();
+        // After the release nothing retains WAL, a second release succeeds too, and archiving can
+        // start again.
+        fixture.runtime.stop(&receiver_id(&node), StopMode::Graceful).await.unwrap();
         for _ in 0..2 {
-            segments.release_wal(&node).await.unwrap();
+            archiver.release_wal(&node).await.unwrap();
         }
-        let left = bed.admin(&node).await.left_behind().await.unwrap();
+        let left = fixture.admin(&node).await.replica_resources().await.unwrap();
         assert!(left.is_empty(), "{left:?}");
         std::fs::remove_dir_all(&spool).unwrap();
-        bed.own_dir(&spool).await;
-        keep(bed, segments, &node, &spool, true).await;
-        reached(segments, &node, &spool, now()).await;
-        bed.runtime.stop(&keeper(&node), StopMode::Graceful).await.unwrap();
+        fixture.create_owned_dir(&spool).await;
+        ensure_archiving(fixture, archiver, &node, &spool, true).await;
+        wait_for_spool(archiver, &node, &spool, now()).await;
+        fixture.runtime.stop(&receiver_id(&node), StopMode::Graceful).await.unwrap();
     })
     .await;
 }
 
-/// As the agent does once another node is the primary.
-async fn keep_from(bed: &Bed, segments: &dyn WalArchiver, old: &Node, new: &Node, spool: &Path) {
-    bed.runtime.stop(&keeper(old), StopMode::Graceful).await.unwrap();
-    segments.release_wal(old).await.unwrap();
-    keep(bed, segments, new, spool, false).await;
+/// Moves archiving to the new primary, as the agent does after a promotion.
+async fn move_archiving(
+    fixture: &Fixture,
+    archiver: &dyn WalArchiver,
+    old: &Node,
+    new: &Node,
+    spool: &Path,
+) {
+    fixture.runtime.stop(&receiver_id(old), StopMode::Graceful).await.unwrap();
+    archiver.release_wal(old).await.unwrap();
+    ensure_archiving(fixture, archiver, new, spool, false).await;
 }
 
-/// A primary whose log is kept, and its replica. Both have the number 1, as the backup has.
-async fn kept_pair(bed: &Bed, segments: &dyn WalArchiver, spool: &Path) -> (Node, Node, String) {
-    let mut old = bed.node("moved");
+/// Returns a primary whose WAL is archived, its replica, and a backup. All three have the number 1.
+async fn archived_pair(
+    fixture: &Fixture,
+    archiver: &dyn WalArchiver,
+    spool: &Path,
+) -> (Node, Node, String) {
+    let mut old = fixture.node("moved");
     old.plan.archives_wal = true;
-    bed.bootstrap(&old).await;
-    let new = bed.replica(&old, 2).await;
-    bed.own_dir(spool).await;
-    keep(bed, segments, &old, spool, true).await;
-    bed.client(&old).await.set_up().await.unwrap();
-    bed.client(&old).await.write(1).await.unwrap();
-    let snapshot = bed.backup(&old).await.snapshot;
-    bed.same_numbers(&new, &old).await;
+    fixture.bootstrap(&old).await;
+    let new = fixture.replica(&old, 2).await;
+    fixture.create_owned_dir(spool).await;
+    ensure_archiving(fixture, archiver, &old, spool, true).await;
+    fixture.client(&old).await.set_up().await.unwrap();
+    fixture.client(&old).await.write(1).await.unwrap();
+    let snapshot = fixture.backup(&old).await.snapshot;
+    fixture.wait_for_same_numbers(&new, &old).await;
     (old, new, snapshot)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_does_not_interrupt_the_log() {
-    on_newest(async |bed| {
-        let Some(segments) = bed.engine.capabilities().wal_archive else { return };
-        let spool = bed.dir.path().join("spool");
-        let (old, new, snapshot) = kept_pair(bed, segments, &spool).await;
-        reached(segments, &old, &spool, now()).await;
-        bed.client(&old).await.write(2).await.unwrap();
-        hand_over(bed, &old, &new, &[]).await;
-        bed.follow(&old, &new).await;
-        keep_from(bed, segments, &old, &new, &spool).await;
-        bed.client(&new).await.write(3).await.unwrap();
+    on_newest(async |fixture| {
+        let Some(archiver) = fixture.engine.capabilities().wal_archive else { return };
+        let spool = fixture.dir.path().join("spool");
+        let (old, new, snapshot) = archived_pair(fixture, archiver, &spool).await;
+        wait_for_spool(archiver, &old, &spool, now()).await;
+        fixture.client(&old).await.write(2).await.unwrap();
+        hand_over(fixture, &old, &new, &[]).await;
+        fixture.follow(&old, &new).await;
+        move_archiving(fixture, archiver, &old, &new, &spool).await;
+        fixture.client(&new).await.write(3).await.unwrap();
         let end = now();
-        let reach = reached(segments, &new, &spool, end).await;
-        let held = replayed(bed, segments, "copy", &snapshot, (&spool, &reach), end).await;
+        let spool_end = wait_for_spool(archiver, &new, &spool, end).await;
+        let held =
+            numbers_at(fixture, archiver, "copy", &snapshot, (&spool, &spool_end), end).await;
         assert_eq!(held, BTreeSet::from([1, 2, 3]));
-        bed.runtime.stop(&keeper(&new), StopMode::Graceful).await.unwrap();
+        fixture.runtime.stop(&receiver_id(&new), StopMode::Graceful).await.unwrap();
     })
     .await;
 }
 
-/// Logs name what a server has written or taken over, but not what came with its data. So a backup
-/// of the second primary is known by more than the logs after it, also when the first one is the
+/// Binary logs name what a server has written or replicated, but not what came with its data. So
+/// the logs after a backup of the second primary do not identify it, even when the first one is the
 /// primary again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_between_two_promotions_is_replayed() {
-    on_newest(async |bed| {
-        let Some(segments) =
-            bed.engine.capabilities().wal_archive.filter(|_| bed.engine.info().name == "mysql")
+    on_newest(async |fixture| {
+        let Some(archiver) = fixture
+            .engine
+            .capabilities()
+            .wal_archive
+            .filter(|_| fixture.engine.info().name == "mysql")
         else {
             return;
         };
-        let spool = bed.dir.path().join("spool");
-        let (old, new, _) = kept_pair(bed, segments, &spool).await;
-        reached(segments, &old, &spool, now()).await;
-        hand_over(bed, &old, &new, &[]).await;
-        bed.follow(&old, &new).await;
-        keep_from(bed, segments, &old, &new, &spool).await;
-        let snapshot = bed.backup(&new).await.snapshot;
-        bed.client(&new).await.write(2).await.unwrap();
+        let spool = fixture.dir.path().join("spool");
+        let (old, new, _) = archived_pair(fixture, archiver, &spool).await;
+        wait_for_spool(archiver, &old, &spool, now()).await;
+        hand_over(fixture, &old, &new, &[]).await;
+        fixture.follow(&old, &new).await;
+        move_archiving(fixture, archiver, &old, &new, &spool).await;
+        let snapshot = fixture.backup(&new).await.snapshot;
+        fixture.client(&new).await.write(2).await.unwrap();
         let between = now();
-        bed.client(&new).await.write(3).await.unwrap();
-        reached(segments, &new, &spool, now()).await;
-        hand_over(bed, &new, &old, &[]).await;
-        bed.follow(&new, &old).await;
-        keep_from(bed, segments, &new, &old, &spool).await;
-        let reach = reached(segments, &old, &spool, now()).await;
+        fixture.client(&new).await.write(3).await.unwrap();
+        wait_for_spool(archiver, &new, &spool, now()).await;
+        hand_over(fixture, &new, &old, &[]).await;
+        fixture.follow(&new, &old).await;
+        move_archiving(fixture, archiver, &new, &old, &spool).await;
+        let spool_end = wait_for_spool(archiver, &old, &spool, now()).await;
         // A restore fetches no logs from before the backup.
         std::fs::remove_file(spool.join("binlog.00000001")).unwrap();
-        let held = replayed(bed, segments, "copy", &snapshot, (&spool, &reach), between).await;
+        let held =
+            numbers_at(fixture, archiver, "copy", &snapshot, (&spool, &spool_end), between).await;
         assert_eq!(held, BTreeSet::from([1, 2]));
     })
     .await;
 }
 
-/// The new primary lacks what was kept of the old one's last writes. The log ends there, or goes on
-/// without them.
+/// The new primary lacks the last archived writes of the old one. The archive ends there, or
+/// continues without them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_histories_are_never_mixed() {
-    on_newest(async |bed| {
-        let Some(segments) = bed.engine.capabilities().wal_archive else { return };
-        let spool = bed.dir.path().join("spool");
-        let (old, new, snapshot) = kept_pair(bed, segments, &spool).await;
-        bed.failover().promote(&new, &[upstream(&old)]).await.unwrap();
+    on_newest(async |fixture| {
+        let Some(archiver) = fixture.engine.capabilities().wal_archive else { return };
+        let spool = fixture.dir.path().join("spool");
+        let (old, new, snapshot) = archived_pair(fixture, archiver, &spool).await;
+        fixture.failover().promote(&new, &[as_peer(&old)]).await.unwrap();
         for n in 100..120 {
-            bed.client(&old).await.write(n).await.unwrap();
+            fixture.client(&old).await.write(n).await.unwrap();
         }
-        reached(segments, &old, &spool, now()).await;
-        keep_from(bed, segments, &old, &new, &spool).await;
-        bed.stop(&old).await;
-        bed.client(&new).await.write(2).await.unwrap();
+        wait_for_spool(archiver, &old, &spool, now()).await;
+        move_archiving(fixture, archiver, &old, &new, &spool).await;
+        fixture.stop(&old).await;
+        fixture.client(&new).await.write(2).await.unwrap();
         let end = now();
         let mut last = None;
         eventually("the log ends or goes on", async || {
-            let reach = segments.spool_end(&new, &spool).await.unwrap();
-            let is_told = reach.broken.is_some() || reach.at.is_some_and(|at| at >= end);
-            last = Some(reach);
-            is_told
+            let spool_end = archiver.spool_end(&new, &spool).await.unwrap();
+            let is_decided = spool_end.broken.is_some() || spool_end.at.is_some_and(|at| at >= end);
+            last = Some(spool_end);
+            is_decided
         })
         .await;
-        let reach = last.unwrap();
-        if reach.broken.is_none() {
-            let held = replayed(bed, segments, "copy", &snapshot, (&spool, &reach), end).await;
-            assert_eq!(held, bed.numbers(&new).await);
+        let spool_end = last.unwrap();
+        if spool_end.broken.is_none() {
+            let held =
+                numbers_at(fixture, archiver, "copy", &snapshot, (&spool, &spool_end), end).await;
+            assert_eq!(held, fixture.numbers(&new).await);
         }
-        bed.runtime.stop(&keeper(&new), StopMode::Graceful).await.unwrap();
+        fixture.runtime.stop(&receiver_id(&new), StopMode::Graceful).await.unwrap();
     })
     .await;
 }

@@ -1,17 +1,17 @@
-//! Each shape that a transaction has in the binary log of MariaDB or MySQL is replayed, also as the
-//! last one before the moment.
+//! Tests that each shape of transaction in the binary log of MariaDB or MySQL is replayed, also as
+//! the last one before the target time.
 
-use super::{SECOND, keep, now, reached, recovered};
+use super::{SECOND, ensure_archiving, now, restore_to_time, wait_for_spool};
 use crate::{
     fixture::on_every_version,
-    mysql_dumps::{client, content, is_mysql, is_of_the_family, try_client},
+    mysql_dumps::{dump_database, is_mysql, is_mysql_family, run_client, try_run_client},
 };
 
 const BEFORE_THE_BACKUP: &str = "CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE xa (n int PRIMARY KEY);
     CREATE TABLE lost (n int) ENGINE = MEMORY; INSERT INTO lost VALUES (1);
     XA START 'early'; INSERT INTO xa VALUES (1); XA END 'early'; XA PREPARE 'early'";
 
-/// Each in a session of its own.
+/// Transactions that each run in their own session.
 const SHAPES: &[&str] = &[
     "XA COMMIT 'early'",
     "UPDATE lost SET n = 2; DELETE FROM lost",
@@ -37,7 +37,7 @@ const OF_MYSQL: &[&str] = &[
     "CREATE TABLE copy AS SELECT * FROM t",
     "SET restrict_fk_on_non_standard_key = 0; CREATE TABLE p (n int, KEY (n)); CREATE TABLE c (n int, FOREIGN KEY (n) REFERENCES p (n))",
 ];
-/// They fail, and some are in the log all the same.
+/// Statements that fail. Some of them are in the binary log all the same.
 const FAILING: &[&str] = &[
     "INSERT INTO isam VALUES (30), (30)",
     "DROP TABLE renamed, absent",
@@ -46,7 +46,7 @@ const FAILING: &[&str] = &[
     "CREATE VIEW v AS SELECT 1; DROP VIEW v, absent",
 ];
 
-/// A moment follows each of them.
+/// Each of these transactions is the last one before a target time.
 const LAST: [&str; 3] = [
     "CREATE TABLE copy AS SELECT * FROM t",
     "XA START 'f'; INSERT INTO isam VALUES (40); XA END 'f'; XA PREPARE 'f'; XA COMMIT 'f'",
@@ -55,19 +55,19 @@ const LAST: [&str; 3] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_shape_of_transaction_is_replayed() {
-    on_every_version(async |bed| {
-        let Some(segments) =
-            bed.engine.capabilities().wal_archive.filter(|_| is_of_the_family(bed))
+    on_every_version(async |fixture| {
+        let Some(archiver) =
+            fixture.engine.capabilities().wal_archive.filter(|_| is_mysql_family(fixture))
         else {
             return;
         };
-        let node = bed.primary("shapes").await;
+        let node = fixture.primary("shapes").await;
         let spool = node.paths.root.join("spool");
-        bed.own_dir(&spool).await;
-        keep(bed, segments, &node, &spool, true).await;
-        client(&node, BEFORE_THE_BACKUP).await;
-        reached(segments, &node, &spool, now()).await;
-        let stored = bed.backup(&node).await;
+        fixture.create_owned_dir(&spool).await;
+        ensure_archiving(fixture, archiver, &node, &spool, true).await;
+        run_client(&node, BEFORE_THE_BACKUP).await;
+        wait_for_spool(archiver, &node, &spool, now()).await;
+        let stored = fixture.backup(&node).await;
         assert!(
             matches!(&stored.facts.memory_tables[..], [table] if table.ends_with(".lost")),
             "{:?}",
@@ -75,36 +75,42 @@ async fn each_shape_of_transaction_is_replayed() {
         );
         let snapshot = stored.snapshot;
         for statements in SHAPES.iter().chain(if is_mysql(&node) { OF_MYSQL } else { OF_MARIADB }) {
-            client(&node, statements).await;
+            run_client(&node, statements).await;
         }
         for statements in FAILING {
-            try_client(&node, statements.as_bytes()).await.unwrap_err();
+            try_run_client(&node, statements.as_bytes()).await.unwrap_err();
         }
         let mut moments = vec![];
         for statements in LAST.iter().skip(if is_mysql(&node) { 2 } else { 0 }) {
-            client(&node, statements).await;
-            moments.push((content(&node).await, now()));
+            run_client(&node, statements).await;
+            moments.push((dump_database(&node).await, now()));
             tokio::time::sleep(SECOND).await;
         }
-        client(&node, "XA COMMIT 'open'; DELETE FROM t").await;
-        let reach = reached(segments, &node, &spool, now()).await;
+        run_client(&node, "XA COMMIT 'open'; DELETE FROM t").await;
+        let spool_end = wait_for_spool(archiver, &node, &spool, now()).await;
         for (n, (wanted, until)) in moments.iter().enumerate() {
-            let (copy, said) =
-                recovered(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), *until)
-                    .await;
-            assert_eq!(&content(&copy).await, wanted, "moment {n}");
-            let open = said
+            let (copy, report) = restore_to_time(
+                fixture,
+                archiver,
+                &format!("copy-{n}"),
+                &snapshot,
+                (&spool, &spool_end),
+                *until,
+            )
+            .await;
+            assert_eq!(&dump_database(&copy).await, wanted, "moment {n}");
+            let open = report
                 .split("; ")
                 .find_map(|clause| clause.split_once("XA ROLLBACK "))
                 .map(|(_, id)| id);
-            assert_eq!(open.is_some(), n + 1 == moments.len(), "{said}");
+            assert_eq!(open.is_some(), n + 1 == moments.len(), "{report}");
             if let Some(id) = open {
                 assert_eq!(
-                    client(&copy, &format!("XA COMMIT {id}; SELECT COUNT(*) FROM xa")).await,
+                    run_client(&copy, &format!("XA COMMIT {id}; SELECT COUNT(*) FROM xa")).await,
                     "2"
                 );
             }
-            bed.stop(&copy).await;
+            fixture.stop(&copy).await;
         }
     })
     .await;

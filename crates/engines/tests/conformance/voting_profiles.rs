@@ -1,6 +1,8 @@
 //! The test clients and test statements for RabbitMQ, etcd, OpenSearch, Kafka and ClickHouse.
 
-use crate::probes::{Ordinary, Probe, Session, Target, Told, megabyte};
+use crate::profiles::{
+    ClientResult, CommonObjects, EngineProfile, Session, Target, megabyte_of_rows,
+};
 use async_trait::async_trait;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::engine::Node;
@@ -11,24 +13,29 @@ use tokio::{
     process::{Child, ChildStdout, Command},
 };
 
-const ANSWER: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub const RABBITMQ: Probe = Probe {
+pub const RABBITMQ: EngineProfile = EngineProfile {
     scheme: "amqp",
     allowed: &["declare theirs", "declare kept stream", "declare old classic", "delete theirs"],
     forbidden: &["declare amq.theirs"],
-    questions: &[("queues", "1")],
-    no_questions: &["messages absent", "messages", "purge numbers"],
-    call_out: |_| vec![],
+    queries: &[("queues", "1")],
+    refused_queries: &["messages absent", "messages", "purge numbers"],
+    outbound_statements: |_| vec![],
     admin: "mainstay",
-    aim: |_, _| vec![],
-    ordinary: Ordinary { made: &[], made_by_admin: &[], found: &[], known_to_admin: &[] },
+    port_args: |_, _| vec![],
+    common_objects: CommonObjects {
+        setup: &[],
+        admin_setup: &[],
+        expected: &[],
+        admin_checks: &[],
+    },
     backup_tool: None,
-    moving: None,
+    migration_setup: None,
 };
 
-/// A statement is a path and its JSON.
-pub const ETCD: Probe = Probe {
+/// The profile of etcd. A statement is a path and its JSON.
+pub const ETCD: EngineProfile = EngineProfile {
     scheme: "etcd",
     allowed: &[r#"kv/put {"key":"YQ==","value":"YQ=="}"#, r#"lease/grant {"TTL":60}"#],
     forbidden: &[
@@ -37,16 +44,16 @@ pub const ETCD: Probe = Probe {
         r#"auth/user/grant {"user":"app","role":"root"}"#,
         r#"cluster/member/add {"peerURLs":["http://127.0.0.1:1"],"isLearner":true}"#,
     ],
-    questions: &[
+    queries: &[
         ("count n/", "3"),
         ("GET \"n/2\"", "2"),
         ("get absent", ""),
         ("count", "3"),
         ("count n0", "0"),
     ],
-    no_questions: &["put a b", "del n/1", "get", ""],
+    refused_queries: &["put a b", "del n/1", "get", ""],
     admin: "root",
-    aim: |_, port| {
+    port_args: |_, port| {
         let url = format!("http://127.0.0.1:{port}");
         let peer = format!(
             "--listen-peer-urls=http://127.0.0.1:{}",
@@ -57,8 +64,8 @@ pub const ETCD: Probe = Probe {
     ..RABBITMQ
 };
 
-/// A statement is a method, a path and its JSON.
-pub const OPENSEARCH: Probe = Probe {
+/// The profile of OpenSearch. A statement is a method, a path and its JSON.
+pub const OPENSEARCH: EngineProfile = EngineProfile {
     scheme: "opensearch",
     allowed: &[
         r#"PUT /theirs {"settings":{"number_of_shards":2},"aliases":{"alias":{}}}"#,
@@ -82,13 +89,13 @@ pub const OPENSEARCH: Probe = Probe {
         r#"POST /_aliases {"actions":[{"add":{"index":"*","alias":"a"}},
                                       {"add":{"index":".kibana","alias":"b"}}]}"#,
     ],
-    questions: &[
+    queries: &[
         ("count numbers", "3"),
         ("COUNT num* n:>1 AND n:<3", "1"),
         ("count numbers n:7", "0"),
         ("count .opendistro_security", "0"),
     ],
-    no_questions: &[
+    refused_queries: &[
         "count absent",
         "count numbers n:(",
         "count numbers/_close?",
@@ -100,7 +107,7 @@ pub const OPENSEARCH: Probe = Probe {
     ..RABBITMQ
 };
 
-pub const KAFKA: Probe = Probe {
+pub const KAFKA: EngineProfile = EngineProfile {
     scheme: "kafka",
     allowed: &[
         "declare theirs 2 cleanup.policy=compact",
@@ -109,36 +116,38 @@ pub const KAFKA: Probe = Probe {
         "delete theirs",
     ],
     forbidden: &["tune log.cleaner.threads=2", "delete __consumer_offsets"],
-    questions: &[("topics", "1"), ("OFFSETS \"numbers\"", "3")],
-    no_questions: &["offsets absent", "offsets", "delete numbers"],
+    queries: &[("topics", "1"), ("OFFSETS \"numbers\"", "3")],
+    refused_queries: &["offsets absent", "offsets", "delete numbers"],
     ..RABBITMQ
 };
 
-pub const CLICKHOUSE: Probe = Probe {
+pub const CLICKHOUSE: EngineProfile = EngineProfile {
     scheme: "clickhouse",
     allowed: &["CREATE DATABASE theirs", "DROP DATABASE theirs"],
     forbidden: &["SYSTEM RELOAD USERS"],
-    questions: &[("SELECT count(), max(n) FROM numbers;", "3\t3"), ("SELECT NULL -- nothing", "")],
-    no_questions: &["SELECT 1 FROM absent", "DROP TABLE numbers", ""],
+    queries: &[("SELECT count(), max(n) FROM numbers;", "3\t3"), ("SELECT NULL -- nothing", "")],
+    refused_queries: &["SELECT 1 FROM absent", "DROP TABLE numbers", ""],
     ..RABBITMQ
 };
 
-/// `tests/amqp.py` or `tests/kafka.py`, which have the same commands.
-pub struct Script(Child, BufReader<ChildStdout>);
+/// A client that runs `tests/amqp.py` or `tests/kafka.py`, which have the same commands.
+pub struct ScriptClient(Child, BufReader<ChildStdout>);
 
-pub async fn amqp(at: &Target) -> Told<Box<dyn Session>> {
-    Ok(Box::new(script("amqp", at, "").await?))
+pub async fn amqp(target: &Target) -> ClientResult<Box<dyn Session>> {
+    Ok(Box::new(start_script("amqp", target, "").await?))
 }
 
-pub async fn kafka(at: &Target) -> Told<Box<dyn Session>> {
-    Ok(Box::new(script("kafka", at, "").await?))
+pub async fn kafka(target: &Target) -> ClientResult<Box<dyn Session>> {
+    Ok(Box::new(start_script("kafka", target, "").await?))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the client of a customer")]
-async fn script(scheme: &str, at: &Target, path: &str) -> Told<Script> {
-    // A client that is started again and again would take the processors from a server that is
-    // starting.
-    tokio::net::TcpStream::connect((at.address, at.port)).await.map_err(|e| e.to_string())?;
+async fn start_script(scheme: &str, target: &Target, path: &str) -> ClientResult<ScriptClient> {
+    // Check the port first, because starting the client again and again would take the processors
+    // from a server that is starting.
+    tokio::net::TcpStream::connect((target.address, target.port))
+        .await
+        .map_err(|e| e.to_string())?;
     let mut client =
         Command::new(format!("{}/../../tests/{scheme}.py", env!("CARGO_MANIFEST_DIR")));
     let mut child = client
@@ -149,46 +158,49 @@ async fn script(scheme: &str, at: &Target, path: &str) -> Told<Script> {
         .spawn()
         .unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
-    let mut session = Script(child, out);
-    let password = at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
+    let mut session = ScriptClient(child, out);
+    let password = target.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
     session
-        .ask(&format!("{scheme}://{}:{password}@{}:{}{path}", at.user, at.address, at.port))
+        .query(&format!(
+            "{scheme}://{}:{password}@{}:{}{path}",
+            target.user, target.address, target.port
+        ))
         .await?;
     Ok(session)
 }
 
-impl Script {
-    /// As the customer. `path` ends the URL.
-    pub async fn to(scheme: &str, node: &Node, path: &str) -> Script {
-        let who = &node.plan.accounts.user;
-        Script::login(scheme, node, &who.user, who.password.reveal(), path).await.unwrap()
+impl ScriptClient {
+    /// Connects as the cluster's user. `path` is the end of the URL.
+    pub async fn connect(scheme: &str, node: &Node, path: &str) -> ScriptClient {
+        let login = &node.plan.accounts.user;
+        ScriptClient::login(scheme, node, &login.user, login.password.reveal(), path).await.unwrap()
     }
 
-    /// As any user, whom the server may refuse.
+    /// Connects as any user, whom the server may refuse.
     pub async fn login(
         scheme: &str,
         node: &Node,
         user: &str,
         password: &str,
         path: &str,
-    ) -> Told<Script> {
-        let at = Target {
+    ) -> ClientResult<ScriptClient> {
+        let target = Target {
             address: node.plan.address,
             port: node.plan.port,
             user: user.into(),
             password: password.into(),
             database: None,
         };
-        script(scheme, &at, path).await
+        start_script(scheme, &target, path).await
     }
 
-    /// The result of a command that must succeed.
-    pub async fn must(&mut self, command: &str) -> String {
-        self.ask(command).await.unwrap_or_else(|e| panic!("{command}: {e}")).trim().into()
+    /// Returns the result of a command that must succeed.
+    pub async fn expect_ok(&mut self, command: &str) -> String {
+        self.query(command).await.unwrap_or_else(|e| panic!("{command}: {e}")).trim().into()
     }
 
-    /// The result of a command, or why it was refused.
-    pub async fn ask(&mut self, command: &str) -> Told<String> {
+    /// Returns the result of a command, or why it was refused.
+    pub async fn query(&mut self, command: &str) -> ClientResult<String> {
         let mut line = String::new();
         self.0
             .stdin
@@ -197,7 +209,7 @@ impl Script {
             .write_all(format!("{command}\n").as_bytes())
             .await
             .map_err(|e| e.to_string())?;
-        tokio::time::timeout(ANSWER, self.1.read_line(&mut line))
+        tokio::time::timeout(REPLY_TIMEOUT, self.1.read_line(&mut line))
             .await
             .map_err(|_| "no answer")?
             .map_err(|e| e.to_string())?;
@@ -206,62 +218,75 @@ impl Script {
 }
 
 #[async_trait]
-impl Session for Script {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for ScriptClient {
+    async fn set_up(&mut self) -> ClientResult<()> {
         self.run("declare numbers").await
     }
-    async fn write(&mut self, n: u64) -> Told<()> {
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
         self.run(&format!("publish numbers {n}")).await
     }
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
         self.run(&format!("fill {megabytes}")).await
     }
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        Ok(self.ask("read numbers").await?.split_whitespace().map(|n| n.parse().unwrap()).collect())
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
+        Ok(self
+            .query("read numbers")
+            .await?
+            .split_whitespace()
+            .map(|n| n.parse().unwrap())
+            .collect())
     }
-    async fn run(&mut self, statement: &str) -> Told<()> {
-        self.ask(statement).await.map(drop)
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
+        self.query(statement).await.map(drop)
     }
 }
 
-struct Keys {
+struct EtcdSession {
     client: reqwest::Client,
     url: String,
     token: String,
 }
 
-pub async fn etcd(at: &Target) -> Told<Box<dyn Session>> {
-    let client =
-        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
-    let mut keys =
-        Keys { client, url: format!("http://{}:{}/v3", at.address, at.port), token: String::new() };
-    let login =
-        keys.call("auth/authenticate", json!({ "name": at.user, "password": at.password })).await?;
-    keys.token = login["token"].as_str().ok_or("no token")?.into();
+pub async fn etcd(target: &Target) -> ClientResult<Box<dyn Session>> {
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([])
+        .timeout(REPLY_TIMEOUT)
+        .build()
+        .unwrap();
+    let mut session = EtcdSession {
+        client,
+        url: format!("http://{}:{}/v3", target.address, target.port),
+        token: String::new(),
+    };
+    let login = session
+        .call("auth/authenticate", json!({ "name": target.user, "password": target.password }))
+        .await?;
+    session.token = login["token"].as_str().ok_or("no token")?.into();
     // A user without rights gets a token too.
-    keys.numbers().await?;
-    Ok(Box::new(keys))
+    session.numbers().await?;
+    Ok(Box::new(session))
 }
 
-impl Keys {
-    async fn call(&self, path: &str, body: Value) -> Told<Value> {
+impl EtcdSession {
+    async fn call(&self, path: &str, body: Value) -> ClientResult<Value> {
         let request = self.client.post(format!("{}/{path}", self.url)).json(&body);
         let request = if self.token.is_empty() {
             request
         } else {
             request.header("authorization", &self.token)
         };
-        let answer: Value = request
+        let response: Value = request
             .send()
             .await
             .map_err(|e| e.to_string())?
             .json()
             .await
             .map_err(|e| e.to_string())?;
-        if answer["code"].is_null() { Ok(answer) } else { Err(answer["message"].to_string()) }
+        if response["code"].is_null() { Ok(response) } else { Err(response["message"].to_string()) }
     }
 
-    async fn put(&self, key: &str, value: &str) -> Told<()> {
+    async fn put(&self, key: &str, value: &str) -> ClientResult<()> {
         self.call("kv/put", json!({ "key": STANDARD.encode(key), "value": STANDARD.encode(value) }))
             .await
             .map(drop)
@@ -269,21 +294,21 @@ impl Keys {
 }
 
 #[async_trait]
-impl Session for Keys {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for EtcdSession {
+    async fn set_up(&mut self) -> ClientResult<()> {
         Ok(())
     }
-    async fn write(&mut self, n: u64) -> Told<()> {
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
         self.put(&format!("n/{n}"), &n.to_string()).await
     }
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
-        let value = megabyte();
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
+        let value = megabyte_of_rows();
         for _ in 0..megabytes {
             self.put("filler", &value).await?;
         }
         Ok(())
     }
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
         let found = self
             .call(
                 "kv/range",
@@ -298,32 +323,36 @@ impl Session for Keys {
         };
         Ok(found["kvs"].as_array().into_iter().flatten().map(number).collect())
     }
-    async fn run(&mut self, statement: &str) -> Told<()> {
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
         let (path, body) = statement.split_once(' ').unwrap();
         self.call(path, serde_json::from_str(body).unwrap()).await.map(drop)
     }
 }
 
-struct Documents {
+struct OpenSearchSession {
     client: reqwest::Client,
     url: String,
     login: (String, String),
 }
 
-pub async fn opensearch(at: &Target) -> Told<Box<dyn Session>> {
-    let client =
-        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
-    let documents = Documents {
+pub async fn opensearch(target: &Target) -> ClientResult<Box<dyn Session>> {
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([])
+        .timeout(REPLY_TIMEOUT)
+        .build()
+        .unwrap();
+    let session = OpenSearchSession {
         client,
-        url: format!("http://{}:{}", at.address, at.port),
-        login: (at.user.clone(), at.password.clone()),
+        url: format!("http://{}:{}", target.address, target.port),
+        login: (target.user.clone(), target.password.clone()),
     };
-    documents.call("GET /").await?;
-    Ok(Box::new(documents))
+    session.call("GET /").await?;
+    Ok(Box::new(session))
 }
 
-impl Documents {
-    async fn call(&self, statement: &str) -> Told<Value> {
+impl OpenSearchSession {
+    async fn call(&self, statement: &str) -> ClientResult<Value> {
         let mut words = statement.splitn(3, ' ');
         let request = self.client.request(
             words.next().unwrap().parse().unwrap(),
@@ -332,13 +361,13 @@ impl Documents {
         let request = request
             .basic_auth(&self.login.0, Some(&self.login.1))
             .header("content-type", "application/json");
-        let answer = request
+        let response = request
             .body(words.next().unwrap_or_default().to_string())
             .send()
             .await
             .map_err(|e| e.to_string())?;
-        let status = answer.status();
-        let body = answer.text().await.map_err(|e| e.to_string())?;
+        let status = response.status();
+        let body = response.text().await.map_err(|e| e.to_string())?;
         if status.is_success() {
             Ok(serde_json::from_str(&body).unwrap_or_default())
         } else {
@@ -348,23 +377,24 @@ impl Documents {
 }
 
 #[async_trait]
-impl Session for Documents {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for OpenSearchSession {
+    async fn set_up(&mut self) -> ClientResult<()> {
         self.run("PUT /numbers")
             .await
             .or_else(|e| if e.contains("already_exists") { Ok(()) } else { Err(e) })
     }
-    async fn write(&mut self, n: u64) -> Told<()> {
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
         self.run(&format!("PUT /numbers/_doc/{n}?refresh=true {}", json!({ "n": n }))).await
     }
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
         let _ = self.run(r#"PUT /filler {"mappings":{"enabled":false}}"#).await;
         for _ in 0..megabytes {
-            self.run(&format!("POST /filler/_doc {}", json!({ "text": megabyte() }))).await?;
+            self.run(&format!("POST /filler/_doc {}", json!({ "text": megabyte_of_rows() })))
+                .await?;
         }
         Ok(())
     }
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
         let found = self
             .call("GET /numbers*/_search?size=10000&allow_partial_search_results=false")
             .await?;
@@ -375,28 +405,32 @@ impl Session for Documents {
             .map(|hit| hit["_source"]["n"].as_u64().unwrap())
             .collect())
     }
-    async fn run(&mut self, statement: &str) -> Told<()> {
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
         self.call(statement).await.map(drop)
     }
 }
 
-struct Columns(reqwest::RequestBuilder);
+struct ClickHouseSession(reqwest::RequestBuilder);
 
-pub async fn clickhouse(at: &Target) -> Told<Box<dyn Session>> {
-    let client =
-        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
-    let columns = Columns(
+pub async fn clickhouse(target: &Target) -> ClientResult<Box<dyn Session>> {
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([])
+        .timeout(REPLY_TIMEOUT)
+        .build()
+        .unwrap();
+    let session = ClickHouseSession(
         client
-            .post(format!("http://{}:{}", at.address, at.port))
-            .basic_auth(&at.user, Some(&at.password)),
+            .post(format!("http://{}:{}", target.address, target.port))
+            .basic_auth(&target.user, Some(&target.password)),
     );
-    columns.ask("SELECT 1").await?;
-    Ok(Box::new(columns))
+    session.query("SELECT 1").await?;
+    Ok(Box::new(session))
 }
 
-impl Columns {
-    async fn ask(&self, sql: &str) -> Told<String> {
-        let answer = self
+impl ClickHouseSession {
+    async fn query(&self, sql: &str) -> ClientResult<String> {
+        let response = self
             .0
             .try_clone()
             .unwrap()
@@ -404,30 +438,30 @@ impl Columns {
             .send()
             .await
             .map_err(|e| e.to_string())?;
-        let is_fine = answer.status().is_success();
-        let text = answer.text().await.map_err(|e| e.to_string())?;
+        let is_fine = response.status().is_success();
+        let text = response.text().await.map_err(|e| e.to_string())?;
         if is_fine { Ok(text) } else { Err(text) }
     }
 }
 
 #[async_trait]
-impl Session for Columns {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for ClickHouseSession {
+    async fn set_up(&mut self) -> ClientResult<()> {
         self.run("CREATE TABLE IF NOT EXISTS numbers (n UInt64) ENGINE MergeTree ORDER BY n").await
     }
-    async fn write(&mut self, n: u64) -> Told<()> {
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
         self.run(&format!("INSERT INTO numbers VALUES ({n})")).await
     }
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
         self.run(&format!(
             "CREATE OR REPLACE TABLE filler ENGINE MergeTree ORDER BY () AS SELECT randomString(1048576) FROM numbers({megabytes})"
         ))
         .await
     }
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        Ok(self.ask("SELECT n FROM numbers").await?.lines().map(|n| n.parse().unwrap()).collect())
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
+        Ok(self.query("SELECT n FROM numbers").await?.lines().map(|n| n.parse().unwrap()).collect())
     }
-    async fn run(&mut self, statement: &str) -> Told<()> {
-        self.ask(statement).await.map(drop)
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
+        self.query(statement).await.map(drop)
     }
 }

@@ -1,6 +1,6 @@
-//! The suite's test clients: an entry for each URL scheme of [`EngineInfo::url_scheme`], or for an
-//! engine that needs its own, with a session that writes and reads numbers. A new engine with a
-//! known scheme needs nothing here.
+//! The suite's test clients and statements. There is a profile for each URL scheme of
+//! [`EngineInfo::url_scheme`], or for an engine that needs its own, with a session that writes and
+//! reads numbers. A new engine with a known scheme needs nothing here.
 
 use async_trait::async_trait;
 use mainstay_drivers::engine::{EngineInfo, Node};
@@ -14,36 +14,37 @@ use redis::{IntoConnectionInfo, aio::MultiplexedConnection, cmd};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio_postgres::NoTls;
 
-pub type Told<T> = Result<T, String>;
-/// How long a client waits for one answer.
-const ANSWER: Duration = Duration::from_secs(10);
+pub type ClientResult<T> = Result<T, String>;
+/// How long a client waits for one reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a customer, or a test, may do in a session.
+/// A client connection that writes and reads numbers, in the same way for all engines.
 #[async_trait]
 pub trait Session: Send {
-    /// Makes the place where numbers are kept. A second call does nothing.
-    async fn set_up(&mut self) -> Told<()>;
+    /// Creates the table, or its equivalent, for the numbers. A second call does nothing.
+    async fn set_up(&mut self) -> ClientResult<()>;
     /// Returns when the write is acknowledged.
-    async fn write(&mut self, n: u64) -> Told<()>;
-    /// Adds data that is of no other interest.
-    async fn fill(&mut self, megabytes: usize) -> Told<()>;
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>>;
-    async fn run(&mut self, statement: &str) -> Told<()>;
-    /// What the server has now, sizes in bytes and durations in milliseconds.
-    async fn setting(&mut self, name: &str) -> Told<String> {
+    async fn write(&mut self, n: u64) -> ClientResult<()>;
+    /// Adds filler data.
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()>;
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>>;
+    async fn run(&mut self, statement: &str) -> ClientResult<()>;
+    /// Reads a setting from the server, with sizes in bytes and durations in milliseconds.
+    async fn setting(&mut self, name: &str) -> ClientResult<String> {
         Err(format!("the server does not tell {name}"))
     }
-    /// What other nodes have left on a primary that it must not keep without them.
-    async fn left_behind(&mut self) -> Told<Vec<String>> {
+    /// Lists what a primary holds for replicas and backups, such as replication slots. It must not
+    /// keep these after they are gone.
+    async fn replica_resources(&mut self) -> ClientResult<Vec<String>> {
         Err("the server has no replicas".into())
     }
-    /// How many times a primary has sent all its data, where it counts that.
-    async fn full_copies(&mut self) -> Told<Option<u64>> {
+    /// Returns how many full copies a primary has sent to replicas, if it counts them.
+    async fn full_sync_count(&mut self) -> ClientResult<Option<u64>> {
         Ok(None)
     }
 }
 
-/// Where a session goes to.
+/// The address and login of a session.
 pub struct Target {
     pub address: IpAddr,
     pub port: u16,
@@ -52,76 +53,80 @@ pub struct Target {
     pub database: Option<String>,
 }
 
-pub struct Probe {
-    /// Or the name of an engine that has a row of its own.
+/// The statements and options with which the shared cases test one kind of engine.
+pub struct EngineProfile {
+    /// The URL scheme, or the name of an engine that has its own profile.
     pub scheme: &'static str,
-    /// What a customer may do with what is theirs.
+    /// Statements that the cluster's user may run.
     pub allowed: &'static [&'static str],
-    /// What would endanger the host, other customers or the cluster's management.
+    /// Statements that would endanger the host, other clusters or the cluster's management.
     pub forbidden: &'static [&'static str],
-    /// A user's assertion queries about the numbers 1 to 3, with their results.
-    pub questions: &'static [(&'static str, &'static str)],
-    /// What is no question: it changes something, reaches somewhere, or would hold the server up.
-    pub no_questions: &'static [&'static str],
-    /// With which an administrator would have the server connect to a port of this host.
-    pub call_out: fn(port: u16) -> Vec<String>,
-    /// Mainstay's own user, who has no business on the network where the engine can tell.
+    /// Assertion queries about the numbers 1 to 3, with their results.
+    pub queries: &'static [(&'static str, &'static str)],
+    /// Assertion queries that must be refused: they change something, reach outside, or would block
+    /// the server.
+    pub refused_queries: &'static [&'static str],
+    /// Returns statements with which an administrator makes the server connect to a port of this
+    /// host.
+    pub outbound_statements: fn(port: u16) -> Vec<String>,
+    /// The name of Mainstay's own user.
     pub admin: &'static str,
-    /// Arguments that make a server, or a tool of it, use another port than the default.
-    pub aim: fn(program: &str, port: u16) -> Vec<String>,
-    pub ordinary: Ordinary,
-    /// The program that makes its backups, where that is one, and an argument with which it leaves
-    /// out a table of `ordinary`.
+    /// Returns the arguments that make a server, or one of its tools, use this port.
+    pub port_args: fn(program: &str, port: u16) -> Vec<String>,
+    pub common_objects: CommonObjects,
+    /// The program that takes the engine's backups, if there is one, and an argument with which it
+    /// leaves out a table of `common_objects`.
     pub backup_tool: Option<(&'static str, &'static str)>,
-    /// `None` where the engine's own suite tries its migrations.
-    pub moving: Option<Moving>,
+    /// `None` if the engine's own suite tests its migrations.
+    pub migration_setup: Option<MigrationSetup>,
 }
 
-/// How a server is made the source of a migration.
-pub struct Moving {
-    /// The administrator makes the user `mover` with the password `mover's#1`, who may log in and
-    /// too little else.
+/// The statements that make a server the source of a migration.
+pub struct MigrationSetup {
+    /// The administrator runs these to create the user `mover`, with the password `mover's#1` and
+    /// too few privileges.
     pub user: &'static [&'static str],
-    /// And gives it what a live migration needs, and no more.
+    /// These grant that user exactly what a live migration needs.
     pub rights: &'static [&'static str],
-    /// What is made before, and again while the source is followed.
+    /// The statements that run before the migration, and those that run while the source is
+    /// followed.
     pub before: &'static [&'static str],
     pub meanwhile: &'static [&'static str],
-    /// Reads a table whose definition is changed meanwhile.
+    /// A query on a table whose definition is changed during the migration.
     pub reads_altered: Option<&'static str>,
-    /// What the administrator runs at the source, and a migration must not overlook if it cannot
-    /// follow it.
+    /// A statement of the administrator at the source that a migration cannot follow, and must not
+    /// overlook.
     pub unfollowed: Option<&'static str>,
-    /// Questions about that, and the answers in the cluster.
-    pub found: &'static [(&'static str, &'static str)],
+    /// Queries with the results that they must have in the target cluster.
+    pub expected: &'static [(&'static str, &'static str)],
     pub dump: Dump,
 }
 
 pub enum Dump {
-    /// Takes the options of MySQL's clients.
+    /// A program that takes the options of MySQL's clients.
     Tool(&'static str),
     /// A statement of the administrator, and the file that it writes in the data directory.
     File(&'static str, &'static str),
 }
 
-/// What people have in their databases beside rows.
-pub struct Ordinary {
-    pub made: &'static [&'static str],
-    pub made_by_admin: &'static [&'static str],
-    /// Questions, and the answers wherever the data is.
-    pub found: &'static [(&'static str, &'static str)],
-    pub known_to_admin: &'static [&'static str],
+/// The objects besides rows that databases commonly have.
+pub struct CommonObjects {
+    pub setup: &'static [&'static str],
+    pub admin_setup: &'static [&'static str],
+    /// Queries with the results that they must have on the source and on a restored copy.
+    pub expected: &'static [(&'static str, &'static str)],
+    pub admin_checks: &'static [&'static str],
 }
 
-const ALL: [Probe; 9] = [
-    crate::voting_probes::OPENSEARCH,
-    crate::voting_probes::KAFKA,
-    crate::voting_probes::CLICKHOUSE,
-    crate::voting_probes::ETCD,
-    crate::voting_probes::RABBITMQ,
+const ALL: [EngineProfile; 9] = [
+    crate::voting_profiles::OPENSEARCH,
+    crate::voting_profiles::KAFKA,
+    crate::voting_profiles::CLICKHOUSE,
+    crate::voting_profiles::ETCD,
+    crate::voting_profiles::RABBITMQ,
     crate::mysql::MARIADB,
     crate::mysql::MYSQL,
-    Probe {
+    EngineProfile {
         scheme: "postgresql",
         allowed: &[
             "CREATE TABLE theirs (n int)",
@@ -158,7 +163,7 @@ const ALL: [Probe; 9] = [
             "CREATE FUNCTION f() RETURNS int LANGUAGE c AS '/lib/x86_64-linux-gnu/libc.so.6', 'getpid'",
             "SELECT rolpassword FROM pg_authid",
         ],
-        questions: &[
+        queries: &[
             ("SELECT count(*) FROM numbers", "3"),
             ("SELECT max(n), min(n) FROM numbers; ", "3\t1"),
             (
@@ -168,7 +173,7 @@ const ALL: [Probe; 9] = [
             ("SELECT NULL", ""),
             ("VALUES ('a;b')", "a;b"),
         ],
-        no_questions: &[
+        refused_queries: &[
             "DROP TABLE numbers",
             "INSERT INTO numbers VALUES (9) RETURNING n",
             "WITH x AS (DELETE FROM numbers RETURNING n) SELECT * FROM x",
@@ -182,30 +187,30 @@ const ALL: [Probe; 9] = [
             "SELECT pg_read_file('/etc/passwd')",
             "SELECT 1 /* open",
         ],
-        call_out: |port| {
+        outbound_statements: |port| {
             let reach = format!(
                 "SELECT dblink_connect('host=127.0.0.1 port={port} user=x password=x dbname=x connect_timeout=2')"
             );
             vec!["CREATE EXTENSION IF NOT EXISTS dblink".into(), reach]
         },
         admin: "mainstay",
-        aim: |_, port| vec!["-c".into(), format!("port={port}")],
-        ordinary: Ordinary {
-            made: &[
+        port_args: |_, port| vec!["-c".into(), format!("port={port}")],
+        common_objects: CommonObjects {
+            setup: &[
                 "CREATE TABLE twice (n int, doubled int GENERATED ALWAYS AS (n * 2) STORED) PARTITION BY RANGE (n)",
                 "CREATE TABLE twice_small PARTITION OF twice FOR VALUES FROM (0) TO (10)",
                 "INSERT INTO twice VALUES (3)",
                 "CREATE MATERIALIZED VIEW seen AS SELECT doubled FROM twice",
                 "CREATE SEQUENCE counted START 7",
             ],
-            made_by_admin: &["CREATE ROLE \"o'dd name\""],
-            found: &[("SELECT doubled FROM seen", "6"), ("SELECT last_value FROM counted", "7")],
-            known_to_admin: &["DROP ROLE \"o'dd name\""],
+            admin_setup: &["CREATE ROLE \"o'dd name\""],
+            expected: &[("SELECT doubled FROM seen", "6"), ("SELECT last_value FROM counted", "7")],
+            admin_checks: &["DROP ROLE \"o'dd name\""],
         },
         backup_tool: None,
-        moving: None,
+        migration_setup: None,
     },
-    Probe {
+    EngineProfile {
         scheme: "redis",
         allowed: &[
             "SET k v",
@@ -243,14 +248,14 @@ const ALL: [Probe; 9] = [
             "CLIENT KILL ID 1",
             "EVAL return(redis.call('config','get','dir')) 0",
         ],
-        questions: &[
+        queries: &[
             ("DBSIZE", "3"),
             ("GET number:1", "x"),
             ("mget number:1 'number:2' nothing", "x\nx\n"),
             ("EXISTS \"number:3\"", "1"),
             ("object encoding number:1", "embstr"),
         ],
-        no_questions: &[
+        refused_queries: &[
             "FLUSHALL",
             "SET number:9 x",
             "DEL number:1",
@@ -265,34 +270,34 @@ const ALL: [Probe; 9] = [
             "NOSUCHCOMMAND",
             "GET",
         ],
-        call_out: |port| vec![format!("REPLICAOF 127.0.0.1 {port}")],
+        outbound_statements: |port| vec![format!("REPLICAOF 127.0.0.1 {port}")],
         admin: "mainstay",
-        aim: |program, port| {
+        port_args: |program, port| {
             vec![
                 if program.ends_with("-cli") { "-p".into() } else { "--port".into() },
                 port.to_string(),
             ]
         },
-        ordinary: Ordinary {
-            made: &[
+        common_objects: CommonObjects {
+            setup: &[
                 "HSET h f 1",
                 "ZADD z 1.5 m",
                 "XADD s 1-1 f v",
                 "SET lasts x EX 100000",
                 "SETBIT bits 7 1",
             ],
-            made_by_admin: &[],
-            found: &[
+            admin_setup: &[],
+            expected: &[
                 ("HGET h f", "1"),
                 ("ZSCORE z m", "1.5"),
                 ("XLEN s", "1"),
                 ("STRLEN bits", "1"),
                 ("EXISTS lasts", "1"),
             ],
-            known_to_admin: &[],
+            admin_checks: &[],
         },
         backup_tool: None,
-        moving: Some(Moving {
+        migration_setup: Some(MigrationSetup {
             user: &[
                 "ACL SETUSER mover on >mover's#1 ~* +@read +@connection +info +dump +function|dump",
             ],
@@ -315,7 +320,7 @@ const ALL: [Probe; 9] = [
             ],
             reads_altered: None,
             unfollowed: None,
-            found: &[
+            expected: &[
                 ("HGET h f", "2"),
                 ("EXISTS gone", "0"),
                 ("EXISTS lasts", "1"),
@@ -326,61 +331,65 @@ const ALL: [Probe; 9] = [
     },
 ];
 
-/// The row of an engine, or else of its scheme.
-pub fn of(info: &EngineInfo) -> &'static Probe {
-    const ROWS: &[Probe] = &ALL;
-    let row = |word: &str| ROWS.iter().find(|p| p.scheme == word);
+/// Returns the profile of an engine, or else that of its scheme.
+pub fn for_engine(info: &EngineInfo) -> &'static EngineProfile {
+    const ROWS: &[EngineProfile] = &ALL;
+    let row = |word: &str| ROWS.iter().find(|profile| profile.scheme == word);
     row(info.name)
         .or_else(|| row(info.url_scheme))
         .unwrap_or_else(|| panic!("a new scheme needs a row in {}: {}", file!(), info.url_scheme))
 }
 
-impl Probe {
-    pub async fn login(&self, node: &Node, who: &Credentials) -> Told<Box<dyn Session>> {
+impl EngineProfile {
+    pub async fn login(
+        &self,
+        node: &Node,
+        credentials: &Credentials,
+    ) -> ClientResult<Box<dyn Session>> {
         let target = Target {
             address: node.plan.address,
             port: node.plan.port,
-            user: who.user.clone(),
-            password: who.password.reveal().into(),
-            database: who.database.clone(),
+            user: credentials.user.clone(),
+            password: credentials.password.reveal().into(),
+            database: credentials.database.clone(),
         };
         self.open(&target).await
     }
 
-    pub async fn open(&self, at: &Target) -> Told<Box<dyn Session>> {
+    pub async fn open(&self, target: &Target) -> ClientResult<Box<dyn Session>> {
         let opening = async {
             match self.scheme {
-                "postgresql" => sql(at).await,
-                "mysql" | "mariadb" => crate::mysql::session(at).await,
-                "amqp" => crate::voting_probes::amqp(at).await,
-                "kafka" => crate::voting_probes::kafka(at).await,
-                "clickhouse" => crate::voting_probes::clickhouse(at).await,
-                "opensearch" => crate::voting_probes::opensearch(at).await,
-                "etcd" => crate::voting_probes::etcd(at).await,
+                "postgresql" => connect_postgres(target).await,
+                "mysql" | "mariadb" => crate::mysql::session(target).await,
+                "amqp" => crate::voting_profiles::amqp(target).await,
+                "kafka" => crate::voting_profiles::kafka(target).await,
+                "clickhouse" => crate::voting_profiles::clickhouse(target).await,
+                "opensearch" => crate::voting_profiles::opensearch(target).await,
+                "etcd" => crate::voting_profiles::etcd(target).await,
                 _ => {
-                    keys(
-                        redis::ConnectionAddr::Tcp(at.address.to_string(), at.port),
-                        &at.user,
-                        &at.password,
+                    connect_redis(
+                        redis::ConnectionAddr::Tcp(target.address.to_string(), target.port),
+                        &target.user,
+                        &target.password,
                     )
                     .await
                 }
             }
         };
-        tokio::time::timeout(ANSWER, opening)
+        tokio::time::timeout(REPLY_TIMEOUT, opening)
             .await
             .map_err(|_| "no answer to the login".to_string())?
     }
 
-    /// PostgreSQL's administrator in one database.
-    pub async fn admin_in(&self, node: &Node, database: &str) -> Told<Box<dyn Session>> {
+    /// Connects as PostgreSQL's administrator to one database.
+    pub async fn admin_in(&self, node: &Node, database: &str) -> ClientResult<Box<dyn Session>> {
         let mut config = tokio_postgres::Config::new();
         config.host_path(&node.paths.sockets).port(node.plan.port).dbname(database);
-        sql_session(config.user(self.admin).password(node.plan.accounts.admin.reveal())).await
+        postgres_session(config.user(self.admin).password(node.plan.accounts.admin.reveal())).await
     }
 
-    /// On the node's private socket.
-    pub async fn admin(&self, node: &Node) -> Told<Box<dyn Session>> {
+    /// Connects as the administrator on the node's private socket.
+    pub async fn admin(&self, node: &Node) -> ClientResult<Box<dyn Session>> {
         let password = node.plan.accounts.admin.reveal();
         if self.scheme == "postgresql" {
             return self.admin_in(node, "postgres").await;
@@ -396,19 +405,19 @@ impl Probe {
             .into_iter()
             .find(|p| p.extension().is_some_and(|e| e == "sock"))
             .ok_or("no socket")?;
-        keys(redis::ConnectionAddr::Unix(socket), self.admin, password).await
+        connect_redis(redis::ConnectionAddr::Unix(socket), self.admin, password).await
     }
 }
 
-/// Whether a server that reports `found` does what `wanted` asks for.
-pub fn same(parameter: &Parameter, wanted: &str, found: &str) -> bool {
+/// Whether the value `found`, which a server reports, means the same as `wanted`.
+pub fn is_same_value(parameter: &Parameter, wanted: &str, found: &str) -> bool {
     match &parameter.kind {
         ParameterKind::Integer { .. } => wanted.parse::<i64>().ok() == found.parse().ok(),
         ParameterKind::Size { .. } | ParameterKind::Duration { .. } => {
-            number(wanted).is_some() && number(wanted) == number(found)
+            parse_amount(wanted).is_some() && parse_amount(wanted) == parse_amount(found)
         }
         ParameterKind::Decimal { .. } => wanted.parse::<f64>().ok() == found.parse().ok(),
-        // Some servers name how it is on.
+        // Some servers report a mode in place of "on".
         ParameterKind::Boolean => is_off(wanted) == is_off(found),
         ParameterKind::Text { .. } => wanted.eq_ignore_ascii_case(found),
         // Flags come back in the server's own order.
@@ -429,8 +438,8 @@ fn sorted(text: &str) -> Vec<char> {
     all
 }
 
-/// `64kB` -> 65536, `5min` -> 300000.
-pub fn number(text: &str) -> Option<u64> {
+/// Parses a size to bytes, or a duration to milliseconds: `64kB` is 65536, and `5min` is 300000.
+pub fn parse_amount(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let factor = match &text[digits..] {
         "" | "B" | "ms" => 1,
@@ -447,24 +456,28 @@ pub fn number(text: &str) -> Option<u64> {
     text[..digits].parse::<u64>().ok()?.checked_mul(factor)
 }
 
-struct Sql(tokio_postgres::Client);
+struct PostgresSession(tokio_postgres::Client);
 
-async fn sql(at: &Target) -> Told<Box<dyn Session>> {
+async fn connect_postgres(target: &Target) -> ClientResult<Box<dyn Session>> {
     let mut config = tokio_postgres::Config::new();
-    config.host(at.address.to_string()).port(at.port).user(&at.user).password(&at.password);
-    config.dbname(at.database.as_deref().unwrap_or("postgres"));
-    sql_session(&config).await
+    config
+        .host(target.address.to_string())
+        .port(target.port)
+        .user(&target.user)
+        .password(&target.password);
+    config.dbname(target.database.as_deref().unwrap_or("postgres"));
+    postgres_session(&config).await
 }
 
-async fn sql_session(config: &tokio_postgres::Config) -> Told<Box<dyn Session>> {
-    let (client, connection) = config.connect(NoTls).await.map_err(words)?;
+async fn postgres_session(config: &tokio_postgres::Config) -> ClientResult<Box<dyn Session>> {
+    let (client, connection) = config.connect(NoTls).await.map_err(error_message)?;
     tokio::spawn(connection);
-    Ok(Box::new(Sql(client)))
+    Ok(Box::new(PostgresSession(client)))
 }
 
-/// Rows of text that cannot be stored as much less. Tests are not optimised, and servers count as
-/// little as can be: making noise took more than all that was done with it.
-pub fn megabyte() -> String {
+/// Returns 1 MiB of SQL rows with text that compresses badly. The text is made cheaply, because
+/// tests are not optimized, and better noise took longer than the test itself.
+pub fn megabyte_of_rows() -> String {
     let mut noise = vec![0; 1 << 20];
     StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
     noise.iter_mut().for_each(|byte| *byte = b'a' + (*byte & 15));
@@ -473,22 +486,25 @@ pub fn megabyte() -> String {
     rows.join(", ")
 }
 
-fn words(e: tokio_postgres::Error) -> String {
+fn error_message(e: tokio_postgres::Error) -> String {
     e.as_db_error().map_or_else(|| format!("{e:?}"), |db| db.message().to_string())
 }
 
-impl Sql {
-    async fn one<T: for<'a> tokio_postgres::types::FromSql<'a>>(&self, statement: &str) -> Told<T> {
-        let row = tokio::time::timeout(ANSWER, self.0.query_one(statement, &[]))
+impl PostgresSession {
+    async fn query_value<T: for<'a> tokio_postgres::types::FromSql<'a>>(
+        &self,
+        statement: &str,
+    ) -> ClientResult<T> {
+        let row = tokio::time::timeout(REPLY_TIMEOUT, self.0.query_one(statement, &[]))
             .await
             .map_err(|_| "no answer".to_string())?;
-        Ok(row.map_err(words)?.get(0))
+        Ok(row.map_err(error_message)?.get(0))
     }
 }
 
 #[async_trait]
-impl Session for Sql {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for PostgresSession {
+    async fn set_up(&mut self) -> ClientResult<()> {
         let table = "CREATE TABLE IF NOT EXISTS numbers (n bigint PRIMARY KEY);";
         self.run(
             &[table, tripwire::POSTGRES_FUNCTION, &tripwire::postgres_index("numbers")].concat(),
@@ -496,32 +512,32 @@ impl Session for Sql {
         .await
     }
 
-    async fn write(&mut self, n: u64) -> Told<()> {
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
         self.run(&format!("INSERT INTO numbers VALUES ({n})")).await
     }
 
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
         self.run("CREATE TABLE IF NOT EXISTS filler (t text)").await?;
         self.run("ALTER TABLE filler ALTER t SET STORAGE EXTERNAL").await?;
         for _ in 0..megabytes {
-            self.run(&format!("INSERT INTO filler VALUES {}", megabyte())).await?;
+            self.run(&format!("INSERT INTO filler VALUES {}", megabyte_of_rows())).await?;
         }
         Ok(())
     }
 
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        let rows = self.0.query("SELECT n FROM numbers", &[]).await.map_err(words)?;
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
+        let rows = self.0.query("SELECT n FROM numbers", &[]).await.map_err(error_message)?;
         Ok(rows.iter().map(|r| r.get::<_, i64>(0).unsigned_abs()).collect())
     }
 
-    async fn run(&mut self, statement: &str) -> Told<()> {
-        tokio::time::timeout(ANSWER, self.0.batch_execute(statement))
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
+        tokio::time::timeout(REPLY_TIMEOUT, self.0.batch_execute(statement))
             .await
             .map_err(|_| "no answer".to_string())?
-            .map_err(words)
+            .map_err(error_message)
     }
 
-    async fn setting(&mut self, name: &str) -> Told<String> {
+    async fn setting(&mut self, name: &str) -> ClientResult<String> {
         let row = self
             .0
             .query_one(
@@ -529,16 +545,16 @@ impl Session for Sql {
                 &[&name],
             )
             .await
-            .map_err(words)?;
+            .map_err(error_message)?;
         let value: String = row.get(0);
         let unit: String = row.get(1);
         // Some units are numbers themselves: `8kB`.
         let base = if unit.starts_with(|c: char| c.is_ascii_digit()) {
-            number(&unit)
+            parse_amount(&unit)
         } else {
-            number(&format!("1{unit}"))
+            parse_amount(&format!("1{unit}"))
         };
-        // People write this one in kB, as a plain number.
+        // Users write this setting in kB, as a plain number.
         let plain = unit.is_empty() || name == "log_temp_files";
         Ok(match (value.parse::<u64>(), base) {
             (Ok(n), Some(base)) if !plain => (n * base).to_string(),
@@ -546,35 +562,37 @@ impl Session for Sql {
         })
     }
 
-    async fn left_behind(&mut self) -> Told<Vec<String>> {
-        self.one("SELECT coalesce(array_agg(slot_name::text), '{}') FROM pg_replication_slots")
-            .await
+    async fn replica_resources(&mut self) -> ClientResult<Vec<String>> {
+        self.query_value(
+            "SELECT coalesce(array_agg(slot_name::text), '{}') FROM pg_replication_slots",
+        )
+        .await
     }
 
-    async fn full_copies(&mut self) -> Told<Option<u64>> {
+    async fn full_sync_count(&mut self) -> ClientResult<Option<u64>> {
         Ok(None)
     }
 }
 
-struct Keys(MultiplexedConnection);
+struct RedisSession(MultiplexedConnection);
 
-async fn keys(
+async fn connect_redis(
     address: redis::ConnectionAddr,
     user: &str,
     password: &str,
-) -> Told<Box<dyn Session>> {
+) -> ClientResult<Box<dyn Session>> {
     let login = redis::RedisConnectionInfo::default().set_username(user).set_password(password);
     let info = address.into_connection_info().map_err(|e| e.to_string())?.set_redis_settings(login);
     let client = redis::Client::open(info).map_err(|e| e.to_string())?;
     let config = redis::AsyncConnectionConfig::new()
-        .set_response_timeout(Some(ANSWER))
-        .set_connection_timeout(Some(ANSWER));
+        .set_response_timeout(Some(REPLY_TIMEOUT))
+        .set_connection_timeout(Some(REPLY_TIMEOUT));
     let link = client.get_multiplexed_async_connection_with_config(&config).await;
-    Ok(Box::new(Keys(link.map_err(|e| e.to_string())?)))
+    Ok(Box::new(RedisSession(link.map_err(|e| e.to_string())?)))
 }
 
-impl Keys {
-    async fn ask<T: redis::FromRedisValue>(&mut self, statement: &str) -> Told<T> {
+impl RedisSession {
+    async fn query<T: redis::FromRedisValue>(&mut self, statement: &str) -> ClientResult<T> {
         let mut words = statement.split(' ');
         let mut command = cmd(words.next().unwrap_or_default());
         words.for_each(|w| {
@@ -583,23 +601,23 @@ impl Keys {
         command.query_async(&mut self.0).await.map_err(|e| e.to_string())
     }
 
-    async fn info(&mut self, key: &str) -> Told<Vec<String>> {
-        let text: String = self.ask("INFO").await?;
+    async fn info(&mut self, key: &str) -> ClientResult<Vec<String>> {
+        let text: String = self.query("INFO").await?;
         Ok(text.lines().filter_map(|l| l.strip_prefix(key)).map(str::to_string).collect())
     }
 }
 
 #[async_trait]
-impl Session for Keys {
-    async fn set_up(&mut self) -> Told<()> {
+impl Session for RedisSession {
+    async fn set_up(&mut self) -> ClientResult<()> {
         Ok(())
     }
 
-    async fn write(&mut self, n: u64) -> Told<()> {
-        self.ask(&format!("SET number:{n} x")).await
+    async fn write(&mut self, n: u64) -> ClientResult<()> {
+        self.query(&format!("SET number:{n} x")).await
     }
 
-    async fn fill(&mut self, megabytes: usize) -> Told<()> {
+    async fn fill(&mut self, megabytes: usize) -> ClientResult<()> {
         for n in 0..megabytes {
             let mut noise = vec![0; 1 << 20];
             StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
@@ -613,25 +631,25 @@ impl Session for Keys {
         Ok(())
     }
 
-    async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        let keys: Vec<String> = self.ask("KEYS number:*").await?;
+    async fn numbers(&mut self) -> ClientResult<BTreeSet<u64>> {
+        let keys: Vec<String> = self.query("KEYS number:*").await?;
         Ok(keys.iter().filter_map(|k| k.strip_prefix("number:")?.parse().ok()).collect())
     }
 
-    async fn run(&mut self, statement: &str) -> Told<()> {
-        self.ask::<redis::Value>(statement).await.map(drop)
+    async fn run(&mut self, statement: &str) -> ClientResult<()> {
+        self.query::<redis::Value>(statement).await.map(drop)
     }
 
-    async fn setting(&mut self, name: &str) -> Told<String> {
-        let found: Vec<String> = self.ask(&format!("CONFIG GET {name}")).await?;
+    async fn setting(&mut self, name: &str) -> ClientResult<String> {
+        let found: Vec<String> = self.query(&format!("CONFIG GET {name}")).await?;
         found.get(1).cloned().ok_or_else(|| format!("no setting {name}"))
     }
 
-    async fn left_behind(&mut self) -> Told<Vec<String>> {
+    async fn replica_resources(&mut self) -> ClientResult<Vec<String>> {
         Ok(self.info("slave").await?.into_iter().filter(|l| l.contains("ip=")).collect())
     }
 
-    async fn full_copies(&mut self) -> Told<Option<u64>> {
+    async fn full_sync_count(&mut self) -> ClientResult<Option<u64>> {
         Ok(self.info("sync_full:").await?.first().and_then(|n| n.trim().parse().ok()))
     }
 }
