@@ -32,14 +32,15 @@
 //! Nodes on other hosts are reached through the gateways there ([`transport::tunnels`]), and a
 //! primary only while it has its lease ([`transport::gates`]).
 //!
-//! A new gateway takes over the sockets of the serving one ([`control::hand_over`]). That one keeps
-//! its connections, and all of the above holds for them too ([`control::draining`]).
+//! A new gateway takes over the sockets of the serving one ([`control::hand_over`]). The old
+//! gateway keeps its connections, and all these guarantees hold for them too
+//! ([`control::draining`]).
 //!
 //! # Limits
 //!
-//! Each session costs two descriptors and two small buffers, and the number of sessions is capped
-//! below what the descriptor limit allows, so that a flood of clients is turned away while open
-//! sessions and the control socket go on.
+//! Each session costs two descriptors and two small buffers. The number of sessions is capped below
+//! what the descriptor limit allows, so a flood of clients is refused while open sessions and the
+//! control socket keep working.
 
 mod certificates;
 mod control;
@@ -82,35 +83,36 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 
 #[derive(Clone)]
 pub struct Options {
-    /// The control socket. Its directory is made (0700) where it is missing.
+    /// The control socket. A missing directory is created with mode 0700.
     pub socket: PathBuf,
-    /// Where routes are kept, so that a restarted gateway serves at once. The connection logs are
-    /// in a directory beside it.
+    /// The file that stores the routes, so that a restarted gateway serves at once. The connection
+    /// logs are in a directory beside it.
     pub state_file: PathBuf,
     pub clock: fn() -> Time,
-    /// Most sessions, waiting and open together; lowered to what the descriptor limit allows.
+    /// The limit of waiting and open sessions together. It is lowered to fit the descriptor limit.
     pub max_sessions: usize,
-    /// Without it clients speak plain text only.
+    /// With `None`, clients can use plain text only.
     pub tls: Option<TlsOptions>,
-    /// Without it all nodes are on this host.
+    /// With `None`, all nodes are on this host.
     pub tunnels: Option<TunnelOptions>,
-    /// Those whose sessions can be followed.
+    /// The engines whose sessions can be tracked.
     pub engines: Vec<Arc<dyn Engine>>,
 }
 
-/// Serves until `shutdown`, then stops accepting and ends every session. Fails with a conflict
-/// where another gateway owns the socket; a port that is held is a problem in the status and no
-/// reason to fail. It also returns after it was replaced and its last connection has ended.
+/// Serves until `shutdown`, then stops accepting and ends every session. It also returns after it
+/// was replaced and its last connection has ended. Fails with a conflict if another gateway owns
+/// the socket. A port that is in use is only reported in the status.
 pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     start(options, vec![], shutdown).await
 }
 
-/// As [`run`], in place of the gateway that serves now. That one keeps its connections, and serves
-/// on if this fails. A gateway that is too old to hand over is ended with its connections.
+/// Does the same as [`run`], but replaces the serving gateway. The old gateway keeps its
+/// connections, and keeps serving if this fails. One that is too old to hand over is stopped with
+/// its connections.
 pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()> {
     if Client::new(&options.socket).describe().await?.is_none() {
         // This raises the limit of open files.
-        affordable(options.max_sessions);
+        session_limit(options.max_sessions);
         let sockets = hand_over::take_by_force(&options.socket).await?;
         return start(options, sockets, shutdown).await;
     }
@@ -141,10 +143,10 @@ fn open(options: &Options, saved: SavedRoutes) -> Result<(Arc<Hub>, Arc<Certific
     let certificates = Certificates::open(options.tls.clone());
     let network = transport::tunnels::Network::open(options.tunnels.clone())?;
     let log_dir = options.state_file.with_file_name("connections");
-    // It may exist, and a full disk must not keep clients out. A log that cannot be saved is
-    // reported then.
+    // The directory may exist, and a full disk must not keep clients out. A failure is reported
+    // when a log is saved.
     let _ = DirBuilder::new().mode(0o700).create(&log_dir);
-    let max_sessions = affordable(options.max_sessions);
+    let max_sessions = session_limit(options.max_sessions);
     let hub = Hub::new(
         saved,
         max_sessions,
@@ -166,12 +168,12 @@ async fn serve(
 ) -> Result<()> {
     let network = &hub.network;
     let server = Server::new(hub.clone(), draining, &control);
-    // Kept until all is closed, so that no other gateway starts before.
+    // The lock is held until everything is closed, so that no other gateway starts earlier.
     let mut control = Some(control);
     network.listening.start();
     let upkeep = async {
         tokio::join!(
-            certificates.follow(),
+            certificates.keep_reloading(),
             network.keep_listening(),
             network.gates.keep_frozen(),
             hub.keep_saving_logs()
@@ -188,19 +190,20 @@ async fn serve(
     ended
 }
 
-/// The sessions this process has descriptors for, after raising the soft limit to the hard one.
-fn affordable(wanted: usize) -> usize {
+/// Raises the soft limit of open files to the hard one, and returns how many sessions fit.
+fn session_limit(wanted: usize) -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised =
         setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum })
             .is_ok();
     let descriptors = if raised { limit.maximum } else { limit.current };
-    let room = descriptors.map_or(wanted as u64, |d| d.saturating_sub(RESERVED_DESCRIPTORS) / 2);
-    if room < wanted as u64 {
+    let capacity =
+        descriptors.map_or(wanted as u64, |d| d.saturating_sub(RESERVED_DESCRIPTORS) / 2);
+    if capacity < wanted as u64 {
         tracing::warn!(
-            "the limit of open files allows {room} sessions, not {wanted}; raise it (LimitNOFILE) for more"
+            "the limit of open files allows {capacity} sessions, not {wanted}; raise it (LimitNOFILE) for more"
         );
     }
-    room.clamp(1, wanted.max(1) as u64) as usize
+    capacity.clamp(1, wanted.max(1) as u64) as usize
 }

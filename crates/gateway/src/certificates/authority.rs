@@ -4,7 +4,7 @@
 //! `mainstay up` creates it; the gateway only reads it, so that two processes never create two.
 
 use super::identity::{self, Role};
-use crate::system::files::{private_parent, write_atomically};
+use crate::system::files::{create_private_parent, write_atomically};
 use mainstay_model::{
     Error, ErrorCode, Result, Secret, Time,
     fleet::{HOST_COMMON_NAME, NODE_MARKER_NAME},
@@ -25,7 +25,7 @@ use std::{
 const CA_DAYS: i64 = 3650;
 const HOST_DAYS: i64 = 90;
 const NODE_DAYS: i64 = 90;
-/// An uncompressed point of P-256.
+/// The size of an uncompressed P-256 point.
 const PUBLIC_KEY_BYTES: usize = 65;
 
 pub struct Authority {
@@ -56,7 +56,7 @@ impl Authority {
         let cert = Self::certificate_file(dir);
         let key = Self::key_file(dir);
         if !key.exists() && !cert.exists() {
-            private_parent(&key)?;
+            create_private_parent(&key)?;
             write_atomically(
                 &key,
                 KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes(),
@@ -64,43 +64,43 @@ impl Authority {
         }
         if key.exists() && !cert.exists() {
             let pair = read_key(&key)?;
-            let made = parameters(&pair, now).self_signed(&pair).map_err(Error::internal)?;
-            write_atomically(&cert, made.pem().as_bytes())?;
+            let signed = ca_parameters(&pair, now).self_signed(&pair).map_err(Error::internal)?;
+            write_atomically(&cert, signed.pem().as_bytes())?;
         }
         Authority::read(dir, now)
     }
 
-    /// Reads the CA of this directory.
+    /// Reads the CA from this directory.
     pub fn read(dir: &Path, now: Time) -> Result<Self> {
         let cert = Self::certificate_file(dir);
         let key = Self::key_file(dir);
         if !key.exists() {
-            let why = format!(
+            let message = format!(
                 "the key of the CA, {}, is missing: restore it from a backup, or delete {} and restart Mainstay to create a new CA, \
                  which clients then have to trust instead",
                 key.display(),
                 cert.display()
             );
-            return Err(Error::failed(ErrorCode::CaKeyMissing, why));
+            return Err(Error::failed(ErrorCode::CaKeyMissing, message));
         }
         let pair = read_key(&key)?;
         let certificate = CertificateDer::from_pem_file(&cert).map_err(|e| unreadable(&cert, e))?;
         let pem = std::fs::read_to_string(&cert).map_err(|e| unreadable(&cert, e))?;
-        Ok(Authority { certificate, pem, issuer: Issuer::new(parameters(&pair, now), pair) })
+        Ok(Authority { certificate, pem, issuer: Issuer::new(ca_parameters(&pair, now), pair) })
     }
 
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// SHA-256 of its certificate, hexadecimal.
+    /// The SHA-256 of the CA's certificate, in hexadecimal.
     pub fn fingerprint(&self) -> String {
         identity::fingerprint(&self.certificate)
     }
 
-    /// The chain for [`Identity::install`](crate::Identity::install), and when it ends. No other
-    /// certificate of this CA is good for a client. `shared` are the names that clients use for the
-    /// endpoints of all hosts.
+    /// Signs a host's key. Returns the chain for [`Identity::install`](crate::Identity::install)
+    /// and its expiry. Only host certificates are valid for client authentication. `shared` holds
+    /// the names that clients use for the endpoints of all hosts.
     pub fn sign_host(
         &self,
         public_key: &str,
@@ -125,16 +125,17 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let until = hold(&mut params, HOST_DAYS, now);
+        let until = set_validity(&mut params, HOST_DAYS, now);
         Ok((
             params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem() + &self.pem,
             until,
         ))
     }
 
-    /// For an engine that speaks TLS itself: a certificate for these host names and addresses, that
-    /// of the CA and a new key, as one PEM text, and when it ends. Clients of MariaDB that have no
-    /// CA file accept only a chain that ends in a self-signed one.
+    /// Signs a certificate for an engine that terminates TLS itself. Returns one PEM text (the
+    /// certificate, the CA's certificate and a new key) and the expiry. The CA is included because
+    /// MariaDB clients without a CA file accept only a chain that ends in a self-signed
+    /// certificate.
     pub fn sign_node(&self, names: &[String], now: Time) -> Result<(Secret, Time)> {
         let key = KeyPair::generate().map_err(Error::internal)?;
         let marked: Vec<String> =
@@ -143,7 +144,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "Mainstay node");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        let until = hold(&mut params, NODE_DAYS, now);
+        let until = set_validity(&mut params, NODE_DAYS, now);
         let certificate = params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem();
         Ok((
             Secret::new(format!("{certificate}{}\n{}", self.pem.trim_end(), key.serialize_pem())),
@@ -151,7 +152,7 @@ impl Authority {
         ))
     }
 
-    /// A new key and a certificate for it, for a server with these host names and addresses.
+    /// Creates a key and a server certificate for these host names and addresses.
     pub fn sign(&self, mut names: Vec<String>, days: i64, now: Time) -> Result<SignedCertificate> {
         let mut seen = BTreeSet::new();
         names.retain(|name| seen.insert(name.clone()));
@@ -163,11 +164,11 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, common);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        let until = hold(&mut params, days, now);
-        let made = params.signed_by(&key, &self.issuer).map_err(Error::internal)?;
+        let until = set_validity(&mut params, days, now);
+        let signed = params.signed_by(&key, &self.issuer).map_err(Error::internal)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         Ok(SignedCertificate {
-            chain: vec![made.der().clone(), self.certificate.clone()],
+            chain: vec![signed.der().clone(), self.certificate.clone()],
             key,
             until,
         })
@@ -186,8 +187,8 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-fn unreadable(file: &Path, why: impl std::fmt::Display) -> Error {
-    Error::integrity(format!("{} cannot be read: {why}", file.display()))
+fn unreadable(file: &Path, reason: impl std::fmt::Display) -> Error {
+    Error::integrity(format!("{} cannot be read: {reason}", file.display()))
 }
 
 fn read_key(file: &Path) -> Result<KeyPair> {
@@ -195,8 +196,9 @@ fn read_key(file: &Path) -> Result<KeyPair> {
     KeyPair::from_pem(&text).map_err(|e| unreadable(file, e))
 }
 
-/// The same each time: only the key and this name decide whose signature it is.
-fn parameters(pair: &KeyPair, now: Time) -> CertificateParams {
+/// Rebuilds the CA's parameters. The key and the common name identify the issuer, so the name is
+/// derived from the key.
+fn ca_parameters(pair: &KeyPair, now: Time) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(
         DnType::CommonName,
@@ -204,12 +206,12 @@ fn parameters(pair: &KeyPair, now: Time) -> CertificateParams {
     );
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    hold(&mut params, CA_DAYS, now);
+    set_validity(&mut params, CA_DAYS, now);
     params
 }
 
-/// Sets from when and until when a certificate is valid, with a day for clocks that are behind.
-fn hold(params: &mut CertificateParams, days: i64, now: Time) -> Time {
+/// Sets the validity period and returns its end. It starts a day early, for clocks that are behind.
+fn set_validity(params: &mut CertificateParams, days: i64, now: Time) -> Time {
     let until = now.plus_days(days);
     let date = |at: Time| {
         rcgen::date_time_ymd(1970, 1, 1)

@@ -1,5 +1,4 @@
-//! TLS with a server that is not part of the installation, by the certificates that its operator
-//! gave.
+//! TLS to a server outside the installation, with the certificates that its operator provided.
 
 use super::identity::provider;
 use crate::system::sockets::tune;
@@ -16,7 +15,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 pub struct ExternalTls(TlsConnector);
 
 impl ExternalTls {
-    /// The error says which part cannot be used.
+    /// The error names the file that cannot be used.
     pub fn new(login: &EtcdLogin) -> Result<ExternalTls, String> {
         let certificates = |pem: &str| {
             CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect::<Vec<_>>()
@@ -43,11 +42,12 @@ impl ExternalTls {
         Ok(ExternalTls(Arc::new(config).into()))
     }
 
-    /// `to` is a host and a port. The caller limits the time.
-    pub async fn connect(&self, to: &str) -> io::Result<TlsStream<TcpStream>> {
-        let host = to.rsplit_once(':').map_or(to, |(host, _)| host).trim_matches(['[', ']']);
+    /// Connects to `host:port`. The caller must set a timeout.
+    pub async fn connect(&self, address: &str) -> io::Result<TlsStream<TcpStream>> {
+        let host =
+            address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
-        let stream = TcpStream::connect(to).await?;
+        let stream = TcpStream::connect(address).await?;
         tune(&stream);
         self.0.connect(name, stream).await
     }

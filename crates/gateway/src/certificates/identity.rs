@@ -6,7 +6,7 @@
 //! installation.
 
 use crate::system::{
-    files::{private_parent, write_atomically},
+    files::{create_private_parent, write_atomically},
     sockets::tune,
 };
 use mainstay_model::{Error, HostId, Result};
@@ -34,10 +34,10 @@ use std::{
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a certificate is good for.
+/// The role that a certificate proves.
 #[derive(Debug, Clone, Copy)]
 pub enum Role<'a> {
     ControlPlane,
@@ -45,7 +45,7 @@ pub enum Role<'a> {
 }
 
 impl Role<'_> {
-    /// A name that the DNS never has, so no certificate of an endpoint has it either.
+    /// Returns the role's name in certificates. It ends in `.invalid`, so no endpoint can have it.
     pub(crate) fn name(self) -> String {
         match self {
             Role::ControlPlane => "control.mainstay.invalid".into(),
@@ -58,7 +58,7 @@ impl Role<'_> {
     }
 }
 
-/// Who has connected: a peer with a certificate of the CA, or without any.
+/// A connected peer, with its certificate from the CA if it sent one.
 #[derive(Debug, Clone)]
 pub struct Peer(Option<CertificateDer<'static>>);
 
@@ -82,16 +82,16 @@ impl Identity {
         Identity { dir: data_dir.join("agent/identity") }
     }
 
-    /// Its chain, its key and the CA's certificate, for other programs.
+    /// Returns the paths of the chain, the key and the CA's certificate, for other programs.
     pub fn files(&self) -> [PathBuf; 3] {
         ["chain.pem", "key.pem", "ca.pem"].map(|name| self.dir.join(name))
     }
 
-    /// Hexadecimal. The key is made at the first call.
+    /// Returns the public key in hexadecimal. The first call creates the key.
     pub fn public_key(&self) -> Result<String> {
         let file = self.dir.join("key.pem");
         if !file.exists() {
-            private_parent(&file)?;
+            create_private_parent(&file)?;
             write_atomically(
                 &file,
                 KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes(),
@@ -104,16 +104,17 @@ impl Identity {
         ))
     }
 
-    /// `chain` is the host's certificate and that of the CA, in PEM.
+    /// Saves `chain`: the host's certificate followed by the CA's, in PEM.
     pub fn install(&self, chain: &str) -> Result<()> {
-        let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+        let certificates: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
         let key =
             PrivateKeyDer::from_pem_file(self.dir.join("key.pem")).map_err(Error::internal)?;
-        let read = read
+        let certificates = certificates
             .ok()
             .filter(|chain| chain.len() == 2)
             .ok_or_else(|| Error::malformed("the host's certificate is not readable"))?;
-        rustls::sign::CertifiedKey::from_der(read, key, &provider()).map_err(|e| {
+        rustls::sign::CertifiedKey::from_der(certificates, key, &provider()).map_err(|e| {
             Error::malformed(format!("the certificate is not for this host's key: {e}"))
         })?;
         let ca = chain.rfind("-----BEGIN").map_or("", |at| &chain[at..]);
@@ -147,17 +148,17 @@ impl Identity {
                 .collect(),
             key_identifier_method: rcgen::KeyIdMethod::Sha256,
         };
-        let own = KeyPair::from_pem(&std::fs::read_to_string(self.dir.join("key.pem"))?)
+        let host_key = KeyPair::from_pem(&std::fs::read_to_string(self.dir.join("key.pem"))?)
             .map_err(Error::internal)?;
         let signed = list
-            .signed_by(&rcgen::Issuer::new(rcgen::CertificateParams::default(), own))
+            .signed_by(&rcgen::Issuer::new(rcgen::CertificateParams::default(), host_key))
             .map_err(Error::internal)?;
         let file = self.dir.join("revoked.crl");
         write_atomically(&file, signed.der())?;
         Ok(Some(file))
     }
 
-    fn read(
+    fn read_credentials(
         &self,
     ) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Arc<RootCertStore>)>
     {
@@ -176,13 +177,13 @@ impl Identity {
         Ok((chain, key, Arc::new(roots)))
     }
 
-    /// An error unless whoever answers there has this role.
+    /// Connects with mutual TLS. Fails unless the server's certificate has this role.
     pub async fn connect(
         &self,
-        to: SocketAddr,
+        address: SocketAddr,
         role: Role<'_>,
     ) -> io::Result<client::TlsStream<TcpStream>> {
-        let (chain, key, roots) = self.read()?;
+        let (chain, key, roots) = self.read_credentials()?;
         let config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(io::Error::other)?;
@@ -191,7 +192,7 @@ impl Identity {
                 .with_root_certificates(roots)
                 .with_client_auth_cert(chain, key)
                 .map_err(io::Error::other)?,
-            to,
+            address,
             role,
         )
         .await
@@ -201,7 +202,7 @@ impl Identity {
         &self,
         stream: TcpStream,
     ) -> io::Result<(server::TlsStream<TcpStream>, Peer)> {
-        let (chain, key, roots) = self.read()?;
+        let (chain, key, roots) = self.read_credentials()?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider())
             .allow_unauthenticated()
             .build();
@@ -214,17 +215,17 @@ impl Identity {
         let mut config = config.map_err(io::Error::other)?;
         config.send_tls13_tickets = 0;
         tune(&stream);
-        let stream =
-            timeout(HANDSHAKE_LIMIT, TlsAcceptor::from(Arc::new(config)).accept(stream)).await??;
+        let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(Arc::new(config)).accept(stream))
+            .await??;
         let peer = Peer(stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned());
         Ok((stream, peer))
     }
 }
 
-/// For a machine that has no certificate yet: connects to the control plane whose CA has this
-/// fingerprint, and to no other.
+/// Connects a machine that has no certificate yet to the control plane. The server's CA must have
+/// this fingerprint.
 pub async fn connect_to_join(
-    to: SocketAddr,
+    address: SocketAddr,
     fingerprint: &str,
 ) -> io::Result<client::TlsStream<TcpStream>> {
     let config = ClientConfig::builder_with_provider(provider())
@@ -233,10 +234,11 @@ pub async fn connect_to_join(
     let config = config
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(PinnedCaVerifier(fingerprint.into())));
-    handshake(config.with_no_client_auth(), to, Role::ControlPlane).await
+    handshake(config.with_no_client_auth(), address, Role::ControlPlane).await
 }
 
-/// Of every certificate for this public key, also of those that earlier versions signed.
+/// Returns the serial number of every certificate for this key, including those that earlier
+/// versions signed.
 pub(crate) fn serial_number(public_key: &[u8]) -> rcgen::SerialNumber {
     let mut number = Sha256::digest(public_key)[..20].to_vec();
     number[0] &= 0x7f;
@@ -249,20 +251,21 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> String {
 
 async fn handshake(
     mut config: ClientConfig,
-    to: SocketAddr,
+    address: SocketAddr,
     role: Role<'_>,
 ) -> io::Result<client::TlsStream<TcpStream>> {
-    // etcd wants to hear it; agents and gateways do not listen.
+    // etcd requires ALPN; agents and gateways ignore it.
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
-    let stream = timeout(CONNECT_LIMIT, TcpStream::connect(to)).await.map_err(silent)??;
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
+    let stream =
+        timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
     tune(&stream);
     timeout(
-        HANDSHAKE_LIMIT,
+        HANDSHAKE_TIMEOUT,
         TlsConnector::from(Arc::new(config)).connect(role.server_name()?, stream),
     )
     .await
-    .map_err(silent)?
+    .map_err(timed_out)?
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
@@ -276,13 +279,13 @@ struct PinnedCaVerifier(String);
 impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let ca = others.iter().find(|c| fingerprint(c) == self.0);
+        let ca = intermediates.iter().find(|c| fingerprint(c) == self.0);
         let mut roots = RootCertStore::empty();
         roots.add(
             ca.ok_or_else(|| {
@@ -290,15 +293,15 @@ impl ServerCertVerifier for PinnedCaVerifier {
             })?
             .clone(),
         )?;
-        let own = ParsedCertificate::try_from(own)?;
+        let end_entity = ParsedCertificate::try_from(end_entity)?;
         verify_server_cert_signed_by_trust_anchor(
-            &own,
+            &end_entity,
             &roots,
             &[],
             now,
             provider().signature_verification_algorithms.all,
         )?;
-        verify_server_name(&own, name).map(|()| ServerCertVerified::assertion())
+        verify_server_name(&end_entity, name).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

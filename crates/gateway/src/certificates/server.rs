@@ -6,7 +6,7 @@
 //! restart.
 
 use super::{authority::Authority, identity::provider};
-use crate::system::files::{private_parent, write_atomically};
+use crate::system::files::{create_private_parent, write_atomically};
 use mainstay_model::{Error, ErrorCode, Result, Time, route::ClientTls, text};
 use parking_lot::Mutex;
 use rustls::{
@@ -24,11 +24,11 @@ use std::{
 };
 use tokio::time::sleep;
 
-const DAYS: i64 = 90;
-const RENEWED_DAYS_BEFORE: i64 = 30;
-const READ_EVERY: Duration = Duration::from_secs(5);
-/// A listener on all addresses can be reached by any of millions of loopback addresses.
-const MOST_ADDRESSES: usize = 1_000;
+const VALIDITY_DAYS: i64 = 90;
+const RENEW_BEFORE_DAYS: i64 = 30;
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// Limits the cache, because a wildcard listener can be reached at millions of loopback addresses.
+const MAX_CACHED_ADDRESSES: usize = 1_000;
 
 #[derive(Debug, Clone)]
 pub struct TlsOptions {
@@ -37,16 +37,18 @@ pub struct TlsOptions {
     pub clock: fn() -> Time,
 }
 
-/// What `mainstay up` notes for the gateway.
+/// The TLS settings that `mainstay up` writes for the gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TlsNotes {
-    /// Host names and addresses of this machine, beside the address that a client came to.
+    /// This machine's host names and addresses, in addition to the address that a client connected
+    /// to.
     #[serde(default)]
     pub names: Vec<String>,
-    /// Files of a certificate and its key. Clients are shown it where its names fit.
+    /// The files of the user's certificate and key. Clients get this certificate if its names
+    /// match.
     #[serde(default)]
     pub given: Option<(PathBuf, PathBuf)>,
-    /// Of all engines.
+    /// How the clients of all engines start TLS.
     #[serde(default)]
     pub clients: ClientTls,
 }
@@ -58,7 +60,7 @@ impl TlsNotes {
 
     pub fn write(&self, dir: &Path) -> Result<()> {
         let file = TlsNotes::file(dir);
-        private_parent(&file)?;
+        create_private_parent(&file)?;
         let text = serde_json::to_vec(self).map_err(Error::internal)?;
         write_atomically(&file, &text).map_err(|e| Error::from(e).context(file.display()))
     }
@@ -66,11 +68,11 @@ impl TlsNotes {
 
 pub(crate) struct Certificates {
     options: Option<TlsOptions>,
-    now: Mutex<Arc<Material>>,
+    material: Mutex<Arc<Material>>,
     signed: Mutex<HashMap<IpAddr, CachedServerConfig>>,
 }
 
-/// What was read, as it was last good.
+/// The settings and certificates as they were last read successfully.
 #[derive(Default)]
 struct Material {
     files: Vec<Option<Vec<u8>>>,
@@ -93,42 +95,42 @@ struct CachedServerConfig {
 impl Certificates {
     pub(crate) fn open(options: Option<TlsOptions>) -> Arc<Self> {
         let certificates =
-            Certificates { options, now: Mutex::default(), signed: Mutex::default() };
-        certificates.read();
+            Certificates { options, material: Mutex::default(), signed: Mutex::default() };
+        certificates.reload();
         Arc::new(certificates)
     }
 
-    /// Keeps what is in memory like what is on the disk.
-    pub(crate) async fn follow(self: Arc<Self>) {
+    /// Reloads the files periodically.
+    pub(crate) async fn keep_reloading(self: Arc<Self>) {
         while self.options.is_some() {
-            sleep(READ_EVERY).await;
+            sleep(RELOAD_INTERVAL).await;
             let this = self.clone();
-            let _ = tokio::task::spawn_blocking(move || this.read()).await;
+            let _ = tokio::task::spawn_blocking(move || this.reload()).await;
         }
     }
 
     /// Whether there is a certificate to show to clients.
-    pub(crate) fn are_there(&self) -> bool {
-        let now = self.now.lock();
-        now.authority.is_some() || now.given.is_some()
+    pub(crate) fn has_certificate(&self) -> bool {
+        let material = self.material.lock();
+        material.authority.is_some() || material.given.is_some()
     }
 
-    /// `None` where clients speak plain text only.
+    /// Returns `None` if the gateway runs without TLS.
     pub(crate) fn notes(&self) -> Option<Arc<TlsNotes>> {
-        self.options.as_ref().map(|_| self.now.lock().notes.clone())
+        self.options.as_ref().map(|_| self.material.lock().notes.clone())
     }
 
-    /// For a client that came to `address` and, where it said so, wants `name`.
+    /// Returns the configuration for a client that connected to `address` and sent `name` by SNI.
     pub(crate) fn config(&self, address: IpAddr, name: Option<&str>) -> Result<Arc<ServerConfig>> {
-        let now = self.now.lock().clone();
+        let material = self.material.lock().clone();
         let wanted = name
             .and_then(|name| ServerName::try_from(name).ok())
             .unwrap_or_else(|| ServerName::from(address));
-        match (&now.given, &now.authority) {
-            (Some(given), authority) if authority.is_none() || given.fits(&wanted) => {
+        match (&material.given, &material.authority) {
+            (Some(given), authority) if authority.is_none() || given.matches_name(&wanted) => {
                 Ok(given.config.clone())
             }
-            (_, Some(authority)) => self.signed(address, authority, &now.notes.names),
+            (_, Some(authority)) => self.signed_config(address, authority, &material.notes.names),
             _ => Err(Error::unavailable(
                 ErrorCode::NoCertificate,
                 "there is no certificate; see what this log says of the CA",
@@ -136,7 +138,7 @@ impl Certificates {
         }
     }
 
-    fn signed(
+    fn signed_config(
         &self,
         address: IpAddr,
         authority: &Authority,
@@ -144,35 +146,35 @@ impl Certificates {
     ) -> Result<Arc<ServerConfig>> {
         let now = self.options.as_ref().map_or(Time::from_micros(0), |options| (options.clock)());
         let mut signed = self.signed.lock();
-        if let Some(shown) =
-            signed.get(&address).filter(|shown| now < shown.until.plus_days(-RENEWED_DAYS_BEFORE))
+        if let Some(cached) =
+            signed.get(&address).filter(|cached| now < cached.until.plus_days(-RENEW_BEFORE_DAYS))
         {
-            return Ok(shown.config.clone());
+            return Ok(cached.config.clone());
         }
-        let all = std::iter::once(address.to_string()).chain(names.iter().cloned()).collect();
-        let made = authority.sign(all, DAYS, now)?;
-        let shown = CachedServerConfig {
-            config: Arc::new(server_config(made.chain, made.key)?),
-            until: made.until,
+        let all_names = std::iter::once(address.to_string()).chain(names.iter().cloned()).collect();
+        let certificate = authority.sign(all_names, VALIDITY_DAYS, now)?;
+        let cached = CachedServerConfig {
+            config: Arc::new(server_config(certificate.chain, certificate.key)?),
+            until: certificate.until,
         };
-        if signed.len() >= MOST_ADDRESSES {
+        if signed.len() >= MAX_CACHED_ADDRESSES {
             signed.clear();
         }
         tracing::info!(
             "clients that come to {address} are shown a certificate that is valid until {}",
-            shown.until
+            cached.until
         );
-        Ok(signed.entry(address).insert_entry(shown).get().config.clone())
+        Ok(signed.entry(address).insert_entry(cached).get().config.clone())
     }
 
-    /// What cannot be read any more stays as it was: an open gateway goes on without the CA's
-    /// files.
-    fn read(&self) {
+    /// Reloads the files. One that is unreadable keeps its last value, so a running gateway
+    /// survives the loss of the CA's files.
+    fn reload(&self) {
         let Some(options) = &self.options else { return };
-        let before = self.now.lock().clone();
+        let previous = self.material.lock().clone();
         let file = TlsNotes::file(&options.dir);
         let notes = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        let notes: TlsNotes = notes.unwrap_or_else(|| (*before.notes).clone());
+        let notes: TlsNotes = notes.unwrap_or_else(|| (*previous.notes).clone());
         let ca = Authority::certificate_file(&options.dir);
         let key = Authority::key_file(&options.dir);
         let given = notes.given.iter().flat_map(|(cert, key)| [cert, key]);
@@ -181,12 +183,12 @@ impl Certificates {
             .chain(given)
             .map(|file| std::fs::read(file).ok())
             .collect::<Vec<_>>();
-        if files == before.files {
+        if files == previous.files {
             return;
         }
         let authority = Authority::read(&options.dir, (options.clock)()).map(Arc::new);
         // A host that joined has a certificate of its own, and no CA.
-        let needs_ca = notes.given.is_none() || ca.exists() || before.authority.is_some();
+        let needs_ca = notes.given.is_none() || ca.exists() || previous.authority.is_some();
         if needs_ca && let Err(e) = &authority {
             tracing::error!("no new certificates for clients: {e}");
         }
@@ -200,11 +202,11 @@ impl Certificates {
         });
         let next = Material {
             files,
-            authority: authority.ok().or_else(|| before.authority.clone()),
-            given: given.or_else(|| before.given.clone().filter(|_| notes.given.is_some())),
+            authority: authority.ok().or_else(|| previous.authority.clone()),
+            given: given.or_else(|| previous.given.clone().filter(|_| notes.given.is_some())),
             notes: Arc::new(notes),
         };
-        *self.now.lock() = Arc::new(next);
+        *self.material.lock() = Arc::new(next);
         self.signed.lock().clear();
     }
 }
@@ -219,13 +221,13 @@ impl UserCertificate {
         Ok(UserCertificate { certificate, config: Arc::new(server_config(chain, key)?) })
     }
 
-    fn fits(&self, name: &ServerName<'_>) -> bool {
+    fn matches_name(&self, name: &ServerName<'_>) -> bool {
         ParsedCertificate::try_from(&self.certificate)
             .is_ok_and(|c| rustls::client::verify_server_name(&c, name).is_ok())
     }
 }
 
-/// Reads a certificate with its chain, and its key, as `--tls-cert` and `--tls-key` name them.
+/// Reads the certificate chain and the key that `--tls-cert` and `--tls-key` name.
 pub fn read_certificate(
     cert: &Path,
     key: &Path,
@@ -235,14 +237,14 @@ pub fn read_certificate(
         let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::decode(&bytes));
         text.map_err(|e| Error::invalid(field, format!("{} cannot be read: {e}", path.display())))
     };
-    let bad = |e: rustls::pki_types::pem::Error, path: &Path, field: &str| {
+    let invalid_pem = |e: rustls::pki_types::pem::Error, path: &Path, field: &str| {
         Error::invalid(field, format!("{} cannot be read as PEM: {e}", path.display()))
     };
     let chain = CertificateDer::pem_slice_iter(read(cert, "tls_cert")?.as_bytes())
         .collect::<Result<Vec<_>, _>>();
-    let chain = chain.map_err(|e| bad(e, cert, "tls_cert"))?;
+    let chain = chain.map_err(|e| invalid_pem(e, cert, "tls_cert"))?;
     let key = PrivateKeyDer::from_pem_slice(read(key, "tls_key")?.as_bytes())
-        .map_err(|e| bad(e, key, "tls_key"))?;
+        .map_err(|e| invalid_pem(e, key, "tls_key"))?;
     Ok((chain, key))
 }
 
@@ -253,9 +255,9 @@ pub fn server_config(
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(Error::internal)?;
-    let unfit =
+    let unusable =
         |e| Error::invalid("tls_cert", format!("the certificate and its key cannot be used: {e}"));
-    builder.with_no_client_auth().with_single_cert(chain, key).map_err(unfit)
+    builder.with_no_client_auth().with_single_cert(chain, key).map_err(unusable)
 }
 
 #[cfg(test)]
@@ -283,21 +285,21 @@ mod tests {
         let shown = |certificates: &Certificates| certificates.config(here, None).unwrap();
         let first = shown(&certificates);
         assert!(Arc::ptr_eq(&first, &shown(&certificates)));
-        DAY.fetch_add(DAYS - RENEWED_DAYS_BEFORE - 1, SeqCst);
+        DAY.fetch_add(VALIDITY_DAYS - RENEW_BEFORE_DAYS - 1, SeqCst);
         assert!(Arc::ptr_eq(&first, &shown(&certificates)), "a day before its renewal");
 
         fs::remove_file(dir.join("ca.key")).unwrap();
-        certificates.read();
+        certificates.reload();
         DAY.fetch_add(1, SeqCst);
         assert!(!Arc::ptr_eq(&first, &shown(&certificates)), "the key in memory still signs");
         let without = Certificates::open(Some(options));
-        assert!(!without.are_there());
+        assert!(!without.has_certificate());
         assert!(without.config(here, None).is_err());
-        // Where `mainstay up` creates another CA, clients are shown its certificates.
+        // A new CA that `mainstay up` creates is used after the next reload.
         fs::remove_file(dir.join("ca.pem")).unwrap();
         Authority::open(&dir, clock()).unwrap();
-        without.read();
-        assert!(without.are_there());
+        without.reload();
+        assert!(without.has_certificate());
         assert!(without.config(here, None).is_ok());
     }
 
@@ -313,7 +315,7 @@ mod tests {
         fs::write(&key, own.signing_key.serialize_pem()).unwrap();
         TlsNotes { given: Some((cert, key)), ..TlsNotes::default() }.write(dir.path()).unwrap();
         let certificates = Certificates::open(Some(TlsOptions { dir: dir.path().into(), clock }));
-        let given = certificates.now.lock().given.clone().expect("it is read").config;
+        let given = certificates.material.lock().given.clone().expect("it is read").config;
         for (address, name, fits) in [
             ("127.64.0.2", Some("db.example"), true),
             ("127.64.0.2", Some("other.example"), false),

@@ -17,11 +17,11 @@ use std::{
 };
 use tokio::{io::BufReader, net::UnixStream, time::timeout};
 
-/// A call ends long before this unless the gateway hangs.
-const CALL_LIMIT: Duration = Duration::from_secs(15);
+/// Only a gateway that hangs takes this long to answer.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Speaks to the gateway at a socket. It connects for each call, so one client serves through
-/// restarts of the gateway.
+/// A client of the gateway's control socket. It connects for each call, so it survives restarts of
+/// the gateway.
 #[derive(Debug, Clone)]
 pub struct Client {
     socket: PathBuf,
@@ -32,31 +32,31 @@ impl Client {
         Client { socket: socket.as_ref().into() }
     }
 
-    /// Puts a route in force. When it returns, the listeners are open (or `problem` says why
-    /// not), and no session is left that the route does not admit. An older generation than the
-    /// one in force is a conflict, `stale_generation`; calling it twice is the same as once.
+    /// Applies a route. On return, the listeners are open (or `problem` says why not), and every
+    /// session that the route does not admit has ended. A generation older than the active one
+    /// fails with `stale_generation`. The call is idempotent.
     pub async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus> {
         self.call(Call::Set(route.clone().into())).await
     }
 
-    /// Stops serving a cluster and ends its sessions; one that is not served is no error.
+    /// Stops serving a cluster and ends its sessions. An unknown cluster is not an error.
     pub async fn remove(&self, cluster: &ClusterId) -> Result<()> {
         self.call(Call::Remove(cluster.clone())).await
     }
 
-    /// Puts the table of nodes on other hosts in force. A gateway that is too old for that answers
+    /// Applies the table of tunnels to other hosts. A gateway that is too old for this answers
     /// `Malformed`.
     pub async fn set_tunnels(&self, table: &TunnelConfig) -> Result<TunnelProblems> {
         self.call(Call::SetTunnels(table.clone())).await
     }
 
-    /// In place of the gates that were set on behalf of this node. When it returns, no byte passes
-    /// one that is closed.
+    /// Replaces the gates that were set for this node. On return, no byte passes a closed gate.
     pub async fn set_gates(&self, node: &NodeId, gates: &[LeaseGate]) -> Result<()> {
         self.call(Call::SetGates(node.clone(), gates.to_vec())).await
     }
 
-    /// The route must hold new connections. A gateway that is too old for this answers `Malformed`.
+    /// Pauses the cluster's sessions. Its route must already hold new connections. A gateway that
+    /// is too old for this answers `Malformed`.
     pub async fn pause_sessions(
         &self,
         cluster: &ClusterId,
@@ -70,8 +70,8 @@ impl Client {
         self.call(Call::MovedSessions(cluster.clone())).await
     }
 
-    /// A gateway that is too old for this answers `Malformed`. Such a gateway also ignores that a
-    /// route requires TLS.
+    /// Returns the cluster's open and logged connections. A gateway that is too old for this
+    /// answers `Malformed`, and also ignores that a route requires TLS.
     pub async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
         self.call(Call::Connections(cluster.clone())).await
     }
@@ -80,17 +80,18 @@ impl Client {
         self.call(Call::Status).await
     }
 
-    /// Whether the gateway serves.
+    /// Succeeds if the gateway answers.
     pub async fn ping(&self) -> Result<()> {
         self.is_outdated().await.map(drop)
     }
 
-    /// Whether it is of an older version than this client.
+    /// Whether the gateway is older than this client.
     pub async fn is_outdated(&self) -> Result<bool> {
         Ok(self.call::<Option<u32>>(Call::Ping).await? < Some(protocol::REVISION))
     }
 
-    /// `None` from a gateway that is too old for this, and for handing its connections over.
+    /// Describes the gateway's process. Returns `None` if the gateway is too old for this call, and
+    /// therefore for a hand-over.
     pub async fn describe(&self) -> Result<Option<Description>> {
         match self.call(Call::Describe).await {
             Err(e) if e.kind == ErrorKind::Malformed => Ok(None),
@@ -110,26 +111,26 @@ impl Client {
     }
 
     pub(super) async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
-        let at = self.socket.display();
-        let value = timeout(CALL_LIMIT, self.exchange(call)).await.map_err(|_| {
-            Error::timed_out(format!("the gateway at {at} does not answer; check its log"))
+        let path = self.socket.display();
+        let value = timeout(CALL_TIMEOUT, self.exchange(call)).await.map_err(|_| {
+            Error::timed_out(format!("the gateway at {path} does not answer; check its log"))
         })??;
         serde_json::from_value(value).map_err(|e| {
-            Error::failed(ErrorCode::GatewayVersion, format!("the gateway at {at} answered {e}"))
+            Error::failed(ErrorCode::GatewayVersion, format!("the gateway at {path} answered {e}"))
         })
     }
 
     async fn exchange(&self, call: Call) -> Result<serde_json::Value> {
-        let unreachable = |why: &dyn std::fmt::Display| {
+        let unreachable = |reason: &dyn std::fmt::Display| {
             Error::unavailable(
                 ErrorCode::GatewayDown,
-                format!("the gateway at {} cannot be reached: {why}", self.socket.display()),
+                format!("the gateway at {} cannot be reached: {reason}", self.socket.display()),
             )
         };
-        let (from, mut to) =
+        let (reader, mut writer) =
             UnixStream::connect(&self.socket).await.map_err(|e| unreachable(&e))?.into_split();
-        protocol::send(&mut to, call).await.map_err(|e| unreachable(&e))?;
-        match protocol::receive(&mut BufReader::new(from), MAX_REPLY_BYTES).await? {
+        protocol::send(&mut writer, call).await.map_err(|e| unreachable(&e))?;
+        match protocol::receive(&mut BufReader::new(reader), MAX_REPLY_BYTES).await? {
             Some(ControlResult::Ok(value)) => Ok(value),
             Some(ControlResult::Error(error)) => Err(error),
             None => Err(unreachable(&"it closed the connection")),

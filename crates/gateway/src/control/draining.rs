@@ -23,35 +23,35 @@ use std::{
 };
 use tokio::{sync::MutexGuard, time::timeout};
 
-/// With one more replacement, the oldest one is ended.
-const MOST_DRAINING: usize = 3;
-/// The renewal of a lease waits for this answer.
-const GATES_LIMIT: Duration = Duration::from_secs(1);
-/// Longer than a gateway waits for its sessions to end or to arrive.
-const ANSWER_LIMIT: Duration = Duration::from_secs(6);
-/// Longer than a pause, and shorter than the limit of a call.
-const PAUSE_LIMIT: Duration = Duration::from_secs(12);
-/// A killed process passes no more bytes, so only the closing of its sockets is waited for.
-const KILL_LIMIT: Duration = Duration::from_millis(500);
+/// The oldest draining gateway is killed when there are more than this.
+const MAX_DRAINING: usize = 3;
+/// This is short because a lease renewal waits for the answer.
+const GATES_TIMEOUT: Duration = Duration::from_secs(1);
+/// This is longer than a gateway waits for its sessions to end or to reconnect.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
+/// This is longer than a pause, and shorter than the timeout of a call.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(12);
+/// A killed process forwards no more bytes, so this only waits for its sockets to close.
+const KILL_TIMEOUT: Duration = Duration::from_millis(500);
 const SOCKET_PREFIX: &str = "old-";
 
 pub(super) struct Predecessor {
     pub(super) process: Process,
     pub(super) socket: PathBuf,
-    /// Our end of the connection on which it has handed over.
+    /// Our end of the connection that carried its hand-over.
     pub(super) lifeline: OwnedFd,
 }
 
 #[derive(Default)]
 pub(crate) struct Draining {
-    /// Oldest first. The list never grows.
+    /// The oldest comes first. The list never grows.
     gateways: Mutex<Vec<Arc<Predecessor>>>,
     route_order: tokio::sync::Mutex<()>,
-    /// Gates do not wait for routes, which may wait for the disk.
+    /// Gates have their own lock, so that they do not wait for a route that is being saved.
     gate_order: tokio::sync::Mutex<()>,
 }
 
-/// Where a gateway that is replaced now listens for its successors.
+/// Returns a new path for the socket on which a replaced gateway answers its successors.
 pub(super) fn new_socket_path(control: &Path) -> PathBuf {
     control.with_file_name(format!("{SOCKET_PREFIX}{}.sock", boot_time()))
 }
@@ -80,14 +80,14 @@ impl Draining {
         self.gateways.lock().clone()
     }
 
-    /// The successor of this gateway holds their lifelines now.
+    /// Drops the list after a hand-over: the successor now holds the lifelines.
     pub(super) fn forget_all(&self) {
         self.gateways.lock().clear();
     }
 
-    /// Hold this from before a change is applied here until it is mirrored, so that all gateways
-    /// apply changes in one order.
-    pub(super) async fn keep_order(&self, is_gate: bool) -> Option<MutexGuard<'_, ()>> {
+    /// Locks the order of changes. Hold the guard until a change is both applied and mirrored, so
+    /// that all gateways apply changes in the same order.
+    pub(super) async fn lock_order(&self, is_gate: bool) -> Option<MutexGuard<'_, ()>> {
         if self.all().is_empty() {
             return None;
         }
@@ -95,38 +95,46 @@ impl Draining {
         Some(order.lock().await)
     }
 
-    /// When it returns, each draining gateway obeys the change or has been killed.
+    /// Forwards a change. On return, each draining gateway has applied it or has been killed.
     pub(super) async fn mirror(&self, change: &RoutingChange) -> Result<()> {
-        let limit =
-            if matches!(change, RoutingChange::SetGates(..)) { GATES_LIMIT } else { ANSWER_LIMIT };
-        for (gateway, understood) in
-            self.ask::<RoutingChange>(Call::Mirror(change.clone()), limit).await?
+        let limit = if matches!(change, RoutingChange::SetGates(..)) {
+            GATES_TIMEOUT
+        } else {
+            ANSWER_TIMEOUT
+        };
+        for (gateway, echoed) in
+            self.call_all::<RoutingChange>(Call::Mirror(change.clone()), limit).await?
         {
-            if understood != *change {
+            if echoed != *change {
                 self.end(&gateway, "its version does not know a part of a change").await?;
             }
         }
         Ok(())
     }
 
-    /// A session that does not pause is closed by the next route, so a failure here ends no
-    /// gateway.
+    /// Forwards a pause. A failure kills no gateway, because the next route closes a session that
+    /// did not pause.
     pub(super) async fn pause(&self, call: &Call) {
         let clients: Vec<_> =
             self.all().iter().map(|gateway| Client::new(&gateway.socket)).collect();
         join_all(
-            clients.iter().map(|client| timeout(PAUSE_LIMIT, client.call::<()>(call.clone()))),
+            clients.iter().map(|client| timeout(PAUSE_TIMEOUT, client.call::<()>(call.clone()))),
         )
         .await;
     }
 
     pub(super) async fn replies<T: DeserializeOwned>(&self, call: Call) -> Result<Vec<T>> {
-        Ok(self.ask::<T>(call, ANSWER_LIMIT).await?.into_iter().map(|(_, reply)| reply).collect())
+        Ok(self
+            .call_all::<T>(call, ANSWER_TIMEOUT)
+            .await?
+            .into_iter()
+            .map(|(_, reply)| reply)
+            .collect())
     }
 
     pub(super) async fn describe(&self) -> Result<Vec<DrainingGateway>> {
-        let all = self.replies::<Description>(Call::Describe).await?;
-        Ok(all
+        let descriptions = self.replies::<Description>(Call::Describe).await?;
+        Ok(descriptions
             .into_iter()
             .map(|gateway| DrainingGateway { pid: gateway.pid, connections: gateway.connections })
             .collect())
@@ -135,22 +143,23 @@ impl Draining {
     pub(super) async fn end_surplus(&self) -> Result<()> {
         let mut running = self.all();
         running.retain(|gateway| !gateway.process.has_ended());
-        running.truncate(running.len().saturating_sub(MOST_DRAINING));
+        running.truncate(running.len().saturating_sub(MAX_DRAINING));
         for gateway in running {
             self.end(&gateway, "too many replaced gateways hold connections").await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn end_all(&self, why: &str) -> Result<()> {
+    pub(crate) async fn end_all(&self, reason: &str) -> Result<()> {
         for gateway in self.all() {
-            self.end(&gateway, why).await?;
+            self.end(&gateway, reason).await?;
         }
         Ok(())
     }
 
-    /// Those that do not answer in time, or answer with an error, are killed.
-    async fn ask<T: DeserializeOwned>(
+    /// Sends the call to all draining gateways, and kills each one that fails or does not answer in
+    /// time.
+    async fn call_all<T: DeserializeOwned>(
         &self,
         call: Call,
         limit: Duration,
@@ -171,14 +180,14 @@ impl Draining {
         Ok(replies)
     }
 
-    async fn end(&self, gateway: &Arc<Predecessor>, why: &str) -> Result<()> {
+    async fn end(&self, gateway: &Arc<Predecessor>, reason: &str) -> Result<()> {
         let pid = gateway.process.pid;
         if !gateway.process.has_ended() {
             tracing::warn!(
-                "the replaced gateway (process {pid}) is ended with its connections: {why}"
+                "the replaced gateway (process {pid}) is ended with its connections: {reason}"
             );
         }
-        let killed = gateway.process.end(Signal::KILL, KILL_LIMIT).await;
+        let killed = gateway.process.end(Signal::KILL, KILL_TIMEOUT).await;
         let _ = rustix::net::shutdown(&gateway.lifeline, Shutdown::Both);
         killed.map_err(|e| {
             Error::from(e).context(format!("the replaced gateway (process {pid}) cannot be ended"))

@@ -1,8 +1,8 @@
 //! How a new gateway replaces the serving one without refusing a connection.
 //!
-//! The serving gateway holds back all calls, and sends its sockets and an [`Offer`]. The new one
-//! opens everything, accepts nothing yet, and says [`Step::Ready`]. Only [`Step::Go`] changes the
-//! roles: after any failure before it, the serving gateway goes on.
+//! The serving gateway blocks all calls, and sends its sockets and an [`Offer`]. The new one opens
+//! everything, accepts nothing yet, and sends [`Step::Ready`]. Only [`Step::Go`] swaps the roles:
+//! after any earlier failure, the serving gateway continues.
 //!
 //! Gateways of different versions take part in this, so fields and files are only ever added.
 
@@ -29,15 +29,16 @@ use std::{
 };
 use tokio::{io::BufReader, net::UnixStream, time::timeout};
 
-/// Calls are held back for at most this long, and among them are the renewals of leases.
-const READY_LIMIT: Duration = Duration::from_secs(2);
-/// The serving gateway first saves its logs, and waits for the calls that are under way.
-const OFFER_LIMIT: Duration = Duration::from_secs(30);
-/// How long a gateway that cannot hand over may take to end.
-const END_LIMIT: Duration = Duration::from_secs(5);
+/// Calls, including lease renewals, are blocked for at most this long.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The serving gateway first saves its logs and waits for running calls.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a gateway that cannot hand over may take to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The files come before it: the control socket, its lock, the sender's pidfd, the pidfd and the
-/// lifeline of each draining gateway, and then the listening sockets.
+/// The state of the serving gateway. These file descriptors are sent before it: the control socket,
+/// its lock, the sender's pidfd, the pidfd and the lifeline of each draining gateway, and then the
+/// listening sockets.
 #[derive(Serialize, Deserialize)]
 struct Offer {
     sender: Member,
@@ -61,15 +62,16 @@ enum Step {
     Go,
 }
 
-/// What a gateway has after it was replaced.
+/// The sockets that a replaced gateway keeps while it drains.
 pub(super) struct DrainHandles {
     pub(super) socket: Socket,
-    /// It is closed when no gateway serves any more.
+    /// This connection closes when no serving gateway is left.
     pub(super) lifeline: UnixStream,
 }
 
-/// The serving gateway's part. No call may be under way. After an error this gateway still serves.
-pub(super) async fn give(
+/// Runs the serving gateway's side of a hand-over. No call may be running. After an error, this
+/// gateway still serves.
+pub(super) async fn transfer_to(
     successor: UnixStream,
     hub: &Hub,
     control: &Control,
@@ -78,11 +80,12 @@ pub(super) async fn give(
     let socket = Socket::bind(&new_socket_path(&control.socket.path))?;
     let mut successor = BufReader::new(successor);
     let offered =
-        timeout(READY_LIMIT, offer(&mut successor, hub, control, draining, &socket.path)).await;
+        timeout(READY_TIMEOUT, send_offer(&mut successor, hub, control, draining, &socket.path))
+            .await;
     offered.map_err(|_| {
         Error::timed_out(format!(
             "the new gateway was not ready within {} s",
-            READY_LIMIT.as_secs()
+            READY_TIMEOUT.as_secs()
         ))
     })??;
     hub.network.gates.set_passive(true).await;
@@ -94,18 +97,19 @@ pub(super) async fn give(
     Ok(DrainHandles { socket, lifeline: successor.into_inner() })
 }
 
-async fn offer(
+async fn send_offer(
     successor: &mut BufReader<UnixStream>,
     hub: &Hub,
     control: &Control,
     draining: &Draining,
     socket: &Path,
 ) -> Result<()> {
-    let own = Process::open(own_pid())?;
-    let older = draining.all();
+    let this_process = Process::open(own_pid())?;
+    let predecessors = draining.all();
     let listeners = hub.network.listening.sockets();
-    let mut files = vec![control.socket.listener.as_fd(), control.lock.as_fd(), own.pidfd.as_fd()];
-    for gateway in &older {
+    let mut files =
+        vec![control.socket.listener.as_fd(), control.lock.as_fd(), this_process.pidfd.as_fd()];
+    for gateway in &predecessors {
         files.extend([gateway.process.pidfd.as_fd(), gateway.lifeline.as_fd()]);
     }
     for listener in &listeners {
@@ -114,8 +118,8 @@ async fn offer(
     descriptors::send(successor.get_ref(), &files).await?;
     let gates = hub.network.gates.in_force().await;
     let offer = Offer {
-        sender: Member { pid: own.pid, socket: socket.into() },
-        draining: older
+        sender: Member { pid: this_process.pid, socket: socket.into() },
+        draining: predecessors
             .iter()
             .map(|gateway| Member { pid: gateway.process.pid, socket: gateway.socket.clone() })
             .collect(),
@@ -124,12 +128,12 @@ async fn offer(
         gates,
     };
     protocol::send(successor, offer).await?;
-    expect(successor, Step::Ready).await
+    expect_step(successor, Step::Ready).await
 }
 
-/// The new gateway's part. It returns when this gateway is the serving one.
+/// Runs the new gateway's side of a hand-over. On success, this gateway is the serving one.
 pub(crate) async fn take(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
-    let taken = timeout(OFFER_LIMIT, accept_offer(path, hub)).await;
+    let taken = timeout(OFFER_TIMEOUT, accept_offer(path, hub)).await;
     let (mut control, draining) = taken
         .map_err(|_| Error::timed_out("the serving gateway has not handed over in time"))??;
     control.claim();
@@ -143,11 +147,11 @@ async fn accept_offer(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
     let mut stream = UnixStream::connect(path).await?;
     protocol::send(&mut stream, Call::HandOver).await?;
     let mut files = descriptors::receive(&stream).await?.into_iter();
-    let mut former = BufReader::new(stream);
+    let mut predecessor = BufReader::new(stream);
     let offer: Offer =
-        protocol::receive(&mut former, MAX_REPLY_BYTES).await?.ok_or_else(broken_off)?;
+        protocol::receive(&mut predecessor, MAX_REPLY_BYTES).await?.ok_or_else(aborted)?;
 
-    let mut next_file = || files.next().ok_or_else(broken_off);
+    let mut next_file = || files.next().ok_or_else(aborted);
     let control = Control::inherit(path, next_file()?, next_file()?)?;
     let sender = Process { pid: offer.sender.pid, pidfd: next_file()? };
     let mut gateways = vec![];
@@ -155,13 +159,13 @@ async fn accept_offer(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
         let process = Process { pid, pidfd: next_file()? };
         gateways.push(Predecessor { process, socket, lifeline: next_file()? });
     }
-    let lifeline = former.get_ref().as_fd().try_clone_to_owned()?;
+    let lifeline = predecessor.get_ref().as_fd().try_clone_to_owned()?;
     gateways.push(Predecessor { process: sender, socket: offer.sender.socket, lifeline });
     hub.network.listening.inherit(files.collect());
     hub.inherit(offer.routes, offer.tunnels).await?;
 
-    protocol::send(&mut former, Step::Ready).await?;
-    expect(&mut former, Step::Go).await?;
+    protocol::send(&mut predecessor, Step::Ready).await?;
+    expect_step(&mut predecessor, Step::Go).await?;
     hub.network.gates.inherit(offer.gates).await;
     Ok((control, Draining::new(gateways)))
 }
@@ -172,8 +176,8 @@ pub(crate) async fn take_by_force(path: &Path) -> Result<Vec<OwnedFd>> {
     let listener = UnixStream::connect(path).await?.peer_cred()?;
     let pid =
         listener.pid().ok_or_else(|| Error::internal("the serving gateway has no process ID"))?;
-    let former = Process::open(pid)?;
-    let mut sockets = former.copy_listeners().unwrap_or_else(|e| {
+    let predecessor = Process::open(pid)?;
+    let mut sockets = predecessor.copy_listeners().unwrap_or_else(|e| {
         tracing::warn!("the sockets of process {pid} cannot be copied, so new connections are refused for a moment: {e}");
         vec![]
     });
@@ -184,16 +188,16 @@ pub(crate) async fn take_by_force(path: &Path) -> Result<Vec<OwnedFd>> {
     tracing::warn!(
         "the gateway of an earlier version (process {pid}) is ended with its connections"
     );
-    former.end(Signal::TERM, END_LIMIT).await?;
-    former.end(Signal::KILL, END_LIMIT).await?;
+    predecessor.end(Signal::TERM, EXIT_TIMEOUT).await?;
+    predecessor.end(Signal::KILL, EXIT_TIMEOUT).await?;
     Ok(sockets)
 }
 
-async fn expect(from: &mut BufReader<UnixStream>, step: Step) -> Result<()> {
-    let said: Option<Step> = protocol::receive(from, MAX_REPLY_BYTES).await?;
-    if said == Some(step) { Ok(()) } else { Err(broken_off()) }
+async fn expect_step(stream: &mut BufReader<UnixStream>, step: Step) -> Result<()> {
+    let received: Option<Step> = protocol::receive(stream, MAX_REPLY_BYTES).await?;
+    if received == Some(step) { Ok(()) } else { Err(aborted()) }
 }
 
-fn broken_off() -> Error {
+fn aborted() -> Error {
     Error::unavailable(ErrorCode::GatewayDown, "the other gateway has broken off the hand-over")
 }

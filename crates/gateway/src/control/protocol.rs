@@ -16,12 +16,12 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub(crate) const VERSION: u32 = 1;
-/// The answer to a ping. It grows when the gateway learns something that agents rely on; the first
-/// gateways answer `null`.
+/// The answer to a ping. Increase it when agents rely on a new feature. The first gateways answer
+/// `null`.
 pub(crate) const REVISION: u32 = 2;
 /// A full allow-list with long notes is about 1 MiB.
 pub(crate) const MAX_REQUEST_BYTES: u64 = 4 << 20;
-/// The statuses of some tens of thousands of clusters.
+/// This fits the statuses of tens of thousands of clusters.
 pub(crate) const MAX_REPLY_BYTES: u64 = 32 << 20;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -46,14 +46,14 @@ pub(crate) enum Call {
         cluster: ClusterId,
         nodes: Vec<SocketAddr>,
     },
-    /// From a gateway that wants to replace this one. The connection then carries the hand-over.
+    /// Sent by a gateway that wants to replace this one. The connection then carries the hand-over.
     HandOver,
-    /// From the serving gateway to a draining one. The reply repeats the change as far as that one
-    /// has understood it.
+    /// Sent by the serving gateway to a draining one, which replies with the change as it parsed
+    /// it.
     Mirror(RoutingChange),
 }
 
-/// The calls that decide which connections may go on.
+/// The calls that decide which connections may stay open.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RoutingChange {
@@ -63,13 +63,13 @@ pub(crate) enum RoutingChange {
     SetGates(NodeId, Vec<LeaseGate>),
 }
 
-/// What a gateway says about its own process.
+/// A gateway's description of its own process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Description {
     pub pid: i32,
     pub program: Option<ProgramId>,
     pub connections: u64,
-    /// Oldest first.
+    /// The oldest comes first.
     pub draining: Vec<DrainingGateway>,
 }
 
@@ -86,21 +86,24 @@ pub(crate) struct Message<T> {
     body: T,
 }
 
-pub(crate) async fn send<T: Serialize>(to: &mut (impl AsyncWrite + Unpin), body: T) -> Result<()> {
+pub(crate) async fn send<T: Serialize>(
+    writer: &mut (impl AsyncWrite + Unpin),
+    body: T,
+) -> Result<()> {
     let mut line =
         serde_json::to_vec(&Message { version: VERSION, body }).map_err(Error::internal)?;
     line.push(b'\n');
-    to.write_all(&line).await?;
+    writer.write_all(&line).await?;
     Ok(())
 }
 
-/// The next message, or `None` where the other side is done.
+/// Reads the next message. Returns `None` if the other side has closed the connection.
 pub(crate) async fn receive<T: DeserializeOwned>(
-    from: &mut (impl AsyncBufRead + Unpin),
+    reader: &mut (impl AsyncBufRead + Unpin),
     limit: u64,
 ) -> Result<Option<T>> {
     let mut line = Vec::new();
-    let read = from.take(limit).read_until(b'\n', &mut line).await?;
+    let read = reader.take(limit).read_until(b'\n', &mut line).await?;
     if read == 0 {
         return Ok(None);
     }
@@ -109,18 +112,18 @@ pub(crate) async fn receive<T: DeserializeOwned>(
             "a message to the gateway must be one complete line of at most {limit} bytes"
         )));
     }
-    // The version first: what another version says need not be readable.
+    // Check the version first, because the body of another version may not parse.
     let unreadable =
         |e: serde_json::Error| Error::malformed(format!("not a valid message to the gateway: {e}"));
     let message: Message<serde_json::Value> = serde_json::from_slice(&line).map_err(unreadable)?;
     if message.version != VERSION {
-        let text = format!(
+        let mismatch = format!(
             "this side uses version {VERSION} of the gateway's protocol, the other side {}",
             message.version
         );
         return Err(Error::failed(
             ErrorCode::GatewayVersion,
-            text + "; restart the gateway with the newer version",
+            mismatch + "; restart the gateway with the newer version",
         ));
     }
     serde_json::from_value(message.body).map(Some).map_err(unreadable)

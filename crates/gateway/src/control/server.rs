@@ -26,31 +26,31 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// The agent needs one; more are people who look.
+/// The agent needs one connection; the rest is for operators.
 const MAX_CALLERS: usize = 32;
-/// A caller that says nothing for so long is let go.
-const IDLE_LIMIT: Duration = Duration::from_secs(60);
+/// A caller that is idle for this long is disconnected.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a hand-over waits for a moment without calls.
-const QUIET_LIMIT: Duration = Duration::from_secs(15);
-/// A draining gateway ends when it had no connection at two looks in a row. Its sessions of a
-/// promotion are counted meanwhile.
-const DRAINED_LOOK: Duration = Duration::from_secs(1);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(15);
+/// A draining gateway exits when two checks in a row find no connection. The delay leaves time to
+/// count the sessions that a promotion has moved.
+const DRAINED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Server {
     hub: Arc<Hub>,
     pub(crate) draining: Draining,
     /// Each call at the control socket holds it for reading, and a hand-over for writing.
     calls: RwLock<()>,
-    /// Reaches whichever gateway serves.
+    /// A client of whichever gateway serves now.
     serving: Client,
 }
 
-/// Who calls, which depends on the socket.
+/// The kind of caller, which depends on the socket.
 #[derive(Clone)]
 enum Caller {
-    /// At the control socket. The connections of those that ask for a hand-over are sent on.
+    /// A caller at the control socket. A connection that requests a hand-over goes to this channel.
     Anyone(mpsc::Sender<UnixStream>),
-    /// At the socket of a draining gateway.
+    /// A newer gateway, at the socket of a draining one.
     Successor,
 }
 
@@ -68,13 +68,13 @@ impl Server {
     /// `None` from the replacement on.
     pub(crate) async fn serve(self: &Arc<Self>, control: &mut Option<Control>) {
         let Some(serving) = control.as_ref() else { return };
-        let (successors, asking) = mpsc::channel(1);
+        let (successors, requests) = mpsc::channel(1);
         let (replaced, no_calls) = tokio::select! {
             never = self.accept(&serving.socket, Caller::Anyone(successors), MAX_CALLERS) => match never {},
-            replaced = self.until_replaced(serving, asking) => replaced,
+            replaced = self.wait_until_replaced(serving, requests) => replaced,
         };
-        if let Some(given) = control.as_mut() {
-            given.socket.is_own = false;
+        if let Some(transferred) = control.as_mut() {
+            transferred.socket.owns_file = false;
         }
         *control = None;
         self.hub.begin_draining().await;
@@ -87,27 +87,27 @@ impl Server {
         tokio::select! {
             biased;
             _ = lifeline.read_u8() => tracing::info!("process {} ends, as the serving gateway has let it go", own_pid()),
-            () = self.until_drained() => tracing::info!("process {} ends, as it has no more connections", own_pid()),
-            // A call that finds no room ends this gateway, so there is more than the serving one
-            // can use.
+            () = self.wait_until_drained() => tracing::info!("process {} ends, as it has no more connections", own_pid()),
+            // A rejected call gets this gateway killed, so it allows more callers than the serving
+            // one can have.
             never = self.accept(&socket, Caller::Successor, 4 * MAX_CALLERS) => match never {},
         }
     }
 
-    async fn until_replaced(
+    async fn wait_until_replaced(
         &self,
         control: &Control,
-        mut asking: mpsc::Receiver<UnixStream>,
+        mut requests: mpsc::Receiver<UnixStream>,
     ) -> (DrainHandles, RwLockWriteGuard<'_, ()>) {
-        while let Some(successor) = asking.recv().await {
+        while let Some(successor) = requests.recv().await {
             self.hub.save_logs().await;
-            let Some(no_calls) = self.until_quiet().await else {
+            let Some(no_calls) = self.wait_until_quiet().await else {
                 tracing::warn!(
                     "this gateway was not replaced, as calls were under way all the time"
                 );
                 continue;
             };
-            match hand_over::give(successor, &self.hub, control, &self.draining).await {
+            match hand_over::transfer_to(successor, &self.hub, control, &self.draining).await {
                 Ok(replaced) => return (replaced, no_calls),
                 Err(e) => tracing::warn!(
                     inside = e.internal_detail,
@@ -118,10 +118,10 @@ impl Server {
         std::future::pending().await
     }
 
-    /// It does not queue for the lock: behind a long pause of sessions, that would hold up the
-    /// renewals of leases.
-    async fn until_quiet(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        let deadline = Instant::now() + QUIET_LIMIT;
+    /// Waits until no call is running, and blocks new ones. It polls instead of queueing for the
+    /// lock: a writer that queued behind a long pause of sessions would delay lease renewals.
+    async fn wait_until_quiet(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        let deadline = Instant::now() + QUIET_TIMEOUT;
         while Instant::now() < deadline {
             if let Ok(no_calls) = self.calls.try_write() {
                 return Some(no_calls);
@@ -131,36 +131,41 @@ impl Server {
         None
     }
 
-    async fn until_drained(&self) {
-        let mut idle_looks = 0;
-        while idle_looks < 2 {
-            sleep(DRAINED_LOOK).await;
+    async fn wait_until_drained(&self) {
+        let mut idle_checks = 0;
+        while idle_checks < 2 {
+            sleep(DRAINED_CHECK_INTERVAL).await;
             let is_idle =
                 self.hub.network.threads.connections() == 0 && self.calls.try_write().is_ok();
-            idle_looks = if is_idle { idle_looks + 1 } else { 0 };
+            idle_checks = if is_idle { idle_checks + 1 } else { 0 };
         }
     }
 
-    async fn accept(self: &Arc<Self>, socket: &Socket, caller: Caller, most: usize) -> Infallible {
-        let room = Arc::new(Semaphore::new(most));
+    async fn accept(
+        self: &Arc<Self>,
+        socket: &Socket,
+        caller: Caller,
+        max_callers: usize,
+    ) -> Infallible {
+        let permits = Arc::new(Semaphore::new(max_callers));
         loop {
             let stream = socket.accept().await;
-            // The semaphore is never closed; without room the caller is hung up on.
-            let Ok(place) = room.clone().try_acquire_owned() else { continue };
+            // The semaphore is never closed. Without a permit, the caller is disconnected.
+            let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
             let server = self.clone();
             let caller = caller.clone();
             tokio::spawn(async move {
-                let _place = place;
-                server.converse(stream, caller).await;
+                let _permit = permit;
+                server.serve_caller(stream, caller).await;
             });
         }
     }
 
-    async fn converse(&self, stream: UnixStream, caller: Caller) {
+    async fn serve_caller(&self, stream: UnixStream, caller: Caller) {
         let mut stream = BufReader::new(stream);
         loop {
             let received =
-                timeout(IDLE_LIMIT, protocol::receive::<Call>(&mut stream, MAX_REQUEST_BYTES))
+                timeout(IDLE_TIMEOUT, protocol::receive::<Call>(&mut stream, MAX_REQUEST_BYTES))
                     .await;
             let call = match received {
                 Ok(Ok(Some(call))) => call,
@@ -172,11 +177,11 @@ impl Server {
             };
             let answered = match (call, &caller) {
                 (Call::HandOver, Caller::Anyone(successors)) => {
-                    // While others wait for a hand-over, this caller is hung up on.
+                    // If another hand-over is already queued, this caller is disconnected.
                     let _ = successors.try_send(stream.into_inner());
                     return;
                 }
-                (call, Caller::Anyone(_)) => self.answer_or_pass_on(call).await,
+                (call, Caller::Anyone(_)) => self.answer_or_forward(call).await,
                 (Call::Mirror(change), Caller::Successor) => {
                     self.apply(change.clone()).await.and_then(|_| to_json(change))
                 }
@@ -184,7 +189,7 @@ impl Server {
             };
             let outcome = answered.map_or_else(ControlResult::Error, ControlResult::Ok);
             if !matches!(
-                timeout(IDLE_LIMIT, protocol::send(&mut stream, outcome)).await,
+                timeout(IDLE_TIMEOUT, protocol::send(&mut stream, outcome)).await,
                 Ok(Ok(()))
             ) {
                 return;
@@ -192,8 +197,9 @@ impl Server {
         }
     }
 
-    /// A caller that has connected before a hand-over means the gateway that serves now.
-    async fn answer_or_pass_on(&self, call: Call) -> Result<Value> {
+    /// Answers the call, or forwards it to the serving gateway if the caller connected before a
+    /// hand-over.
+    async fn answer_or_forward(&self, call: Call) -> Result<Value> {
         let _no_hand_over = self.calls.read().await;
         if self.hub.network.listening.is_draining() {
             self.serving.call(call).await
@@ -234,11 +240,11 @@ impl Server {
 
     async fn change(&self, change: RoutingChange) -> Result<Value> {
         let _in_order =
-            self.draining.keep_order(matches!(change, RoutingChange::SetGates(..))).await;
+            self.draining.lock_order(matches!(change, RoutingChange::SetGates(..))).await;
         let applied = self.apply(change.clone()).await;
-        // A route is in force also if its sessions have not ended in time.
-        let is_in_force = applied.as_ref().err().is_none_or(|e| e.kind == ErrorKind::TimedOut);
-        if is_in_force {
+        // A route is active even if its old sessions did not end in time.
+        let is_active = applied.as_ref().err().is_none_or(|e| e.kind == ErrorKind::TimedOut);
+        if is_active {
             self.draining.mirror(&change).await?;
         }
         applied
@@ -255,13 +261,13 @@ impl Server {
         }
     }
 
-    /// The draining gateways get no new connections, so they can do without the cluster's route and
-    /// its tunnels.
+    /// Removes the cluster's route and tunnels from the draining gateways. They get no new
+    /// connections, so they need neither.
     async fn end_draining_of(&self, cluster: ClusterId, nodes: &[SocketAddr]) -> Result<()> {
-        let _in_order = self.draining.keep_order(false).await;
+        let _in_order = self.draining.lock_order(false).await;
         let mut table = self.hub.network.table();
-        table.outbound.retain(|far| far.cluster != cluster);
-        table.inbound.retain(|near| !nodes.contains(&near.address));
+        table.outbound.retain(|tunnel| tunnel.cluster != cluster);
+        table.inbound.retain(|tunnel| !nodes.contains(&tunnel.address));
         self.draining.mirror(&RoutingChange::Remove(cluster)).await?;
         self.draining.mirror(&RoutingChange::SetTunnels(table)).await
     }
@@ -277,47 +283,52 @@ impl Server {
     }
 
     async fn status(&self) -> Result<BTreeMap<ClusterId, RouteStatus>> {
-        let older = self.draining.replies::<BTreeMap<ClusterId, RouteStatus>>(Call::Status).await?;
-        let mut all = self.hub.status();
-        for (cluster, status) in older.into_iter().flatten() {
-            all.entry(cluster).and_modify(|own| add_sessions(own, status));
+        let from_draining =
+            self.draining.replies::<BTreeMap<ClusterId, RouteStatus>>(Call::Status).await?;
+        let mut merged = self.hub.status();
+        for (cluster, status) in from_draining.into_iter().flatten() {
+            merged.entry(cluster).and_modify(|local| add_sessions(local, status));
         }
-        Ok(all)
+        Ok(merged)
     }
 
-    /// The log is this gateway's alone: it has read what the others had saved.
+    /// Merges the open connections of all gateways. The log needs no merging, because this gateway
+    /// has read what the others saved.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
-        let older =
+        let from_draining =
             self.draining.replies::<ConnectionReport>(Call::Connections(cluster.clone())).await?;
-        let mut all = self.hub.connections(cluster);
-        for report in older {
-            all.open.extend(report.open);
-            all.tunnels.extend(report.tunnels);
+        let mut merged = self.hub.connections(cluster);
+        for report in from_draining {
+            merged.open.extend(report.open);
+            merged.tunnels.extend(report.tunnels);
         }
-        Ok(all)
+        Ok(merged)
     }
 
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
-        let older =
+        let from_draining =
             self.draining.replies::<Option<MovedSessions>>(Call::MovedSessions(cluster.clone()));
-        let (own, older) = tokio::join!(self.hub.moved_sessions(cluster), older);
-        Ok(older?.into_iter().flatten().chain(own).reduce(MovedSessions::merge))
+        let (local, from_draining) = tokio::join!(self.hub.moved_sessions(cluster), from_draining);
+        Ok(from_draining?.into_iter().flatten().chain(local).reduce(MovedSessions::merge))
     }
 }
 
 /// Adds the sessions and the traffic of a draining gateway.
-fn add_sessions(status: &mut RouteStatus, older: RouteStatus) {
-    status.read_write_sessions += older.read_write_sessions;
-    status.read_only_sessions += older.read_only_sessions;
-    status.waiting += older.waiting;
-    status.peers = status.peers.take().zip(older.peers).map(|(mut peers, older)| {
-        older.into_iter().for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
-        peers
-    });
-    for (node, older) in older.traffic {
+fn add_sessions(status: &mut RouteStatus, from_draining: RouteStatus) {
+    status.read_write_sessions += from_draining.read_write_sessions;
+    status.read_only_sessions += from_draining.read_only_sessions;
+    status.waiting += from_draining.waiting;
+    status.peers =
+        status.peers.take().zip(from_draining.peers).map(|(mut peers, from_draining)| {
+            from_draining
+                .into_iter()
+                .for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
+            peers
+        });
+    for (node, from_draining) in from_draining.traffic {
         let traffic = status.traffic.entry(node).or_default();
-        traffic.received += older.received;
-        traffic.sent += older.sent;
+        traffic.received += from_draining.received;
+        traffic.sent += from_draining.sent;
     }
 }
 

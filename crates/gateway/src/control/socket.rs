@@ -1,6 +1,6 @@
 //! The control socket and its lock, and who may connect to it.
 
-use crate::system::{files::private_parent, process::own_pid};
+use crate::system::{files::create_private_parent, process::own_pid};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustix::fs::{FlockOperation, flock};
 use std::{
@@ -18,8 +18,8 @@ use tokio::{
     time::sleep,
 };
 
-/// The bound socket. The lock beside it is what makes a gateway the only one: a socket file
-/// alone cannot tell a dead owner from one about to start.
+/// The control socket and its lock file. The lock ensures that only one gateway runs: a socket file
+/// alone does not show whether its owner is dead or still starting.
 pub(crate) struct Control {
     pub(super) socket: Socket,
     pub(super) lock: File,
@@ -29,31 +29,31 @@ pub(super) struct Socket {
     pub(super) listener: UnixListener,
     pub(super) path: PathBuf,
     /// Whether dropping it removes the file. During a hand-over, two processes have the socket.
-    pub(super) is_own: bool,
+    pub(super) owns_file: bool,
 }
 
 impl Control {
     pub(crate) async fn bind(path: &Path) -> Result<Self> {
-        private_parent(path)?;
-        let lock = lock_beside(path)?;
+        create_private_parent(path)?;
+        let lock = acquire_lock(path)?;
         if UnixStream::connect(path).await.is_ok() {
-            return Err(taken(path, "another process"));
+            return Err(already_running(path, "another process"));
         }
         Ok(Control { socket: Socket::bind(path)?, lock })
     }
 
-    /// The socket and the lock of the gateway that serves now.
+    /// Takes the socket and the lock of the serving gateway.
     pub(super) fn inherit(path: &Path, listener: OwnedFd, lock: OwnedFd) -> Result<Self> {
         let listener = UnixListener::from_std(listener.into())?;
         Ok(Control {
-            socket: Socket { listener, path: path.into(), is_own: false },
+            socket: Socket { listener, path: path.into(), owns_file: false },
             lock: lock.into(),
         })
     }
 
-    /// Makes an inherited socket this process's own.
+    /// Makes this process the owner of an inherited socket.
     pub(super) fn claim(&mut self) {
-        self.socket.is_own = true;
+        self.socket.owns_file = true;
         if let Err(e) = write_pid(&self.lock) {
             tracing::warn!(
                 "the lock of {} still names the former gateway: {e}",
@@ -70,12 +70,12 @@ impl Socket {
             _ => {}
         }
         let listener = UnixListener::bind(path).map_err(|e| unusable(path, e))?;
-        // Until here the peer's identity, checked for each caller, keeps others out.
+        // Until the mode is set, the check of each caller's credentials keeps other users out.
         fs::set_permissions(path, Permissions::from_mode(0o600)).map_err(|e| unusable(path, e))?;
-        Ok(Socket { listener, path: path.into(), is_own: true })
+        Ok(Socket { listener, path: path.into(), owns_file: true })
     }
 
-    /// The next caller that is root or this process's user.
+    /// Waits for the next caller that runs as root or as this process's user.
     pub(super) async fn accept(&self) -> UnixStream {
         loop {
             match self.listener.accept().await {
@@ -94,13 +94,13 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        if self.is_own {
+        if self.owns_file {
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-/// The process that serves at this control socket, or has served there last.
+/// Returns the pid of the gateway that serves at this control socket, or that served there last.
 pub fn serving_pid(socket: &Path) -> Option<i32> {
     fs::read_to_string(lock_path(socket)).ok()?.trim().parse().ok()
 }
@@ -111,7 +111,7 @@ fn lock_path(socket: &Path) -> PathBuf {
     name.into()
 }
 
-fn lock_beside(path: &Path) -> Result<File> {
+fn acquire_lock(path: &Path) -> Result<File> {
     let name = lock_path(path);
     let open = OpenOptions::new()
         .read(true)
@@ -124,7 +124,7 @@ fn lock_beside(path: &Path) -> Result<File> {
     if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
         let holder =
             serving_pid(path).map_or("another process".into(), |pid| format!("process {pid}"));
-        return Err(taken(path, &holder));
+        return Err(already_running(path, &holder));
     }
     write_pid(&lock).map_err(|e| unusable(&name, e))?;
     Ok(lock)
@@ -136,10 +136,10 @@ fn write_pid(lock: &File) -> io::Result<()> {
     lock.set_len(line.len() as u64)
 }
 
-fn taken(path: &Path, by: &str) -> Error {
+fn already_running(path: &Path, holder: &str) -> Error {
     Error::conflict(
         ErrorCode::GatewayRunning,
-        format!("{by} is already running as the gateway at {}; stop it first", path.display()),
+        format!("{holder} is already running as the gateway at {}; stop it first", path.display()),
     )
 }
 
@@ -149,6 +149,6 @@ fn unusable(path: &Path, e: io::Error) -> Error {
 }
 
 fn is_trusted(caller: &UnixStream) -> bool {
-    let ours = rustix::process::geteuid().as_raw();
-    caller.peer_cred().is_ok_and(|c| c.uid() == 0 || c.uid() == ours)
+    let own_uid = rustix::process::geteuid().as_raw();
+    caller.peer_cred().is_ok_and(|c| c.uid() == 0 || c.uid() == own_uid)
 }

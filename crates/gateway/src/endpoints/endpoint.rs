@@ -17,13 +17,13 @@ use std::{
 use tokio::{net::TcpSocket, task::JoinHandle, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Connections the kernel completes for us while we are busy.
+/// How many connections the kernel queues until they are accepted.
 const BACKLOG: u32 = 4096;
-const RETRY: Duration = Duration::from_secs(1);
-/// Searching all processes for the holder is dear, and it rarely changes.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Searching all processes for a port's holder is expensive, and the holder rarely changes.
 const TRIES_PER_SEARCH: u32 = 10;
 /// With no descriptor left, accepting again at once would only spin.
-const BACK_OFF: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) struct Endpoint {
     pub(crate) listen: SocketAddress,
@@ -32,21 +32,21 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns when the address is open, or when the cluster's status says why it is not yet.
+    /// Opens the address. If that fails, the cluster's status says why, and a task keeps retrying.
     pub(crate) async fn open(cluster: &Arc<Cluster>, side: Side, listen: SocketAddress) -> Self {
         let stop = CancellationToken::new();
         let first = bind(cluster, &listen);
         if let Err(error) = &first {
-            report(cluster, side, &listen, error).await;
+            report_bind_error(cluster, side, &listen, error).await;
         }
         let cluster = cluster.clone();
-        let at = listen.clone();
+        let address = listen.clone();
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
             let serve = async {
                 let listener = match first {
                     Ok(listener) => listener,
-                    Err(_) => retry(&cluster, side, &at).await,
+                    Err(_) => retry_bind(&cluster, side, &address).await,
                 };
                 accept(&listener, &cluster, side).await;
             };
@@ -55,7 +55,7 @@ impl Endpoint {
         Endpoint { listen, stop, task }
     }
 
-    /// Returns when the address is free again.
+    /// Stops listening, and waits until the address is free.
     pub(crate) async fn close(self) {
         self.stop.cancel();
         if let Err(error) = self.task.await {
@@ -72,10 +72,10 @@ fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
         return Ok(listening.register(inherited?));
     }
     let socket = if host.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Without it the sessions of a previous gateway keep the address for a minute.
+    // Without this option, the sessions of a previous gateway block the address for a minute.
     socket.set_reuseaddr(true)?;
     if cluster.network.floating() == Some(host) {
-        // Another host may have the address now.
+        // Another host may have the floating address now.
         if host.is_ipv4() {
             sockopt::set_ip_freebind(&socket, true)
         } else {
@@ -86,9 +86,9 @@ fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
     Ok(listening.register(socket.listen(BACKLOG)?))
 }
 
-async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Listener {
+async fn retry_bind(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Listener {
     for tries in 1.. {
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
         match bind(cluster, listen) {
             Ok(listener) => {
                 cluster.set_problem(side, None);
@@ -96,7 +96,7 @@ async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Li
                 return listener;
             }
             Err(error) if tries % TRIES_PER_SEARCH == 0 => {
-                report(cluster, side, listen, &error).await
+                report_bind_error(cluster, side, listen, &error).await
             }
             Err(_) => {}
         }
@@ -104,7 +104,12 @@ async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Li
     unreachable!("the loop has no end")
 }
 
-async fn report(cluster: &Cluster, side: Side, listen: &SocketAddress, error: &io::Error) {
+async fn report_bind_error(
+    cluster: &Cluster,
+    side: Side,
+    listen: &SocketAddress,
+    error: &io::Error,
+) {
     let holder = match (error.kind(), listen.host.parse()) {
         (io::ErrorKind::AddrInUse, Ok(host)) => {
             let addr = SocketAddr::new(host, listen.port);
@@ -112,19 +117,19 @@ async fn report(cluster: &Cluster, side: Side, listen: &SocketAddress, error: &i
         }
         _ => None,
     };
-    let problem = describe(listen, error, holder);
+    let problem = describe_bind_error(listen, error, holder);
     tracing::warn!("{problem}");
     cluster.set_problem(side, Some(problem));
 }
 
-fn describe(
+fn describe_bind_error(
     listen: &SocketAddress,
     error: &std::io::Error,
     holder: Option<(u32, String)>,
 ) -> String {
     match holder {
         Some((pid, name)) => {
-            let end = match other_gateway(pid) {
+            let advice = match gateway_data_dir(pid) {
                 Some(dir) => {
                     format!(
                         "copy the data that you need from its databases, then stop it with `mainstay down --engines --data-dir {dir}`"
@@ -132,14 +137,15 @@ fn describe(
                 }
                 None => "stop it or change its port".into(),
             };
-            format!("{listen} is in use by process {pid} ({name}); {end}; retried every second")
+            format!("{listen} is in use by process {pid} ({name}); {advice}; retried every second")
         }
         None => format!("{listen} cannot be opened: {error}; retried every second"),
     }
 }
 
-/// The data directory of a process if it is a gateway of Mainstay, too: it works there.
-fn other_gateway(pid: u32) -> Option<String> {
+/// Returns the data directory (the working directory) of a process, if it is a Mainstay gateway
+/// too.
+fn gateway_data_dir(pid: u32) -> Option<String> {
     let arguments = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let is_gateway =
         arguments.split(|b| *b == 0).skip(1).take(2).eq([&b"gateway"[..], b"--data-dir"]);
@@ -159,7 +165,7 @@ async fn accept(listener: &Listener, cluster: &Arc<Cluster>, side: Side) {
                 ) => {}
             Err(e) => {
                 tracing::debug!("cannot accept on {}: {e}", cluster.id());
-                sleep(BACK_OFF).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }

@@ -19,14 +19,14 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
-/// Below the limit of a call.
-const LONGEST_PAUSE_MS: u64 = 10_000;
-/// A crash of the gateway or of its host loses so much of the connection logs.
-const SAVE_LOGS_EVERY: Duration = Duration::from_secs(300);
+/// This is below the timeout of a call.
+const MAX_PAUSE_MS: u64 = 10_000;
+/// A crash of the gateway or its host loses at most this much of the connection logs.
+const SAVE_LOGS_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(crate) struct Hub {
     clusters: Mutex<BTreeMap<ClusterId, Arc<Listeners>>>,
-    /// Its lock makes changes happen one after another; looking needs none of it.
+    /// This lock serializes changes. Reads do not need it.
     saved: tokio::sync::Mutex<SavedRoutes>,
     permits: Arc<Semaphore>,
     certificates: Arc<Certificates>,
@@ -59,7 +59,7 @@ impl Hub {
         }
     }
 
-    /// Opens what the state file held, and the tunnels.
+    /// Opens the endpoints of these routes, and the tunnels.
     pub(crate) async fn restore(&self, routes: Vec<ClusterRoute>) {
         for route in routes {
             self.open(route).await;
@@ -67,7 +67,7 @@ impl Hub {
         self.network.listen_now().await;
     }
 
-    /// Opens what the former gateway serves.
+    /// Opens the routes and tunnels of the replaced gateway.
     pub(crate) async fn inherit(
         &self,
         routes: Vec<ClusterRoute>,
@@ -84,8 +84,8 @@ impl Hub {
         self.clusters.lock().values().map(|listeners| listeners.cluster.route()).collect()
     }
 
-    /// Leaves addresses and files to the gateway that has replaced this one. Open connections go
-    /// on.
+    /// Leaves addresses and files to the gateway that has replaced this one. Open connections
+    /// continue.
     pub(crate) async fn begin_draining(&self) {
         self.network.listening.begin_draining();
         let mut saved = self.saved.lock().await;
@@ -97,8 +97,8 @@ impl Hub {
         self.network.listen_now().await;
     }
 
-    /// Puts `route` in force. When it returns, listeners are where it says and every session it
-    /// does not admit has ended.
+    /// Applies `route`. On return, the listeners match it, and every session that it does not admit
+    /// has ended.
     pub(crate) async fn set(&self, route: ClusterRoute) -> Result<RouteStatus> {
         validate(&route)?;
         let cluster = self.change(route).await?;
@@ -113,16 +113,16 @@ impl Hub {
             return Ok(self.open(route).await);
         };
         let cluster = listeners.cluster.clone();
-        let now = cluster.route();
-        if now == route {
+        let current = cluster.route();
+        if current == route {
             return Ok(cluster);
         }
-        if route.generation < now.generation {
-            let text = format!(
+        if route.generation < current.generation {
+            let message = format!(
                 "generation {} of {} is older than {}, which is active",
-                route.generation, now.cluster, now.generation
+                route.generation, current.cluster, current.generation
             );
-            return Err(Error::conflict(ErrorCode::StaleGeneration, text));
+            return Err(Error::conflict(ErrorCode::StaleGeneration, message));
         }
         saved.put(&route).await?;
         tracing::info!("{} is now controlled by generation {}", route.cluster, route.generation);
@@ -131,7 +131,7 @@ impl Hub {
         Ok(cluster)
     }
 
-    /// Also moves the listeners on the floating address.
+    /// Applies the tunnel table, and moves the listeners if the floating address has changed.
     pub(crate) async fn set_tunnels(&self, table: TunnelConfig) -> Result<TunnelProblems> {
         let before = self.network.floating();
         let problems = self.network.set(table).await?;
@@ -145,7 +145,7 @@ impl Hub {
         Ok(problems)
     }
 
-    /// Forgets a cluster and ends its sessions. One that is not known is forgotten already.
+    /// Removes a cluster and ends its sessions. An unknown cluster is not an error.
     pub(crate) async fn remove(&self, id: &ClusterId) -> Result<()> {
         let mut saved = self.saved.lock().await;
         saved.remove(id).await?;
@@ -170,7 +170,7 @@ impl Hub {
         let no_changes = self.saved.lock().await;
         let pause = cluster.begin_pause(verifiers)?;
         drop(no_changes);
-        cluster.until_paused(&pause, Duration::from_millis(within_ms.min(LONGEST_PAUSE_MS))).await;
+        cluster.wait_until_paused(&pause, Duration::from_millis(within_ms.min(MAX_PAUSE_MS))).await;
         let no_changes = self.saved.lock().await;
         cluster.end_pause(&pause);
         drop(no_changes);
@@ -190,7 +190,7 @@ impl Hub {
     }
 
     pub(crate) fn connections(&self, id: &ClusterId) -> ConnectionReport {
-        let has_certificate = self.certificates.are_there();
+        let has_certificate = self.certificates.has_certificate();
         let tunnels = self.network.ends.items();
         let (open, log) = self
             .find(id)
@@ -202,7 +202,7 @@ impl Hub {
     /// Saves the connection logs for as long as it is polled.
     pub(crate) async fn keep_saving_logs(&self) {
         loop {
-            sleep(SAVE_LOGS_EVERY).await;
+            sleep(SAVE_LOGS_INTERVAL).await;
             self.save_logs().await;
         }
     }
@@ -225,7 +225,7 @@ impl Hub {
         }
     }
 
-    /// Ends all sessions and listeners; what is saved stays.
+    /// Ends all sessions and listeners. The saved routes stay.
     pub(crate) async fn close(&self) {
         let _no_changes = self.saved.lock().await;
         let clusters = std::mem::take(&mut *self.clusters.lock());

@@ -1,4 +1,4 @@
-//! Keeps the listeners of one cluster where its route says.
+//! Keeps the listeners of one cluster in line with its route.
 
 use super::endpoint::Endpoint;
 use crate::routing::{cluster::Cluster, policy::Side};
@@ -11,7 +11,7 @@ use std::{
 
 pub(super) struct Listeners {
     pub(super) cluster: Arc<Cluster>,
-    /// By side, and by whether it is on the floating address.
+    /// The key is the side, and whether the endpoint is on the floating address.
     open: tokio::sync::Mutex<BTreeMap<(Side, bool), Endpoint>>,
 }
 
@@ -20,29 +20,29 @@ impl Listeners {
         Listeners { cluster, open: Default::default() }
     }
 
-    /// Opens, moves and closes listeners until they are where the route says. What moves is
-    /// closed first, so that two endpoints can swap addresses.
+    /// Opens, moves and closes listeners to match the route. It closes before it opens, so that two
+    /// endpoints can swap addresses.
     pub(super) async fn listen(&self) {
         let route = self.cluster.route();
         let floating = self.cluster.network.floating();
-        let floats = |own: &SocketAddress| {
-            let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| {
+        let floating_address = |address: &SocketAddress| {
+            let needs_second_listener = address.host.parse().is_ok_and(|ip: IpAddr| {
                 !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating
             });
             floating
-                .filter(|_| needs_own)
-                .map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
+                .filter(|_| needs_second_listener)
+                .map(|ip| SocketAddress { host: ip.to_string(), port: address.port })
         };
-        let both = |side: Side| {
+        let addresses_of = |side: Side| {
             [
                 ((side, false), side.listen(&route).cloned()),
-                ((side, true), side.listen(&route).and_then(floats)),
+                ((side, true), side.listen(&route).and_then(floating_address)),
             ]
         };
         let is_serving = !self.cluster.network.listening.is_draining();
-        let wanted: BTreeMap<_, _> = Side::of(&route)
+        let wanted: BTreeMap<_, _> = Side::all(&route)
             .filter(|_| is_serving)
-            .flat_map(both)
+            .flat_map(addresses_of)
             .filter_map(|(key, listen)| Some((key, listen?)))
             .collect();
         let mut endpoints = self.open.lock().await;
@@ -59,11 +59,12 @@ impl Listeners {
         }
     }
 
-    /// Takes the cluster away: no listener, no session.
+    /// Closes all listeners and sessions of the cluster.
     pub(super) async fn close(&self) {
         let mut route = self.cluster.route();
         route.read_write.target = RouteTarget::Closed;
-        (route.read_only, route.nodes) = (None, vec![]);
+        route.read_only = None;
+        route.nodes = vec![];
         self.cluster.publish(route, None);
         let mut endpoints = self.open.lock().await;
         for endpoint in std::mem::take(&mut *endpoints).into_values() {

@@ -34,21 +34,21 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// How long `set` waits for sessions to end. They end at their next poll: only a machine that
-/// does not get to run at all takes this long.
-const SETTLE_LIMIT: Duration = Duration::from_secs(5);
+/// How long `set` waits for sessions to end. They end at their next poll, so only a badly
+/// overloaded machine takes this long.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Cluster {
     pub(crate) policy: watch::Sender<Arc<Policy>>,
-    /// Policies that were replaced and may still be held.
-    leaving: Mutex<Vec<CancellationToken>>,
+    /// The release signals of replaced policies that sessions may still hold.
+    replaced: Mutex<Vec<CancellationToken>>,
     problems: Mutex<BTreeMap<Side, String>>,
     pub(crate) permits: Arc<Semaphore>,
-    turns: [AtomicUsize; Side::KINDS],
+    round_robin: [AtomicUsize; Side::KINDS],
     open: [Gauge; Side::KINDS],
     pub(crate) waiting: Gauge,
     pub(crate) refused: AtomicU64,
-    /// Open sessions by where their clients are.
+    /// The number of open sessions by client address.
     peers: Arc<Mutex<BTreeMap<IpAddr, u64>>>,
     /// The open sessions that were accepted.
     pub(crate) connections: Registry<OpenConnection>,
@@ -56,21 +56,21 @@ pub(crate) struct Cluster {
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) network: Arc<Network>,
     /// When a client's failed handshake was last logged.
-    complained: Mutex<Option<Instant>>,
+    last_handshake_warning: Mutex<Option<Instant>>,
     engines: Arc<[Arc<dyn Engine>]>,
-    followers: std::sync::OnceLock<Option<TrackerFactory>>,
+    tracker_factory: std::sync::OnceLock<Option<TrackerFactory>>,
     /// See [`SessionTracker::connected`].
     epoch: AtomicU64,
     /// The last target of read-write sessions, except a hold that they outlive.
     primary: Mutex<RouteTarget>,
-    /// Of the last pause.
+    /// The counts of the last pause.
     tally: Mutex<Option<Arc<Tally>>>,
 }
 
-/// A client that tries again and again does not fill the log.
-const COMPLAINS_EVERY: Duration = Duration::from_secs(10);
-/// With more client addresses than this, they are no longer counted one by one.
-const MOST_PEERS: usize = 1_000;
+/// This keeps a client that retries from filling the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// With more client addresses than this, the status no longer lists them.
+const MAX_PEERS: usize = 1_000;
 
 impl Cluster {
     pub(crate) fn new(
@@ -85,10 +85,10 @@ impl Cluster {
             epoch: AtomicU64::new(0),
             primary: Mutex::new(route.read_write.target.clone()),
             policy: watch::channel(Arc::new(Policy::new(route, None))).0,
-            leaving: Mutex::default(),
+            replaced: Mutex::default(),
             problems: Mutex::default(),
             permits,
-            turns: Default::default(),
+            round_robin: Default::default(),
             open: Default::default(),
             waiting: Gauge::default(),
             refused: AtomicU64::new(0),
@@ -97,9 +97,9 @@ impl Cluster {
             log,
             certificates,
             network,
-            complained: Mutex::default(),
+            last_handshake_warning: Mutex::default(),
             engines,
-            followers: Default::default(),
+            tracker_factory: Default::default(),
             tally: Mutex::default(),
         })
     }
@@ -127,8 +127,8 @@ impl Cluster {
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
             problem: (!problems.is_empty()).then(|| problems.join("; ")),
-            peers: Some(self.peers.lock().clone()).filter(|all| all.len() <= MOST_PEERS),
-            tls: self.certificates.are_there(),
+            peers: Some(self.peers.lock().clone()).filter(|all| all.len() <= MAX_PEERS),
+            tls: self.certificates.has_certificate(),
             require_tls: policy.route.require_tls,
             traffic: policy
                 .route
@@ -138,8 +138,8 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn SessionTracker>> {
-        let of_engine = || {
+    pub(crate) fn new_tracker(&self, protocol: &str) -> Option<Box<dyn SessionTracker>> {
+        let find_factory = || {
             Some(
                 self.engines
                     .iter()
@@ -149,14 +149,14 @@ impl Cluster {
                     .tracker_factory(),
             )
         };
-        self.followers.get_or_init(of_engine).as_ref().map(|follower| follower())
+        self.tracker_factory.get_or_init(find_factory).as_ref().map(|factory| factory())
     }
 
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Relaxed)
     }
 
-    /// The next primary that is reached may be another process.
+    /// Notes that the next primary that is reached may be another process.
     pub(crate) fn end_epoch(&self) {
         self.epoch.fetch_add(1, Relaxed);
     }
@@ -165,7 +165,7 @@ impl Cluster {
         self.tally.lock().clone()
     }
 
-    /// A pause that is repeated counts on with the sessions that wait already.
+    /// Starts a pause. A repeated pause keeps the counts of sessions that are still moving.
     pub(crate) fn begin_pause(&self, verifiers: PasswordVerifiers) -> Result<Arc<Pause>> {
         let route = self.route();
         if route.read_write.target != RouteTarget::Hold || route.protocol.is_none() {
@@ -179,29 +179,29 @@ impl Cluster {
         }
         let tally = self.tally().filter(|tally| tally.under_way.value() > 0).unwrap_or_default();
         *self.tally.lock() = Some(tally.clone());
-        let pause = Arc::new(Pause { verifiers, tally, bound: Gauge::default() });
+        let pause = Arc::new(Pause { verifiers, tally, pinned: Gauge::default() });
         self.publish(route, Some(pause.clone()));
         Ok(pause)
     }
 
-    pub(crate) async fn until_paused(&self, pause: &Pause, limit: Duration) {
+    pub(crate) async fn wait_until_paused(&self, pause: &Pause, limit: Duration) {
         let open = || {
             self.open[Side::ReadWrite.slot()].value() + self.open[Side::FromPooler.slot()].value()
         };
-        pause::until(limit, || open() <= pause.bound.value()).await;
+        pause::wait_until(limit, || open() <= pause.pinned.value()).await;
     }
 
-    /// Sessions that have left their node go on waiting.
+    /// Ends the pause. Sessions that have left their node keep waiting for the new one.
     pub(crate) fn end_pause(&self, pause: &Arc<Pause>) {
-        let is_in_force =
-            self.policy.borrow().pause.as_ref().is_some_and(|now| Arc::ptr_eq(now, pause));
-        if is_in_force {
+        let is_active =
+            self.policy.borrow().pause.as_ref().is_some_and(|current| Arc::ptr_eq(current, pause));
+        if is_active {
             self.publish(self.route(), None);
         }
     }
 
-    /// Sessions that the route does not admit are on their way out when this returns;
-    /// [`Cluster::settle`] waits for them.
+    /// Activates the route. Sessions that it does not admit start to close; [`Cluster::settle`]
+    /// waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
         if *target != RouteTarget::Hold
@@ -210,20 +210,20 @@ impl Cluster {
             self.end_epoch();
         }
         let old = self.policy.send_replace(Arc::new(Policy::new(route, pause)));
-        let mut leaving = self.leaving.lock();
-        leaving.retain(|gone| !gone.is_cancelled());
-        leaving.push(old.gone());
+        let mut replaced = self.replaced.lock();
+        replaced.retain(|release| !release.is_cancelled());
+        replaced.push(old.released());
     }
 
     /// Waits until no connection uses a replaced policy any more.
     pub(crate) async fn settle(&self) -> Result<()> {
-        let leaving = self.leaving.lock().clone();
-        let all = async {
-            for gone in &leaving {
-                gone.cancelled().await;
+        let replaced = self.replaced.lock().clone();
+        let all_released = async {
+            for release in &replaced {
+                release.cancelled().await;
             }
         };
-        timeout(SETTLE_LIMIT, all).await.map_err(|_| {
+        timeout(SETTLE_TIMEOUT, all_released).await.map_err(|_| {
             Error::timed_out(format!(
                 "the new route of {} is active, but not all of the sessions that should be closed have ended; the host seems overloaded: \
                  try again",
@@ -238,7 +238,7 @@ impl Cluster {
         problems.extend(problem.map(|problem| (side, problem)));
     }
 
-    /// Counts and logs what became of a new connection. The pooler is no client, so it is not
+    /// Counts and logs the outcome of a new connection. The pooler is not a client, so it is not
     /// logged.
     pub(crate) fn record(
         &self,
@@ -255,18 +255,18 @@ impl Cluster {
         }
     }
 
-    /// A client that is let in got no TLS session.
-    pub(crate) fn count_failed_handshake(&self, side: Side, peer: IpAddr, why: &str) {
+    /// Records that an allowed client failed its TLS handshake.
+    pub(crate) fn count_failed_handshake(&self, side: Side, peer: IpAddr, reason: &str) {
         self.record(side, peer, Some(true), ConnectionOutcome::HandshakeFailed);
-        let mut last = self.complained.lock();
-        if last.is_none_or(|at| at.elapsed() >= COMPLAINS_EVERY) {
+        let mut last = self.last_handshake_warning.lock();
+        if last.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *last = Some(Instant::now());
-            tracing::warn!("no TLS session for a client at {peer} with {}: {why}", self.id());
+            tracing::warn!("no TLS session for a client at {peer} with {}: {reason}", self.id());
         }
     }
 
-    /// Counts a session as open for as long as the result is kept.
-    pub(crate) fn from(&self, peer: IpAddr) -> ClientCountGuard {
+    /// Counts an open session of this client until the guard is dropped.
+    pub(crate) fn count_client(&self, peer: IpAddr) -> ClientCountGuard {
         *self.peers.lock().entry(peer).or_default() += 1;
         ClientCountGuard(self.peers.clone(), peer)
     }
@@ -275,16 +275,16 @@ impl Cluster {
         self.open[side.slot()].enter()
     }
 
-    /// The place in the list of targets at which the next connection starts.
-    pub(crate) fn next_turn(&self, side: Side) -> usize {
+    /// Returns the index of the target that the next connection tries first (round robin).
+    pub(crate) fn next_target_index(&self, side: Side) -> usize {
         if matches!(side, Side::ReadWrite | Side::Extra) && self.policy.borrow().route.in_order {
             return 0;
         }
-        self.turns[side.slot()].fetch_add(1, Relaxed)
+        self.round_robin[side.slot()].fetch_add(1, Relaxed)
     }
 }
 
-/// One open session of a client at this address; dropping it counts down.
+/// Counts one open session of a client address until it is dropped.
 pub(crate) struct ClientCountGuard(Arc<Mutex<BTreeMap<IpAddr, u64>>>, IpAddr);
 
 impl Drop for ClientCountGuard {

@@ -17,12 +17,12 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-/// Of each of the three parts.
-const MOST_ENTRIES: usize = 500;
-const KEPT_DAYS: i64 = 30;
+/// The limit for each of the three parts.
+const MAX_ENTRIES: usize = 500;
+const RETENTION_DAYS: i64 = 30;
 const HOUR_MICROS: i64 = 3_600_000_000;
 
-/// By the hour first, so the oldest entry is the first.
+/// The key starts with the hour, so the oldest entry comes first.
 type Part = BTreeMap<(i64, ConnectionAttempt), LoggedConnections>;
 
 pub(crate) struct ConnectionLog {
@@ -35,7 +35,7 @@ pub(crate) struct ConnectionLog {
 }
 
 impl ConnectionLog {
-    /// With the entries that were saved.
+    /// Opens the log with its saved entries.
     pub(crate) fn open(file: PathBuf, clock: fn() -> Time) -> Self {
         let saved = fs::read(&file)
             .and_then(|bytes| Ok(serde_json::from_slice::<Vec<LoggedConnections>>(&bytes)?));
@@ -71,19 +71,19 @@ impl ConnectionLog {
             _ => &mut parts[2],
         };
         let key = (new.first_at.micros() / HOUR_MICROS, new.attempt);
-        if let Some(same) = part.get_mut(&key) {
-            same.last_at = same.last_at.max(new.last_at);
-            same.count += new.count;
+        if let Some(existing) = part.get_mut(&key) {
+            existing.last_at = existing.last_at.max(new.last_at);
+            existing.count += new.count;
             return;
         }
-        if part.len() >= MOST_ENTRIES {
+        if part.len() >= MAX_ENTRIES {
             part.pop_first();
         }
         part.insert(key, new);
     }
 
     pub(crate) fn entries(&self) -> Vec<LoggedConnections> {
-        let oldest = (self.clock)().plus_days(-KEPT_DAYS);
+        let oldest = (self.clock)().plus_days(-RETENTION_DAYS);
         self.parts
             .lock()
             .iter()
@@ -93,7 +93,7 @@ impl ConnectionLog {
             .collect()
     }
 
-    /// Blocks while it writes. A failure is tried again with the next call.
+    /// Writes the file, and blocks meanwhile. The next call retries after a failure.
     pub(crate) fn save(&self) {
         let is_deleted = self.is_deleted.lock();
         if *is_deleted || !self.is_unsaved.swap(false, Relaxed) {
@@ -108,7 +108,7 @@ impl ConnectionLog {
 
     pub(crate) fn delete(&self) {
         *self.is_deleted.lock() = true;
-        // Most clusters that had no client have no file.
+        // A cluster that had no client usually has no file.
         let _ = fs::remove_file(&self.file);
     }
 }
@@ -144,7 +144,7 @@ mod tests {
             .into_iter()
             .partition(|e| e.attempt.outcome == ConnectionOutcome::Accepted);
         assert_eq!(accepted.iter().map(|entry| entry.count).collect::<Vec<_>>(), [1, 2_000]);
-        assert_eq!(refused.len(), MOST_ENTRIES);
+        assert_eq!(refused.len(), MAX_ENTRIES);
     }
 
     #[test]

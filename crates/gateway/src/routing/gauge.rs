@@ -5,7 +5,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(crate) struct Gauge(Arc<()>);
 
-/// One of a [`Gauge`]'s things; dropping it counts down.
+/// A guard that counts in a [`Gauge`] until it is dropped.
 pub(crate) type Counted = Arc<()>;
 
 impl Gauge {

@@ -1,4 +1,4 @@
-//! The route that is in force for each cluster, and what the cluster's sessions share.
+//! The active route of each cluster, and the state that the cluster's sessions share.
 
 pub(crate) mod cluster;
 pub(crate) mod connection_log;

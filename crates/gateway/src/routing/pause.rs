@@ -7,20 +7,20 @@ use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long sessions are given to reach the new primary before they are counted.
-const ARRIVAL_LIMIT: Duration = Duration::from_secs(5);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Pause {
     pub(crate) verifiers: PasswordVerifiers,
     pub(crate) tally: Arc<Tally>,
-    /// Open sessions that are not waited for.
-    pub(crate) bound: Gauge,
+    /// The open sessions that cannot move, so the pause does not wait for them.
+    pub(crate) pinned: Gauge,
 }
 
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// Sessions that have left the old primary, and have neither arrived nor ended.
+    /// The sessions that have left the old primary, and have neither reconnected nor ended.
     pub(crate) under_way: Gauge,
     counts: Mutex<MovedSessions>,
 }
@@ -30,19 +30,19 @@ impl Tally {
         let mut counts = self.counts.lock();
         match outcome {
             Ok(()) => counts.kept += 1,
-            Err(obstacle) => *counts.closed.entry(obstacle.into()).or_default() += 1,
+            Err(reason) => *counts.closed.entry(reason.into()).or_default() += 1,
         }
     }
 
     pub(crate) async fn result(&self) -> MovedSessions {
-        until(ARRIVAL_LIMIT, || self.under_way.value() == 0).await;
+        wait_until(ARRIVAL_TIMEOUT, || self.under_way.value() == 0).await;
         MovedSessions { under_way: self.under_way.value(), ..self.counts.lock().clone() }
     }
 }
 
-pub(crate) async fn until(limit: Duration, holds: impl Fn() -> bool) {
-    let end = Instant::now() + limit;
-    while !holds() && Instant::now() < end {
-        sleep(LOOK_EVERY).await;
+pub(crate) async fn wait_until(limit: Duration, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + limit;
+    while !condition() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! A policy: the route that is in force, with a signal for when nothing uses it any more.
+//! A policy is the active route, with a signal that fires when nothing uses it any more.
 //!
 //! A connection holds the policy that it was checked against until it is checked against the next
 //! one, or ends. So `Drop` means that no connection acts on the policy any more, and waiting for
@@ -16,8 +16,8 @@ use mainstay_model::{
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// Longer holds would only pile up clients that gave up long ago; it also keeps arithmetic on
-/// instants far from overflow.
+/// Longer holds would only pile up clients that gave up long ago. The limit also keeps arithmetic
+/// on instants from overflowing.
 const MAX_HOLD_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,8 @@ pub(crate) enum Side {
     Pooled,
     /// The pooler's own connections to the primary. Its clients have passed the allow-list.
     FromPooler,
-    /// A node's own endpoint, by its port: that stays the same when other nodes come and go.
+    /// A node's own endpoint. Its port identifies it, because that stays the same when other nodes
+    /// are added or removed.
     Node(u16),
     /// Clients of the engine's second protocol.
     Extra,
@@ -37,14 +38,14 @@ pub(crate) enum Side {
 impl Side {
     pub(crate) const KINDS: usize = 6;
 
-    pub(crate) fn of(route: &ClusterRoute) -> impl Iterator<Item = Side> {
+    pub(crate) fn all(route: &ClusterRoute) -> impl Iterator<Item = Side> {
         let nodes = route.nodes.iter().map(|node| Side::Node(node.listen.port));
         [Side::ReadWrite, Side::ReadOnly, Side::Pooled, Side::FromPooler, Side::Extra]
             .into_iter()
             .chain(nodes)
     }
 
-    /// Where it is counted. The endpoints of nodes are counted together.
+    /// Returns the index of its counters. The endpoints of all nodes share one.
     pub(crate) fn slot(self) -> usize {
         match self {
             Side::ReadWrite => 0,
@@ -88,11 +89,11 @@ fn node_at(route: &ClusterRoute, port: u16) -> Option<&Route> {
 
 pub(crate) struct Policy {
     pub(crate) route: ClusterRoute,
-    /// While it is set, followed sessions leave their node as soon as they can.
+    /// While this is set, tracked sessions leave their node as soon as they can.
     pub(crate) pause: Option<Arc<Pause>>,
     to_pooler: RouteTarget,
     to_extra: RouteTarget,
-    gone: CancellationToken,
+    released: CancellationToken,
 }
 
 impl Policy {
@@ -105,11 +106,11 @@ impl Policy {
             Some(_) => extra_endpoint::target(&route.read_write.target),
             None => RouteTarget::Closed,
         };
-        Policy { route, pause, to_pooler, to_extra, gone: CancellationToken::new() }
+        Policy { route, pause, to_pooler, to_extra, released: CancellationToken::new() }
     }
-    /// Fires when the last holder let go.
-    pub(crate) fn gone(&self) -> CancellationToken {
-        self.gone.clone()
+    /// Returns a token that is cancelled when the last holder drops this policy.
+    pub(crate) fn released(&self) -> CancellationToken {
+        self.released.clone()
     }
     pub(crate) fn target(&self, side: Side) -> &RouteTarget {
         match side {
@@ -125,14 +126,14 @@ impl Policy {
             }
         }
     }
-    /// Whether a connection may come in, or go on waiting.
+    /// Whether a connection may be accepted, or may keep waiting.
     pub(crate) fn admits(&self, side: Side, peer: IpAddr) -> bool {
         *self.target(side) != RouteTarget::Closed
             && (side == Side::FromPooler && peer.is_loopback()
                 || allow_list::allows(&self.route.allow_list, peer))
     }
-    /// The pooler itself speaks plain text on loopback: its clients were judged at the pooled
-    /// endpoint.
+    /// Whether TLS is required. The pooler is exempt: it uses loopback, and its clients were
+    /// checked at the pooled endpoint.
     pub(crate) fn refuses_plain_text(&self, side: Side) -> bool {
         self.route.require_tls && side != Side::FromPooler
     }
@@ -150,24 +151,24 @@ impl Policy {
             _ => &self.route.plain_text_refusal,
         }
     }
-    /// Whether an open session to `backend` may go on.
+    /// Whether an open session to `backend` may continue.
     pub(crate) fn keeps(&self, side: Side, peer: IpAddr, backend: &SocketAddress) -> bool {
-        let leads_there = match self.target(side) {
+        let is_target = match self.target(side) {
             RouteTarget::To(targets) => targets.contains(backend),
             RouteTarget::Hold => true,
             RouteTarget::HoldAndCut | RouteTarget::Closed => false,
         };
-        leads_there && self.admits(side, peer)
+        is_target && self.admits(side, peer)
     }
 }
 
 impl Drop for Policy {
     fn drop(&mut self) {
-        self.gone.cancel();
+        self.released.cancel();
     }
 }
 
-/// Refuses what could not be served whatever the machine's state.
+/// Rejects a route that could never be served, whatever the machine's state.
 pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
     if route.allow_list.len() > MAX_ENTRIES {
         return Err(Error::invalid(
@@ -259,7 +260,8 @@ mod tests {
     #[test]
     fn every_target_has_its_row() {
         let peer: IpAddr = "10.0.0.1".parse().unwrap();
-        // target, peer allowed, admitted, session to backend 5 stays
+        // Each row has: the target, whether the peer is allowed, is admitted, and keeps its session
+        // to backend 5.
         let to = |ports: &[u16]| RouteTarget::To(ports.iter().map(|p| at(*p)).collect());
         for (target, allowed, admits, keeps) in [
             (to(&[5, 6]), true, true, true),

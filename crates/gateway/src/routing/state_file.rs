@@ -1,11 +1,11 @@
 //! The routes on disk.
 //!
-//! Written before a route is put in force, so that what a restarted gateway serves is never
-//! older than what clients have already seen: an old allow-list or an old primary coming back
-//! would be worse than a `set` that fails because the disk is full.
+//! A route is saved before it is applied, so a restarted gateway never serves an older one than
+//! clients have seen. The return of an old allow-list or an old primary would be worse than a `set`
+//! that fails because the disk is full.
 
 use super::policy::validate;
-use crate::system::files::{private_parent, write_atomically};
+use crate::system::files::{create_private_parent, write_atomically};
 use mainstay_model::{ClusterId, Error, Result, route::ClusterRoute};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -25,18 +25,20 @@ struct Document {
 }
 
 pub(crate) struct SavedRoutes {
-    /// `None` in a gateway that was replaced: the file is that of the serving one.
+    /// This is `None` in a replaced gateway, because the file then belongs to the serving one.
     path: Option<PathBuf>,
     routes: BTreeMap<ClusterId, ClusterRoute>,
 }
 
 impl SavedRoutes {
-    /// Reads what is there. A file that cannot be understood is kept aside for a person to look
-    /// at; the agent tells the routes anew.
+    /// Reads the file. An unusable file is renamed for inspection, and the agent sends the routes
+    /// again.
     pub(crate) fn load(path: &Path) -> Result<(Self, Vec<ClusterRoute>)> {
-        private_parent(path)?;
+        create_private_parent(path)?;
         let routes = match fs::read(path) {
-            Ok(bytes) => parse(&bytes).or_else(|why| set_aside(path, &why).map(|()| vec![]))?,
+            Ok(bytes) => {
+                parse(&bytes).or_else(|reason| set_aside(path, &reason).map(|()| vec![]))?
+            }
             Err(e) if e.kind() == ErrorKind::NotFound => vec![],
             Err(e) => {
                 return Err(Error::from(e).context(format!(
@@ -49,12 +51,12 @@ impl SavedRoutes {
         Ok((SavedRoutes { path: Some(path.into()), routes: by_id }, routes))
     }
 
-    /// For a gateway that gets its routes from the one that it replaces.
+    /// Starts without routes, for a gateway that inherits them from the one that it replaces.
     pub(crate) fn empty(path: &Path) -> Self {
         SavedRoutes { path: Some(path.into()), routes: BTreeMap::new() }
     }
 
-    /// The former gateway has written these.
+    /// Takes the routes that the replaced gateway has already saved.
     pub(crate) fn inherit(&mut self, routes: &[ClusterRoute]) {
         self.routes = routes.iter().map(|route| (route.cluster.clone(), route.clone())).collect();
     }
@@ -63,7 +65,7 @@ impl SavedRoutes {
         self.path = None;
     }
 
-    /// Durable when it returns; on failure the file and this copy are as before.
+    /// Saves the route durably. After a failure, the file and this copy are unchanged.
     pub(crate) async fn put(&mut self, route: &ClusterRoute) -> Result<()> {
         let mut routes = self.routes.clone();
         routes.insert(route.cluster.clone(), route.clone());
@@ -95,7 +97,7 @@ impl SavedRoutes {
     }
 }
 
-/// The routes that a gateway serves after its start. A file that cannot be read has none, and is
+/// Returns the routes that a gateway serves after its start. An unreadable file yields none, and is
 /// left to the gateway.
 pub fn saved_routes(path: &Path) -> Vec<ClusterRoute> {
     fs::read(path).ok().and_then(|bytes| parse(&bytes).ok()).unwrap_or_default()
@@ -113,13 +115,13 @@ fn parse(bytes: &[u8]) -> Result<Vec<ClusterRoute>, String> {
     Ok(document.routes)
 }
 
-fn set_aside(path: &Path, why: &str) -> Result<()> {
+fn set_aside(path: &Path, reason: &str) -> Result<()> {
     let seconds =
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_secs());
     let mut aside = path.as_os_str().to_owned();
     aside.push(format!(".unreadable-{seconds}"));
     tracing::error!(
-        "the gateway's state file {} is not usable ({why}); it was moved to {}, and no connections are forwarded until the agent sends \
+        "the gateway's state file {} is not usable ({reason}); it was moved to {}, and no connections are forwarded until the agent sends \
          the routes again",
         path.display(),
         Path::new(&aside).display()

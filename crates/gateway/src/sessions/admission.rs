@@ -1,7 +1,7 @@
 //! Checks a new connection against the route and the session limit, then starts its session or
 //! refuses it.
 
-use super::{follow::TrackedSession, refusal, session::Session};
+use super::{refusal, session::Session, tracked_session::TrackedSession};
 use crate::{
     routing::{cluster::Cluster, policy::Side},
     system::sockets::{reset, tune},
@@ -11,25 +11,25 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::Instant};
 
 pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, side: Side) {
-    // Subscribed before judging, so that a change after the judgement is always seen.
+    // Subscribe before the check, so that any later change of the route is seen.
     let mut changes = cluster.policy.subscribe();
     let policy = changes.borrow_and_update().clone();
     if *policy.target(side) == RouteTarget::Closed {
-        return turn_away(cluster, client, peer, side, ConnectionOutcome::Unavailable);
+        return reject(cluster, client, peer, side, ConnectionOutcome::Unavailable);
     }
     if !policy.admits(side, peer) {
         cluster.record(side, peer, None, ConnectionOutcome::NotAllowed);
         return refuse(cluster, client, policy.refusal(side));
     }
     let Ok(permit) = cluster.permits.clone().try_acquire_owned() else {
-        return turn_away(cluster, client, peer, side, ConnectionOutcome::TooManyConnections);
+        return reject(cluster, client, peer, side, ConnectionOutcome::TooManyConnections);
     };
     let session = Session {
         cluster: cluster.clone(),
         side,
         peer,
         tls: None,
-        listed: None,
+        registration: None,
         accepted: Instant::now(),
         changes,
         _permit: permit,
@@ -40,8 +40,8 @@ pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, sid
 
 async fn serve(mut session: Session, client: TcpStream) {
     tune(&client);
-    let Some(to) = session.reach(Some(&client), Duration::ZERO).await else {
-        return turn_away(
+    let Some(target) = session.connect_backend(Some(&client), Duration::ZERO).await else {
+        return reject(
             &session.cluster,
             client,
             session.peer,
@@ -51,20 +51,22 @@ async fn serve(mut session: Session, client: TcpStream) {
     };
     let protocol =
         session.policy.route.protocol.as_ref().filter(|_| session.side.leads_to_primary());
-    match protocol.and_then(|protocol| session.cluster.follower(protocol)) {
-        Some(follower) => Box::pin(TrackedSession::carry(&mut session, client, to, follower)).await,
-        None => session.carry(client, to.0, &to.1).await,
+    match protocol.and_then(|protocol| session.cluster.new_tracker(protocol)) {
+        Some(tracker) => {
+            Box::pin(TrackedSession::forward(&mut session, client, target, tracker)).await
+        }
+        None => session.forward(client, target.0, &target.1).await,
     }
 }
 
-/// For a client outside the allow-list.
+/// Sends the refusal to a client outside the allow-list, or resets it if that is not possible.
 fn refuse(cluster: &Cluster, client: TcpStream, refusal: &[u8]) {
-    match refusal::TOLD_AT_ONCE.try_acquire() {
+    match refusal::PERMITS.try_acquire() {
         Ok(permit) if !refusal.is_empty() => {
             let certificates = cluster.certificates.clone();
             let refusal = refusal.to_vec();
             tokio::spawn(async move {
-                refusal::tell(client, &certificates, &refusal).await;
+                refusal::send(client, &certificates, &refusal).await;
                 drop(permit);
             });
         }
@@ -72,7 +74,7 @@ fn refuse(cluster: &Cluster, client: TcpStream, refusal: &[u8]) {
     }
 }
 
-fn turn_away(
+fn reject(
     cluster: &Cluster,
     client: TcpStream,
     peer: IpAddr,

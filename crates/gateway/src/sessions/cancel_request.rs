@@ -2,7 +2,7 @@
 //! targets of an endpoint.
 
 use crate::{
-    system::sockets::{CONNECT_LIMIT, FIRST_MESSAGE_LIMIT, FIRST_PAUSE},
+    system::sockets::{CONNECT_TIMEOUT, FIRST_MESSAGE_TIMEOUT, SHORT_DELAY},
     transport::{
         backend::{Backend, connect},
         tunnels::Network,
@@ -17,100 +17,99 @@ use tokio::{
 };
 
 /// A first message that is longer than this is no cancel request.
-const LONGEST_MESSAGE: usize = 512;
+const MAX_MESSAGE_BYTES: usize = 512;
 
-/// Other targets that are told what a client says of another connection, and how that begins.
-pub(super) type ToldToo = Option<(u32, Vec<SocketAddress>, Arc<Network>)>;
+/// The code of a cancel request, the other targets that get a copy of it, and the network.
+pub(super) type CancelTargets = Option<(u32, Vec<SocketAddress>, Arc<Network>)>;
 
-/// The client's first message where it begins with its length and then `code`. What a client says
-/// first comes at once; one that keeps silent for long is led on.
-pub(super) async fn of_another(client: &TcpStream, code: u32) -> Option<Vec<u8>> {
+/// Returns the client's first message without consuming it, if it is a cancel request: a length and
+/// then `code`. Returns `None` if the client stays silent for too long.
+pub(super) async fn peek_cancel_request(client: &TcpStream, code: u32) -> Option<Vec<u8>> {
     let message = async {
-        let mut seen = [0; LONGEST_MESSAGE];
+        let mut bytes = [0; MAX_MESSAGE_BYTES];
         loop {
-            let there = client.peek(&mut seen).await.ok()?;
-            match speaks_of_another(&seen[..there], code) {
+            let peeked = client.peek(&mut bytes).await.ok()?;
+            match classify(&bytes[..peeked], code) {
                 CancelPrefix::Other => return None,
-                CancelPrefix::Part if there == 0 => return None,
-                CancelPrefix::Message(length) => return Some(seen[..length].to_vec()),
-                // Nothing wakes us when the rest comes.
-                CancelPrefix::Part => sleep(FIRST_PAUSE).await,
+                CancelPrefix::Part if peeked == 0 => return None,
+                CancelPrefix::Message(length) => return Some(bytes[..length].to_vec()),
+                // A peek does not wait for more bytes, so poll.
+                CancelPrefix::Part => sleep(SHORT_DELAY).await,
             }
         }
     };
-    timeout(FIRST_MESSAGE_LIMIT, message).await.ok().flatten()
+    timeout(FIRST_MESSAGE_TIMEOUT, message).await.ok().flatten()
 }
 
-/// What a client's first bytes are, where a message about another connection begins with its length
-/// and a code.
+/// Whether a client's first bytes are a cancel request, which begins with its length and a code.
 enum CancelPrefix {
     Other,
     Part,
-    /// Such a message, this long.
+    /// A complete cancel request of this length.
     Message(usize),
 }
 
-fn speaks_of_another(seen: &[u8], code: u32) -> CancelPrefix {
-    let number =
-        |at: usize| seen.get(at..at + 4).and_then(|n| n.try_into().ok()).map(u32::from_be_bytes);
+fn classify(bytes: &[u8], code: u32) -> CancelPrefix {
+    let number = |offset: usize| {
+        bytes.get(offset..offset + 4).and_then(|n| n.try_into().ok()).map(u32::from_be_bytes)
+    };
     match (number(0), number(4)) {
         (_, Some(other)) if other != code => CancelPrefix::Other,
-        (Some(length), _) if length as usize > LONGEST_MESSAGE => CancelPrefix::Other,
-        (Some(length), Some(_)) if length as usize <= seen.len() => {
+        (Some(length), _) if length as usize > MAX_MESSAGE_BYTES => CancelPrefix::Other,
+        (Some(length), Some(_)) if length as usize <= bytes.len() => {
             CancelPrefix::Message(length as usize)
         }
         _ => CancelPrefix::Part,
     }
 }
 
-/// Leads the client to the first that answers, and says to the others what it will say there.
-pub(super) async fn tell(
+/// Returns a connection to the first target that answers, and sends `message` to all others.
+pub(super) async fn broadcast(
     network: &Network,
     targets: &[SocketAddress],
     message: &[u8],
 ) -> Option<(Backend, SocketAddress)> {
-    let mut led = None;
-    for at in targets {
-        match connect(network, at, CONNECT_LIMIT).await {
-            Some(backend) if led.is_none() => led = Some((backend, at.clone())),
-            // One that hangs up has heard it, or knows nothing of that connection any more.
+    let mut first = None;
+    for address in targets {
+        match connect(network, address, CONNECT_TIMEOUT).await {
+            Some(backend) if first.is_none() => first = Some((backend, address.clone())),
+            // A target that hangs up has read the request, or no longer has that connection.
             Some(mut backend) => drop(backend.write_all(message).await),
             None => {}
         }
     }
-    led
+    first
 }
 
-/// The client's first message, to the backend, and to the others where it speaks of another
-/// connection.
-pub(super) async fn pass_first_message(
+/// Forwards the client's first message to the backend. A cancel request goes to `others` too.
+pub(super) async fn forward_first_message(
     client: &mut (impl AsyncRead + Unpin),
     backend: &mut Backend,
     code: u32,
     others: &[SocketAddress],
     network: &Network,
 ) -> io::Result<()> {
-    let mut seen = Vec::with_capacity(LONGEST_MESSAGE);
+    let mut bytes = Vec::with_capacity(MAX_MESSAGE_BYTES);
     let message = async {
         loop {
-            match speaks_of_another(&seen, code) {
+            match classify(&bytes, code) {
                 CancelPrefix::Message(length) => return io::Result::Ok(length),
                 CancelPrefix::Other => return Ok(0),
                 CancelPrefix::Part => {
-                    let room = (LONGEST_MESSAGE - seen.len()) as u64;
-                    if (&mut *client).take(room).read_buf(&mut seen).await? == 0 {
+                    let remaining = (MAX_MESSAGE_BYTES - bytes.len()) as u64;
+                    if (&mut *client).take(remaining).read_buf(&mut bytes).await? == 0 {
                         return Ok(0);
                     }
                 }
             }
         }
     };
-    let length = timeout(FIRST_MESSAGE_LIMIT, message).await.unwrap_or(Ok(0))?;
-    backend.write_all(&seen).await?;
-    for at in others.iter().filter(|_| length > 0) {
-        if let Some(mut other) = connect(network, at, CONNECT_LIMIT).await {
-            // One that hangs up has heard it, or knows nothing of that connection any more.
-            let _ = other.write_all(&seen[..length]).await;
+    let length = timeout(FIRST_MESSAGE_TIMEOUT, message).await.unwrap_or(Ok(0))?;
+    backend.write_all(&bytes).await?;
+    for address in others.iter().filter(|_| length > 0) {
+        if let Some(mut other) = connect(network, address, CONNECT_TIMEOUT).await {
+            // A target that hangs up has read the request, or no longer has that connection.
+            let _ = other.write_all(&bytes[..length]).await;
         }
     }
     Ok(())

@@ -2,8 +2,8 @@
 
 pub(crate) mod admission;
 mod cancel_request;
-mod follow;
 mod opening;
 mod pump;
 mod refusal;
 mod session;
+mod tracked_session;

@@ -1,10 +1,10 @@
 //! Finds out how a client begins its session: with TLS or in plain text. Nothing of the client
 //! reaches the node meanwhile.
 
-use super::cancel_request::of_another;
+use super::cancel_request::peek_cancel_request;
 use crate::{
     certificates::server::{Certificates, TlsNotes},
-    system::sockets::{FIRST_MESSAGE_LIMIT, FIRST_PAUSE},
+    system::sockets::{FIRST_MESSAGE_TIMEOUT, SHORT_DELAY},
     transport::{backend::Backend, tls},
 };
 use mainstay_model::route::TlsFlag;
@@ -15,7 +15,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// A flag lies within so many bytes.
+/// The TLS flag is within this many bytes.
 const PEEKED_BYTES: usize = 64;
 
 pub(super) enum SessionOpening {
@@ -30,40 +30,45 @@ pub(super) enum SessionOpening {
     NoSession,
 }
 
-pub(super) async fn find(
+pub(super) async fn detect(
     certificates: &Certificates,
     cancel_code: Option<u32>,
     client: &mut TcpStream,
     backend: &mut Backend,
 ) -> io::Result<SessionOpening> {
-    if let Some(notes) = tls::wanted(certificates, client, backend).await {
+    if let Some(notes) = tls::settings_if_requested(certificates, client, backend).await {
         return Ok(SessionOpening::Tls(notes));
     }
-    let Some(was_greeted) = pass_greeting(client, backend).await? else {
+    let Some(was_greeted) = forward_greeting(client, backend).await? else {
         return Ok(SessionOpening::NoSession);
     };
     if let Some(code) = cancel_code
-        && of_another(client, code).await.is_some()
+        && peek_cancel_request(client, code).await.is_some()
     {
         return Ok(SessionOpening::NoSession);
     }
     let flag = certificates.notes().and_then(|notes| notes.clients.flag);
     Ok(match flag {
-        Some(flag) if was_greeted && is_set(client, flag).await? => SessionOpening::TlsWithNode,
+        Some(flag) if was_greeted && is_flag_set(client, flag).await? => {
+            SessionOpening::TlsWithNode
+        }
         _ => SessionOpening::PlainText,
     })
 }
 
-/// Passes on what the node says until the client speaks. Returns whether the node has said
-/// anything, or `None` if one of them has left.
-async fn pass_greeting(client: &mut TcpStream, backend: &mut Backend) -> io::Result<Option<bool>> {
+/// Forwards the node's greeting until the client sends something. Returns whether there was a
+/// greeting, or `None` if either side has closed.
+async fn forward_greeting(
+    client: &mut TcpStream,
+    backend: &mut Backend,
+) -> io::Result<Option<bool>> {
     let mut was_greeted = false;
     let mut first = [0];
     let mut greeting = [0; 512];
     loop {
         let length = tokio::select! {
             biased;
-            there = client.peek(&mut first) => return Ok((there? > 0).then_some(was_greeted)),
+            peeked = client.peek(&mut first) => return Ok((peeked? > 0).then_some(was_greeted)),
             length = backend.read(&mut greeting) => length?,
         };
         if length == 0 {
@@ -74,17 +79,17 @@ async fn pass_greeting(client: &mut TcpStream, backend: &mut Backend) -> io::Res
     }
 }
 
-async fn is_set(client: &TcpStream, flag: TlsFlag) -> io::Result<bool> {
+async fn is_flag_set(client: &TcpStream, flag: TlsFlag) -> io::Result<bool> {
     let answer = async {
-        let mut seen = [0; PEEKED_BYTES];
+        let mut bytes = [0; PEEKED_BYTES];
         loop {
-            let there = client.peek(&mut seen).await?;
-            if let Some(byte) = seen[..there].get(flag.offset) {
+            let length = client.peek(&mut bytes).await?;
+            if let Some(byte) = bytes[..length].get(flag.offset) {
                 return io::Result::Ok(byte & flag.mask != 0);
             }
-            // Nothing wakes us when the rest comes.
-            sleep(FIRST_PAUSE).await;
+            // A peek does not wait for more bytes, so poll.
+            sleep(SHORT_DELAY).await;
         }
     };
-    timeout(FIRST_MESSAGE_LIMIT, answer).await.unwrap_or(Ok(false))
+    timeout(FIRST_MESSAGE_TIMEOUT, answer).await.unwrap_or(Ok(false))
 }

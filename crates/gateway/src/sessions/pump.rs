@@ -11,18 +11,18 @@ use std::{
 use tokio::io::ReadBuf;
 
 pub(super) struct Pump {
-    pub(super) follower: Box<dyn SessionTracker>,
+    pub(super) tracker: Box<dyn SessionTracker>,
     to_node: PumpBuffer,
     to_client: PumpBuffer,
 }
 
 impl Pump {
-    pub(super) fn new(follower: Box<dyn SessionTracker>) -> Pump {
-        Pump { follower, to_node: PumpBuffer::new(), to_client: PumpBuffer::new() }
+    pub(super) fn new(tracker: Box<dyn SessionTracker>) -> Pump {
+        Pump { tracker, to_node: PumpBuffer::new(), to_client: PumpBuffer::new() }
     }
 
-    /// Ready with `None` when the session has ended. During a pause, `known` is its last standing,
-    /// and this is ready with another.
+    /// Forwards bytes, and is ready with `None` when the session has ended. During a pause, `known`
+    /// is the session's last mobility, and this is ready with the new one when it changes.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -33,16 +33,16 @@ impl Pump {
         loop {
             let up = self
                 .to_node
-                .step(cx, client, node, |bytes| self.follower.client_sent(bytes, known.is_some()));
+                .step(cx, client, node, |bytes| self.tracker.client_sent(bytes, known.is_some()));
             let down = self.to_client.step(cx, node, client, |bytes| {
-                self.follower.node_sent(bytes);
+                self.tracker.node_sent(bytes);
                 bytes.len()
             });
             match (up, down) {
                 (Err(_), _) | (_, Err(_)) => return Poll::Ready(None),
                 _ if self.to_node.is_shut && self.to_client.is_shut => return Poll::Ready(None),
-                _ if known.is_some_and(|known| known != self.standing()) => {
-                    return Poll::Ready(Some(self.standing()));
+                _ if known.is_some_and(|known| known != self.mobility()) => {
+                    return Poll::Ready(Some(self.mobility()));
                 }
                 (Ok(false), Ok(false)) => return Poll::Pending,
                 _ => {}
@@ -50,18 +50,18 @@ impl Pump {
         }
     }
 
-    fn standing(&self) -> SessionMobility {
-        match self.follower.mobility() {
+    fn mobility(&self) -> SessionMobility {
+        match self.tracker.mobility() {
             SessionMobility::Idle if !self.to_node.is_idle() || !self.to_client.is_idle() => {
                 SessionMobility::Busy
             }
-            standing => standing,
+            mobility => mobility,
         }
     }
 }
 
-/// One direction. Bytes up to `written` are passed on, those up to `cleared` may be, and the rest
-/// up to `read` is held.
+/// The buffer of one direction. Bytes up to `written` were forwarded, those up to `cleared` may be
+/// forwarded, and the rest up to `read` is held back.
 struct PumpBuffer {
     buffer: Box<[u8]>,
     written: usize,
@@ -89,7 +89,7 @@ impl PumpBuffer {
         self.written == self.cleared && !self.needs_flush && !self.has_ended
     }
 
-    /// Whether anything was read or written.
+    /// Reads and writes what it can without blocking. Returns whether any bytes moved.
     fn step(
         &mut self,
         cx: &mut Context<'_>,
@@ -101,8 +101,11 @@ impl PumpBuffer {
         if self.written == self.read && !self.has_ended {
             let mut buffer = ReadBuf::new(&mut self.buffer);
             if Pin::new(from).poll_read(cx, &mut buffer)?.is_ready() {
-                (self.written, self.cleared, self.read) = (0, 0, buffer.filled().len());
-                (self.has_ended, has_moved) = (self.read == 0, true);
+                self.read = buffer.filled().len();
+                self.written = 0;
+                self.cleared = 0;
+                self.has_ended = self.read == 0;
+                has_moved = true;
             }
         }
         if self.cleared < self.read {
@@ -112,7 +115,9 @@ impl PumpBuffer {
             match Pin::new(&mut *to).poll_write(cx, &self.buffer[self.written..self.cleared])? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(n) => {
-                    (self.written, self.needs_flush, has_moved) = (self.written + n, true, true)
+                    self.written += n;
+                    self.needs_flush = true;
+                    has_moved = true;
                 }
                 Poll::Pending => {}
             }

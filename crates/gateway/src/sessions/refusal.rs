@@ -2,7 +2,7 @@
 
 use crate::{
     certificates::server::Certificates,
-    transport::tls::{begins, shake_hands},
+    transport::tls::{begins_handshake, handshake},
 };
 use std::{io, time::Duration};
 use tokio::{
@@ -12,47 +12,51 @@ use tokio::{
     time::timeout,
 };
 
-/// From the first byte to the last.
-const LIMIT: Duration = Duration::from_secs(5);
-/// A client that says nothing for this long waits for the server to speak first.
-const SILENCE: Duration = Duration::from_secs(1);
-/// More clients at once are turned away without a word: strangers must not cost much.
-pub(crate) static TOLD_AT_ONCE: Semaphore = Semaphore::const_new(16);
+/// The time limit of a whole refusal.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A client that is silent for this long is waiting for the server's greeting.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limits concurrent refusals, so that unknown clients cost little. Further ones are just reset.
+pub(crate) static PERMITS: Semaphore = Semaphore::const_new(16);
 
-pub(crate) async fn tell(mut client: TcpStream, certificates: &Certificates, refusal: &[u8]) {
-    // Whether it was heard is the client's affair.
-    let _ = timeout(LIMIT, answer(&mut client, certificates, refusal)).await;
+pub(crate) async fn send(mut client: TcpStream, certificates: &Certificates, refusal: &[u8]) {
+    // It does not matter whether the client reads the refusal.
+    let _ = timeout(REFUSAL_TIMEOUT, answer(&mut client, certificates, refusal)).await;
 }
 
-/// For a client that has begun in plain text although TLS is required.
-pub(super) async fn tell_in_plain_text(client: &mut TcpStream, refusal: &[u8]) {
-    let _ = timeout(LIMIT, say(client, refusal)).await;
+/// Refuses a client that has begun in plain text although TLS is required.
+pub(super) async fn send_in_plain_text(client: &mut TcpStream, refusal: &[u8]) {
+    let _ = timeout(REFUSAL_TIMEOUT, write_refusal(client, refusal)).await;
 }
 
-/// Inside TLS where the client asks for it: a client that requires TLS believes nothing else.
+/// Sends the refusal, inside TLS if the client asks for that: a client that requires TLS ignores
+/// anything else.
 async fn answer(
     client: &mut TcpStream,
     certificates: &Certificates,
     refusal: &[u8],
 ) -> io::Result<()> {
-    let notes = certificates.notes().filter(|_| certificates.are_there());
+    let notes = certificates.notes().filter(|_| certificates.has_certificate());
     if let Some(notes) = notes
-        && timeout(SILENCE, begins(client, None, &notes.clients.requests))
+        && timeout(SILENCE_TIMEOUT, begins_handshake(client, None, &notes.clients.requests))
             .await
             .unwrap_or(Ok(false))?
     {
-        return say(&mut shake_hands(client, certificates, &notes).await?, refusal).await;
+        return write_refusal(&mut handshake(client, certificates, &notes).await?, refusal).await;
     }
-    say(client, refusal).await
+    write_refusal(client, refusal).await
 }
 
-/// The client speaks first, and is read to its end: what is unread when a connection closes takes
-/// the answer with it.
-async fn say(client: &mut (impl AsyncRead + AsyncWrite + Unpin), refusal: &[u8]) -> io::Result<()> {
-    let mut seen = [0; 512];
-    let _ = timeout(SILENCE, client.read(&mut seen)).await;
+/// Lets the client send first, writes the refusal, and reads to the end. Closing with unread bytes
+/// would reset the connection and discard the refusal.
+async fn write_refusal(
+    client: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    refusal: &[u8],
+) -> io::Result<()> {
+    let mut bytes = [0; 512];
+    let _ = timeout(SILENCE_TIMEOUT, client.read(&mut bytes)).await;
     client.write_all(refusal).await?;
     client.shutdown().await?;
-    while client.read(&mut seen).await? > 0 {}
+    while client.read(&mut bytes).await? > 0 {}
     Ok(())
 }

@@ -5,7 +5,7 @@
 //! replaced route.
 
 use super::{
-    cancel_request::{ToldToo, of_another, pass_first_message, tell},
+    cancel_request::{CancelTargets, broadcast, forward_first_message, peek_cancel_request},
     opening::{self, SessionOpening},
     refusal,
 };
@@ -17,7 +17,7 @@ use crate::{
     },
     system::{
         registry::Registration,
-        sockets::{CONNECT_LIMIT, FIRST_PAUSE, reset},
+        sockets::{CONNECT_TIMEOUT, SHORT_DELAY, reset},
     },
     transport::{
         backend::{self, Backend, connect},
@@ -38,22 +38,23 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-/// Each way.
+/// The buffer size of each direction.
 pub(super) const BUFFER_BYTES: usize = 16 * 1024;
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Session {
     pub(super) cluster: Arc<Cluster>,
     pub(super) side: Side,
     pub(super) peer: IpAddr,
-    /// `None` until the session is accepted.
+    /// Whether the session uses TLS. This is `None` until the session is accepted.
     pub(super) tls: Option<bool>,
-    pub(super) listed: Option<Registration<OpenConnection>>,
+    pub(super) registration: Option<Registration<OpenConnection>>,
     pub(super) accepted: Instant,
     pub(super) changes: watch::Receiver<Arc<Policy>>,
     pub(super) _permit: OwnedSemaphorePermit,
-    /// What this session was last judged by. The last field, so that it is let go when all else
-    /// is undone: whoever waits for the policy's end sees sockets closed and counts lowered.
+    /// The policy that this session was last checked against. It must be the last field, so that it
+    /// is dropped last: whoever waits for its release then sees sockets closed and counters
+    /// lowered.
     pub(super) policy: Arc<Policy>,
 }
 
@@ -62,27 +63,27 @@ pub(super) struct SessionReset;
 
 /// The client's end of a session.
 pub(super) enum Channel<'a> {
-    /// The bytes go to the node as they come.
+    /// The bytes are forwarded unchanged.
     Direct(&'a mut TcpStream),
-    /// In a place of its own, so that sessions without TLS stay as small as they are.
+    /// The gateway terminates TLS. The stream is boxed to keep sessions without TLS small.
     Decrypted(Box<Lenient<TlsStream<&'a mut TcpStream>>>),
     /// The client was refused, or has left.
     Ended,
 }
 
 impl Session {
-    /// For a session that has left its node.
-    pub(super) async fn reach_again(
+    /// Connects a session that has left its node to a backend again.
+    pub(super) async fn reconnect_backend(
         &mut self,
         timeout: Duration,
     ) -> Option<(Backend, SocketAddress)> {
         self.accepted = Instant::now();
-        self.reach(None, timeout).await
+        self.connect_backend(None, timeout).await
     }
 
-    /// A connection to a backend, or `None` where the client is to be turned away. Only a new
-    /// client is looked at meanwhile.
-    pub(super) async fn reach(
+    /// Connects to a backend, or returns `None` if the client must be refused. `client` is given
+    /// for a new connection, and is watched for a hang-up meanwhile.
+    pub(super) async fn connect_backend(
         &mut self,
         client: Option<&TcpStream>,
         timeout: Duration,
@@ -101,45 +102,46 @@ impl Session {
                     }
                     self.policy = next;
                 }
-                found = seek(&self.cluster, &self.policy, self.side, client, deadline) => return found,
+                found = connect_to_any(&self.cluster, &self.policy, self.side, client, deadline) => return found,
             }
         }
     }
 
-    pub(super) async fn carry(
+    pub(super) async fn forward(
         &mut self,
         mut client: TcpStream,
         mut backend: Backend,
         at: &SocketAddress,
     ) {
         let _open = self.cluster.opened(self.side);
-        let _from = self.cluster.from(self.peer);
+        let _client_count = self.cluster.count_client(self.peer);
         if self.transfer(&mut client, &mut backend, at).await.is_err() {
             reset(client);
             backend::cut(backend);
         }
     }
 
-    /// Carries bytes both ways until both ends are done. How a session ends is its two ends'
-    /// affair.
+    /// Forwards bytes both ways until both ends are done. An I/O error of either end is not
+    /// reported.
     async fn transfer(
         &mut self,
         client: &mut TcpStream,
         backend: &mut Backend,
         at: &SocketAddress,
     ) -> Result<(), SessionReset> {
-        let too = self.told_too(at);
+        let other_targets = self.cancel_targets(at);
         match self.negotiate(client, backend, at).await? {
             Channel::Direct(client) => self
-                .finish(
+                .run_to_end(
                     at,
                     copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES),
                 )
                 .await
                 .map(drop),
-            Channel::Decrypted(mut client) => {
-                self.finish(at, Box::pin(carry_tls(&mut client, backend, too))).await.map(drop)
-            }
+            Channel::Decrypted(mut client) => self
+                .run_to_end(at, Box::pin(forward_tls(&mut client, backend, other_targets)))
+                .await
+                .map(drop),
             Channel::Ended => Ok(()),
         }
     }
@@ -152,13 +154,13 @@ impl Session {
         at: &SocketAddress,
     ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
-        let found = Box::pin(opening::find(
+        let found = Box::pin(opening::detect(
             &certificates,
             self.policy.route.cancel_request_code,
             client,
             backend,
         ));
-        let Ok(opening) = self.finish(at, found).await? else { return Ok(Channel::Ended) };
+        let Ok(opening) = self.run_to_end(at, found).await? else { return Ok(Channel::Ended) };
         let (channel, has_tls) = match opening {
             SessionOpening::NoSession => return Ok(Channel::Direct(client)),
             SessionOpening::PlainText if self.policy.refuses_plain_text(self.side) => {
@@ -169,30 +171,31 @@ impl Session {
             SessionOpening::PlainText => (Channel::Direct(client), false),
             SessionOpening::TlsWithNode => (Channel::Direct(client), true),
             SessionOpening::Tls(notes) => {
-                (Box::pin(self.shake_hands(client, &notes, at)).await?, true)
+                (Box::pin(self.handshake(client, &notes, at)).await?, true)
             }
         };
         if !matches!(channel, Channel::Ended) {
             self.tls = Some(has_tls);
             self.cluster.record(self.side, self.peer, self.tls, ConnectionOutcome::Accepted);
-            self.list(backend, at);
+            self.register(backend, at);
         }
         Ok(channel)
     }
 
-    async fn shake_hands<'a>(
+    async fn handshake<'a>(
         &mut self,
         client: &'a mut TcpStream,
         notes: &TlsNotes,
         at: &SocketAddress,
     ) -> Result<Channel<'a>, SessionReset> {
         let certificates = self.cluster.certificates.clone();
-        let (why, ended) = match self.finish(at, tls::accept(client, &certificates, notes)).await? {
-            Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
-            Err(HandshakeFailure::Told(why)) => (why, Ok(Channel::Ended)),
-            Err(HandshakeFailure::Silent(why)) => (why, Err(SessionReset)),
-        };
-        self.cluster.count_failed_handshake(self.side, self.peer, &why);
+        let (reason, ended) =
+            match self.run_to_end(at, tls::accept(client, &certificates, notes)).await? {
+                Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
+                Err(HandshakeFailure::Closed(reason)) => (reason, Ok(Channel::Ended)),
+                Err(HandshakeFailure::Silent(reason)) => (reason, Err(SessionReset)),
+            };
+        self.cluster.count_failed_handshake(self.side, self.peer, &reason);
         ended
     }
 
@@ -204,17 +207,17 @@ impl Session {
     ) -> Result<(), SessionReset> {
         self.cluster.record(self.side, self.peer, Some(false), ConnectionOutcome::TlsRequired);
         let message = self.policy.plain_text_refusal(self.side).to_vec();
-        let told = async {
-            // The node does not keep a connection while the client takes its time.
+        let refused = async {
+            // Free the node's connection, because the client may be slow.
             let _ = backend.shutdown().await;
-            refusal::tell_in_plain_text(client, &message).await;
+            refusal::send_in_plain_text(client, &message).await;
         };
-        self.finish(at, told).await
+        self.run_to_end(at, refused).await
     }
 
     /// Lists an accepted session among the cluster's open connections, in place of its entry for an
     /// earlier node.
-    pub(super) fn list(&mut self, backend: &Backend, at: &SocketAddress) {
+    pub(super) fn register(&mut self, backend: &Backend, at: &SocketAddress) {
         let Some(link) = self.tls.and_then(|_| backend.link()) else { return };
         let client = (self.side != Side::FromPooler).then_some(self.peer);
         let open = OpenConnection {
@@ -224,16 +227,16 @@ impl Session {
             node: at.clone(),
             link,
         };
-        self.listed = Some(self.cluster.connections.register(open));
+        self.registration = Some(self.cluster.connections.register(open));
     }
 
     fn lacks_tls_for(&self, policy: &Policy) -> bool {
         self.tls == Some(false) && policy.refuses_plain_text(self.side)
     }
 
-    /// Does `work` with the backend at `at`. `None` if the route changed first and the session may
-    /// go on.
-    pub(super) async fn watch<T>(
+    /// Runs `work` while the session to `at` stays allowed. Returns `None` if the route changed
+    /// first and still admits the session.
+    pub(super) async fn run_guarded<T>(
         &mut self,
         at: &SocketAddress,
         work: impl Future<Output = T>,
@@ -253,22 +256,23 @@ impl Session {
         }
     }
 
-    pub(super) async fn finish<T>(
+    /// Runs `work` to its end, across changes of the route that still admit the session.
+    pub(super) async fn run_to_end<T>(
         &mut self,
         at: &SocketAddress,
         work: impl Future<Output = T>,
     ) -> Result<T, SessionReset> {
         tokio::pin!(work);
         loop {
-            if let Some(done) = self.watch(at, &mut work).await? {
+            if let Some(done) = self.run_guarded(at, &mut work).await? {
                 return Ok(done);
             }
         }
     }
 
-    /// Who else is told of a message about another connection that comes inside TLS, where it
-    /// cannot be peeked at.
-    fn told_too(&self, at: &SocketAddress) -> ToldToo {
+    /// Returns the other targets of a cancel request that comes inside TLS, where it cannot be
+    /// peeked at.
+    fn cancel_targets(&self, at: &SocketAddress) -> CancelTargets {
         let (Some(code), RouteTarget::To(targets)) =
             (self.policy.route.cancel_request_code, self.policy.target(self.side))
         else {
@@ -279,9 +283,9 @@ impl Session {
     }
 }
 
-/// Goes round the targets until one accepts, or until `deadline`. The first round is granted in
-/// full whatever is left of the hold: a cluster without a hold still connects.
-async fn seek(
+/// Tries the targets in turn until one accepts, or until `deadline`. The first round always runs in
+/// full, so a cluster without a hold still connects.
+async fn connect_to_any(
     cluster: &Cluster,
     policy: &Policy,
     side: Side,
@@ -289,23 +293,24 @@ async fn seek(
     deadline: Instant,
 ) -> Option<(Backend, SocketAddress)> {
     let RouteTarget::To(targets) = policy.target(side) else {
-        stays_until(client, deadline).await;
+        stays_connected_until(client, deadline).await;
         return None;
     };
     if let (Some(code), Some(client), [_, _, ..]) =
         (policy.route.cancel_request_code, client, targets.as_slice())
-        && let Some(message) = of_another(client, code).await
+        && let Some(message) = peek_cancel_request(client, code).await
     {
-        return tell(&cluster.network, targets, &message).await;
+        return broadcast(&cluster.network, targets, &message).await;
     }
-    let turn = cluster.next_turn(side);
-    let mut limit = CONNECT_LIMIT;
-    let mut pause = FIRST_PAUSE;
+    let first_index = cluster.next_target_index(side);
+    let mut limit = CONNECT_TIMEOUT;
+    let mut delay = SHORT_DELAY;
     loop {
-        let mut in_turn: Vec<_> =
-            (0..targets.len()).map(|n| &targets[turn.wrapping_add(n) % targets.len()]).collect();
-        in_turn.sort_by_cached_key(|at| cluster.network.meters.was_silent(at));
-        for at in in_turn {
+        let mut ordered: Vec<_> = (0..targets.len())
+            .map(|n| &targets[first_index.wrapping_add(n) % targets.len()])
+            .collect();
+        ordered.sort_by_cached_key(|at| cluster.network.meters.is_unresponsive(at));
+        for at in ordered {
             if let Some(backend) = connect(&cluster.network, at, limit).await {
                 return Some((backend, at.clone()));
             }
@@ -313,18 +318,20 @@ async fn seek(
         if side.leads_to_primary() {
             cluster.end_epoch();
         }
-        let stays = stays_until(client, deadline.min(Instant::now() + pause)).await;
-        let left = deadline.saturating_duration_since(Instant::now());
-        if !stays || left.is_zero() {
+        let is_connected =
+            stays_connected_until(client, deadline.min(Instant::now() + delay)).await;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if !is_connected || remaining.is_zero() {
             return None;
         }
-        (limit, pause) = (CONNECT_LIMIT.min(left), LONGEST_PAUSE.min(pause * 2));
+        limit = CONNECT_TIMEOUT.min(remaining);
+        delay = MAX_RETRY_DELAY.min(delay * 2);
     }
 }
 
-/// Waits, and says whether the client is still there. One that hung up without a word has left;
-/// one that wrote and then closed its half may want the answer, so only a reset ends it.
-async fn stays_until(client: Option<&TcpStream>, until: Instant) -> bool {
+/// Waits until `until`, and returns whether the client is still connected. A client that wrote and
+/// then closed its half may still want the answer, so only a reset counts as leaving then.
+async fn stays_connected_until(client: Option<&TcpStream>, until: Instant) -> bool {
     let leaves = async {
         let Some(client) = client else { return std::future::pending().await };
         if let Ok(1..) = client.peek(&mut [0]).await {
@@ -337,13 +344,13 @@ async fn stays_until(client: Option<&TcpStream>, until: Instant) -> bool {
     }
 }
 
-async fn carry_tls(
+async fn forward_tls(
     client: &mut Lenient<TlsStream<&mut TcpStream>>,
     backend: &mut Backend,
-    too: ToldToo,
+    other_targets: CancelTargets,
 ) -> io::Result<()> {
-    if let Some((code, others, network)) = too {
-        pass_first_message(client, backend, code, &others, &network).await?;
+    if let Some((code, others, network)) = other_targets {
+        forward_first_message(client, backend, code, &others, &network).await?;
     }
     copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES).await.map(drop)
 }

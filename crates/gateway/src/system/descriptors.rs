@@ -18,35 +18,36 @@ const SPACE: usize = rustix::cmsg_space!(ScmRights(BATCH));
 const MORE: u8 = 1;
 const END: u8 = 0;
 
-pub(crate) async fn send(to: &UnixStream, files: &[BorrowedFd<'_>]) -> io::Result<()> {
+pub(crate) async fn send(socket: &UnixStream, files: &[BorrowedFd<'_>]) -> io::Result<()> {
     for batch in files.chunks(BATCH) {
-        to.async_io(Interest::WRITABLE, || send_batch(to, MORE, batch)).await?;
+        socket.async_io(Interest::WRITABLE, || send_batch(socket, MORE, batch)).await?;
     }
-    to.async_io(Interest::WRITABLE, || send_batch(to, END, &[])).await
+    socket.async_io(Interest::WRITABLE, || send_batch(socket, END, &[])).await
 }
 
-pub(crate) async fn receive(from: &UnixStream) -> io::Result<Vec<OwnedFd>> {
+pub(crate) async fn receive(socket: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     let mut files = vec![];
-    while from.async_io(Interest::READABLE, || receive_batch(from, &mut files)).await? == MORE {}
+    while socket.async_io(Interest::READABLE, || receive_batch(socket, &mut files)).await? == MORE {
+    }
     Ok(files)
 }
 
-fn send_batch(to: &UnixStream, byte: u8, batch: &[BorrowedFd<'_>]) -> io::Result<()> {
+fn send_batch(socket: &UnixStream, byte: u8, batch: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); SPACE];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !batch.is_empty() && !control.push(SendAncillaryMessage::ScmRights(batch)) {
         return Err(io::Error::other("the files do not fit into one message"));
     }
-    sendmsg(to, &[IoSlice::new(&[byte])], &mut control, SendFlags::NOSIGNAL)?;
+    sendmsg(socket, &[IoSlice::new(&[byte])], &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
 }
 
-fn receive_batch(from: &UnixStream, files: &mut Vec<OwnedFd>) -> io::Result<u8> {
+fn receive_batch(socket: &UnixStream, files: &mut Vec<OwnedFd>) -> io::Result<u8> {
     let mut space = [MaybeUninit::uninit(); SPACE];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [END];
     let received =
-        recvmsg(from, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
     if received.bytes == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

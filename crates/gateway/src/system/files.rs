@@ -22,8 +22,8 @@ fn parent(path: &Path) -> &Path {
     path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the directory of `path`, for its owner alone, where it is missing.
-pub(crate) fn private_parent(path: &Path) -> Result<()> {
+/// Creates the missing parent directories of `path` with mode 0700.
+pub(crate) fn create_private_parent(path: &Path) -> Result<()> {
     let dir = parent(path);
     DirBuilder::new()
         .recursive(true)

@@ -1,6 +1,6 @@
-//! Freezes the processes of a primary whose gate has closed. A client on the same machine can
-//! connect to the node's own address, past the gate, and the agent that would end the node may
-//! hang. A node whose lease is renewed after all goes on without a crash.
+//! Freezes the processes of a primary whose gate has closed. This is needed because a local client
+//! can bypass the gate at the node's own address, and the agent that would stop the node may hang.
+//! A node whose lease is renewed after all continues without a crash.
 
 use procfs::{
     net::TcpState,
@@ -26,7 +26,7 @@ pub(crate) fn listeners(addresses: &BTreeSet<SocketAddr>) -> BTreeMap<SocketAddr
         sockets.map(|socket| (socket.inode, socket.local_address)).collect();
     let mut found: BTreeMap<_, _> =
         addresses.iter().map(|address| (*address, Processes::new())).collect();
-    for (process, stat) in others().take_while(|_| !by_inode.is_empty()) {
+    for (process, stat) in other_processes().take_while(|_| !by_inode.is_empty()) {
         for fd in process.fd().into_iter().flatten().flatten() {
             if let FDTarget::Socket(inode) = fd.target
                 && let Some(address) = by_inode.get(&inode)
@@ -44,8 +44,8 @@ pub(crate) fn signal_trees(mut generation: Processes, signal: Signal) -> Process
     while !generation.is_empty() {
         signal_each(&generation, signal);
         all.extend(&generation);
-        // They are listed after the signal, so that none is forked unseen.
-        generation = others()
+        // Children are listed after the signal, so that no new fork is missed.
+        generation = other_processes()
             .filter(|(_, stat)| generation.contains_key(&stat.ppid))
             .map(|(_, stat)| (stat.pid, stat.starttime))
             .collect();
@@ -53,20 +53,20 @@ pub(crate) fn signal_trees(mut generation: Processes, signal: Signal) -> Process
     all
 }
 
-/// One that has ended meanwhile needs no signal.
-pub(crate) fn signal_each(all: &Processes, signal: Signal) {
-    let alive = all.iter().filter(|(pid, started)| {
+/// Sends the signal to each process that still exists.
+pub(crate) fn signal_each(processes: &Processes, signal: Signal) {
+    let alive = processes.iter().filter(|(pid, started)| {
         Process::new(**pid).and_then(|p| p.stat()).is_ok_and(|s| s.starttime == **started)
     });
     alive.filter_map(|(pid, _)| Pid::from_raw(*pid)).for_each(|pid| _ = kill_process(pid, signal));
 }
 
-/// Never this one, which listens on the addresses of nodes on other hosts.
-fn others() -> impl Iterator<Item = (Process, Stat)> {
-    let others = all_processes()
+/// Lists all processes except this one, which listens on the addresses of nodes on other hosts.
+fn other_processes() -> impl Iterator<Item = (Process, Stat)> {
+    let processes = all_processes()
         .into_iter()
         .flatten()
         .flatten()
         .filter(|process| process.pid.cast_unsigned() != std::process::id());
-    others.filter_map(|process| process.stat().ok().map(|stat| (process, stat)))
+    processes.filter_map(|process| process.stat().ok().map(|stat| (process, stat)))
 }

@@ -42,7 +42,7 @@ impl ListeningSockets {
         }
     }
 
-    /// Keeps the TCP sockets of the former gateway for those who open their addresses before
+    /// Keeps the TCP sockets of the replaced gateway, for addresses that are opened before
     /// [`ListeningSockets::start`].
     pub(crate) fn inherit(&self, sockets: Vec<OwnedFd>) {
         let sockets = sockets.into_iter().map(std::net::TcpListener::from);
@@ -51,7 +51,7 @@ impl ListeningSockets {
             .extend(sockets.filter_map(|socket| Some((socket.local_addr().ok()?, socket))));
     }
 
-    /// `None` if the former gateway has left no socket for this address.
+    /// Returns `None` if the replaced gateway left no socket for this address.
     pub(crate) fn take_inherited(&self, address: SocketAddr) -> Option<io::Result<TcpListener>> {
         let socket = self.inherited.lock().remove(&address)?;
         Some(socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket)))
@@ -70,7 +70,7 @@ impl ListeningSockets {
         self.open.items()
     }
 
-    /// Connections are accepted from now on. Inherited sockets that nobody has taken are closed.
+    /// Starts accepting connections, and closes the inherited sockets that were not taken.
     pub(crate) fn start(&self) {
         self.inherited.lock().clear();
         self.started.cancel();

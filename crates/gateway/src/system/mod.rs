@@ -1,4 +1,4 @@
-//! What the operating system provides: files, sockets, threads and processes.
+//! Operating system resources: files, sockets, threads and processes.
 
 pub(crate) mod descriptors;
 pub(crate) mod files;

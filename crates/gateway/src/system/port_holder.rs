@@ -9,19 +9,19 @@ use std::net::{IpAddr, SocketAddr};
 /// The process that listens on `addr`, or on its port on the wildcard address, as pid and name.
 /// `None` if there is none, or if it belongs to another user and we are not root.
 pub fn holder_of(addr: SocketAddr) -> Option<(u32, String)> {
-    let stat = listener(|at| clashes(at, addr))?;
+    let stat = find_listener(|at| clashes(at, addr))?;
     Some((u32::try_from(stat.pid).ok()?, stat.comm))
 }
 
 /// The process that listens on exactly `addr`, unless it is `expected` or a child of it.
 pub fn stranger_at(addr: SocketAddr, expected: Option<i32>) -> Option<(i32, String)> {
-    let stat = listener(|at| at == addr)?;
+    let stat = find_listener(|at| at == addr)?;
     (![Some(stat.pid), Some(stat.ppid)].contains(&expected)).then_some((stat.pid, stat.comm))
 }
 
-fn listener(is_meant: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
+fn find_listener(is_wanted: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
     let mut sockets = procfs::net::tcp().into_iter().chain(procfs::net::tcp6()).flatten();
-    let inode = sockets.find(|s| s.state == TcpState::Listen && is_meant(s.local_address))?.inode;
+    let inode = sockets.find(|s| s.state == TcpState::Listen && is_wanted(s.local_address))?.inode;
     procfs::process::all_processes().ok()?.flatten().find_map(|process| {
         let mut descriptors = process.fd().ok()?.flatten();
         descriptors.any(|d| matches!(d.target, FDTarget::Socket(i) if i == inode)).then_some(())?;
@@ -29,14 +29,14 @@ fn listener(is_meant: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
     })
 }
 
-/// Whether two listeners get in each other's way: the same port, and the same address or one of
-/// them the wildcard. The IPv6 wildcard takes IPv4 too.
+/// Whether two listeners conflict: they have the same port, and the same address or a wildcard. The
+/// IPv6 wildcard covers IPv4 too.
 fn clashes(a: SocketAddr, b: SocketAddr) -> bool {
-    let x = a.ip().to_canonical();
-    let y = b.ip().to_canonical();
+    let a_ip = a.ip().to_canonical();
+    let b_ip = b.ip().to_canonical();
     let covers =
         |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
-    a.port() == b.port() && (x == y || covers(x, y) || covers(y, x))
+    a.port() == b.port() && (a_ip == b_ip || covers(a_ip, b_ip) || covers(b_ip, a_ip))
 }
 
 #[cfg(test)]

@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use std::{io, os::fd::OwnedFd, os::unix::fs::MetadataExt, path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The file of a program. Installing a program replaces the file, and a file that still runs keeps
-/// its number.
+/// Identifies a program's file. An install replaces the file, while a running process keeps the old
+/// inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramId {
     device: u64,
@@ -24,7 +24,7 @@ pub struct ProgramId {
 }
 
 impl ProgramId {
-    /// `None` if there is no such file.
+    /// Returns `None` if there is no such file.
     pub fn at(path: &Path) -> Option<ProgramId> {
         std::fs::metadata(path).ok().map(|file| ProgramId { device: file.dev(), inode: file.ino() })
     }
@@ -34,7 +34,8 @@ impl ProgramId {
     }
 }
 
-/// Signals go through the pidfd, so they never reach a process that got the same ID later.
+/// A process that is signalled through its pidfd, so that a signal never reaches a later process
+/// with the same pid.
 pub(crate) struct Process {
     pub(crate) pid: i32,
     pub(crate) pidfd: OwnedFd,
@@ -55,8 +56,7 @@ impl Process {
         matches!(poll(&mut files, Some(&Timespec::default())), Ok(1..))
     }
 
-    /// Sends the signal, and waits for the end for at most `limit`. This process never signals
-    /// itself.
+    /// Sends the signal, and waits at most `limit` for the exit. This process never signals itself.
     pub(crate) async fn end(&self, signal: Signal, limit: Duration) -> io::Result<()> {
         if self.pid == own_pid() {
             return Ok(());
@@ -67,13 +67,13 @@ impl Process {
         }
         let deadline = Instant::now() + limit;
         while !self.has_ended() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Copies of its listening sockets. The kernel refuses that before Linux 5.6, and without the
-    /// right to trace the process.
+    /// Copies the process's listening sockets. This needs Linux 5.6 and the right to trace the
+    /// process.
     pub(crate) fn copy_listeners(&self) -> io::Result<Vec<OwnedFd>> {
         let files = procfs::process::Process::new(self.pid)
             .and_then(|process| process.fd())

@@ -1,6 +1,6 @@
-//! The threads that carry bytes, one for each processor. A connection stays on its thread, which
-//! waits for its sockets itself. In a runtime that shares its tasks, one thread waits for all
-//! sockets and wakes another for most messages, which costs more than the copy.
+//! The threads that forward bytes, one for each processor. A connection stays on its thread, which
+//! polls its sockets itself. In a work-stealing runtime, one thread polls all sockets and wakes
+//! another for most messages, which costs more than the copy.
 
 use std::{io, sync::Arc, thread};
 use tokio::{
@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-const MOST_THREADS: usize = 16;
+const MAX_THREADS: usize = 16;
 
 pub(crate) struct Threads {
     /// Each connection holds a clone, so the count of clones is the load.
@@ -21,7 +21,7 @@ pub(crate) struct Threads {
 impl Threads {
     pub(crate) fn start() -> io::Result<Threads> {
         let mut threads = Threads { runtimes: vec![], stop: CancellationToken::new() };
-        for _ in 0..thread::available_parallelism().map_or(1, |count| count.get().min(MOST_THREADS))
+        for _ in 0..thread::available_parallelism().map_or(1, |count| count.get().min(MAX_THREADS))
         {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let stop = threads.stop.clone();
@@ -33,7 +33,7 @@ impl Threads {
         Ok(threads)
     }
 
-    /// Sessions of clients, also those that wait, and tunnels.
+    /// Counts the tunnels and the client sessions, including waiting ones.
     pub(crate) fn connections(&self) -> u64 {
         self.runtimes.iter().map(|runtime| Arc::strong_count(runtime) as u64 - 1).sum()
     }
@@ -44,12 +44,9 @@ impl Threads {
         stream: TcpStream,
         serve: impl FnOnce(TcpStream) -> F + Send + 'static,
     ) {
-        let (Some(runtime), Ok(stream)) = (
-            self.runtimes.iter().min_by_key(|runtime| Arc::strong_count(runtime)),
-            stream.into_std(),
-        ) else {
-            return;
-        };
+        let least_loaded = self.runtimes.iter().min_by_key(|runtime| Arc::strong_count(runtime));
+        let Some(runtime) = least_loaded else { return };
+        let Ok(stream) = stream.into_std() else { return };
         let counted = runtime.clone();
         runtime.spawn(async move {
             let _counted = counted;

@@ -4,7 +4,7 @@ use super::{
     meters::Meter,
     tunnels::{Network, tunnel_id},
 };
-use crate::system::sockets::{connect_here, reset};
+use crate::system::sockets::{connect_local, reset};
 use mainstay_model::{cluster::SocketAddress, connection::NodeLink};
 use std::{
     io,
@@ -30,7 +30,7 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    /// `None` if the connection has ended already.
+    /// Identifies this connection as the node sees it. Returns `None` if it has ended already.
     pub(crate) fn link(&self) -> Option<NodeLink> {
         match &self.stream {
             Either::Left(stream) => stream.local_addr().ok().map(NodeLink::Local),
@@ -74,7 +74,8 @@ impl AsyncWrite for Backend {
     }
 }
 
-/// `None` if the node does not take the connection, wherever it runs.
+/// Connects to the node, directly or through a tunnel. Returns `None` if that fails or its gate is
+/// closed.
 pub(crate) async fn connect(
     network: &Network,
     at: &SocketAddress,
@@ -83,13 +84,13 @@ pub(crate) async fn connect(
     if address(at).is_some_and(|address| !network.gates.is_open(address)) {
         return None;
     }
-    let stream = match address(at).and_then(|address| network.far(address)) {
-        None => Either::Left(connect_here((at.host.as_str(), at.port), limit).await?),
-        Some(far) => {
-            let dialled = timeout(limit, Box::pin(network.dial(&far))).await;
-            *network.meters.get(at).silent_at.lock() = dialled.is_err().then(Instant::now);
+    let stream = match address(at).and_then(|address| network.outbound_tunnel(address)) {
+        None => Either::Left(connect_local((at.host.as_str(), at.port), limit).await?),
+        Some(tunnel) => {
+            let dialled = timeout(limit, Box::pin(network.dial(&tunnel))).await;
+            *network.meters.get(at).timed_out_at.lock() = dialled.is_err().then(Instant::now);
             let stream = dialled.ok()?.ok()?;
-            // Only for `speaks`: larger reads go past it.
+            // The buffer is only for `wait_until_readable`; larger reads bypass it.
             Either::Right(Box::new(BufReader::with_capacity(1, stream)))
         }
     };
@@ -100,7 +101,7 @@ fn address(at: &SocketAddress) -> Option<SocketAddr> {
     at.host.parse().ok().map(|ip| SocketAddr::new(ip, at.port))
 }
 
-/// Returns when nothing may pass to the node, or from it.
+/// Waits until the node's gate is closed.
 pub(crate) async fn fenced(network: &Network, at: &SocketAddress) {
     match address(at) {
         Some(address) => network.gates.closed(address).await,
@@ -108,8 +109,8 @@ pub(crate) async fn fenced(network: &Network, at: &SocketAddress) {
     }
 }
 
-/// Returns when the node has said something or hung up. Nothing is taken.
-pub(crate) async fn speaks(backend: &mut Backend) {
+/// Waits until the node has sent something or closed the connection. It consumes nothing.
+pub(crate) async fn wait_until_readable(backend: &mut Backend) {
     match &mut backend.stream {
         Either::Left(stream) => drop(stream.peek(&mut [0]).await),
         Either::Right(stream) => drop(stream.fill_buf().await),

@@ -30,15 +30,14 @@ use std::{
 use tokio::{sync::watch, task::spawn_blocking};
 
 const OPEN: u64 = u64::MAX;
-/// Milliseconds from the closing of a gate until its node is frozen. Another node takes over no
-/// sooner than 600 after it.
-const FREEZE_AFTER: u64 = 100;
-const FREEZE_CHECK: Duration = Duration::from_millis(100);
-/// After a restart, the agent has so many milliseconds to set the gates again.
-const SET_AGAIN_WITHIN: u64 = 2000;
+/// The time from the closing of a gate until its node is frozen. Another node takes over no sooner
+/// than 600 ms after the closing.
+const FREEZE_AFTER_MS: u64 = 100;
+const FREEZE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// After a restart, the agent has this long to set the gates again.
+const RESTART_GRACE_MS: u64 = 2000;
 
-/// Milliseconds since the machine started, time in suspend included. The same for all its
-/// processes.
+/// Returns the milliseconds since boot, including time in suspend. All processes share this clock.
 pub fn boot_time() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec.unsigned_abs() * 1000 + now.tv_nsec.unsigned_abs() / 1_000_000
@@ -46,7 +45,7 @@ pub fn boot_time() -> u64 {
 
 pub(crate) struct Gates {
     file: Option<PathBuf>,
-    /// By the node on whose behalf they were set.
+    /// The gates, by the node for which they were set.
     set: tokio::sync::Mutex<BTreeMap<NodeId, Vec<LeaseGate>>>,
     until: Mutex<HashMap<SocketAddr, watch::Sender<u64>>>,
     /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
@@ -57,7 +56,7 @@ pub(crate) struct Gates {
     is_passive: AtomicBool,
 }
 
-/// The gates with their times, for the gateway that replaces this one.
+/// The gates with their deadlines, for the gateway that replaces this one.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GatesInForce {
     set: BTreeMap<NodeId, Vec<LeaseGate>>,
@@ -65,7 +64,8 @@ pub(crate) struct GatesInForce {
 }
 
 impl Gates {
-    /// A file that cannot be read is an error: without it an old primary could be reached.
+    /// Reads the saved gates. An unreadable file is an error: without it, an old primary could be
+    /// reached.
     pub(crate) fn open(file: Option<PathBuf>) -> Result<Gates> {
         let damaged = |file: &PathBuf| {
             Error::integrity(format!(
@@ -102,11 +102,12 @@ impl Gates {
         GatesInForce { set: self.set.lock().await.clone(), started: self.started.load(SeqCst) }
     }
 
-    /// Call this before the first connection, and after the former gateway has become passive:
-    /// until then it may have frozen any node whose gate is closed.
-    pub(crate) async fn inherit(&self, former: GatesInForce) {
+    /// Takes the gates of the replaced gateway. Call this before the first connection, and after
+    /// that gateway has become passive: until then it may have frozen any node whose gate is
+    /// closed.
+    pub(crate) async fn inherit(&self, inherited: GatesInForce) {
         let mut set = self.set.lock().await;
-        *set = former.set;
+        *set = inherited.set;
         let mut earliest = HashMap::new();
         for gate in set.values().flatten() {
             let until = earliest.entry(gate.address).or_insert(OPEN);
@@ -119,10 +120,10 @@ impl Gates {
         let closed =
             set.values().flatten().filter(|gate| gate.freezes && gate.until <= boot_time());
         *self.frozen.lock() = closed.map(|gate| (gate.address, None)).collect();
-        self.started.store(former.started, SeqCst);
+        self.started.store(inherited.started, SeqCst);
     }
 
-    /// Waits for a freeze that is under way.
+    /// Switches between active and passive, after any running freeze has finished.
     pub(crate) async fn set_passive(&self, is_passive: bool) {
         let _no_freeze = self.set.lock().await;
         self.is_passive.store(is_passive, SeqCst);
@@ -131,38 +132,39 @@ impl Gates {
     /// Freezes nodes whose gates have closed, for as long as it is polled.
     pub(crate) async fn keep_frozen(&self) {
         tokio::time::sleep(Duration::from_millis(
-            (self.started.load(SeqCst) + SET_AGAIN_WITHIN).saturating_sub(boot_time()),
+            (self.started.load(SeqCst) + RESTART_GRACE_MS).saturating_sub(boot_time()),
         ))
         .await;
         loop {
-            let due = self.due(&*self.set.lock().await);
+            let due = self.due_to_freeze(&*self.set.lock().await);
             if !due.is_empty() {
                 self.freeze(due).await;
             }
-            tokio::time::sleep(FREEZE_CHECK).await;
+            tokio::time::sleep(FREEZE_CHECK_INTERVAL).await;
         }
     }
 
-    fn due(&self, set: &BTreeMap<NodeId, Vec<LeaseGate>>) -> BTreeSet<SocketAddr> {
+    fn due_to_freeze(&self, set: &BTreeMap<NodeId, Vec<LeaseGate>>) -> BTreeSet<SocketAddr> {
         let is_active = !self.is_passive.load(SeqCst);
         let is_due = |gate: &&LeaseGate| {
-            is_active && gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER)
+            is_active && gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER_MS)
         };
         let due = set.values().flatten().filter(is_due).map(|gate| gate.address);
         due.filter(|address| self.frozen.lock().get(address).is_none_or(Option::is_none)).collect()
     }
 
-    /// The search does not hold up a renewal, and a node that is renewed meanwhile is left alone.
+    /// Freezes the nodes at these addresses. The search for their processes does not block a lease
+    /// renewal, and a node that is renewed meanwhile is skipped.
     async fn freeze(&self, addresses: BTreeSet<SocketAddr>) {
         let Ok(mut found) = spawn_blocking(move || listeners(&addresses)).await else { return };
         let set = self.set.lock().await;
-        let due = self.due(&set);
+        let due = self.due_to_freeze(&set);
         found.retain(|address, _| due.contains(address));
         found.keys().for_each(|address| {
             tracing::warn!("the node at {address} is frozen until its lease is renewed")
         });
         let stop = move || {
-            // All listeners first, as finding the descendants of each takes a while.
+            // Stop all listeners first, because finding the descendants of each takes a while.
             found.values().for_each(|roots| signal_each(roots, Signal::STOP));
             found
                 .into_iter()
@@ -173,15 +175,15 @@ impl Gates {
         self.frozen.lock().extend(frozen);
     }
 
-    /// Lets the nodes go on that these gates do not keep frozen.
+    /// Resumes the frozen nodes that these gates do not keep frozen.
     async fn thaw(&self, set: &BTreeMap<NodeId, Vec<LeaseGate>>) {
-        let stays = |address: &SocketAddr| {
+        let stays_frozen = |address: &SocketAddr| {
             set.values()
                 .flatten()
                 .any(|g| g.freezes && g.address == *address && g.until <= boot_time())
         };
         let thawed: Vec<_> =
-            self.frozen.lock().extract_if(.., |address, _| !stays(address)).collect();
+            self.frozen.lock().extract_if(.., |address, _| !stays_frozen(address)).collect();
         for (address, known) in thawed {
             match known {
                 Some(processes) => signal_each(&processes, Signal::CONT),
@@ -198,8 +200,8 @@ impl Gates {
         }
     }
 
-    /// In place of those that were set for this node. Where several are for one address, the
-    /// earliest counts.
+    /// Replaces the gates of this node. If an address has several gates, the earliest deadline
+    /// counts.
     pub(crate) async fn set(&self, node: NodeId, gates: Vec<LeaseGate>) -> Result<()> {
         let mut set = self.set.lock().await;
         let mut next = set.clone();
@@ -207,7 +209,8 @@ impl Gates {
         next.retain(|_, gates| !gates.is_empty());
         let is_active = !self.is_passive.load(SeqCst);
         if is_active {
-            // Before the gate is forgotten on disk, or a crash would leave its node frozen.
+            // Thaw before the gate is removed from the file, or a crash would leave its node
+            // frozen.
             self.thaw(&next).await;
         }
         let closed = |gates: &Vec<LeaseGate>| {
@@ -232,13 +235,13 @@ impl Gates {
                 .map(|gate| gate.until)
                 .min()
                 .unwrap_or(OPEN);
-            // Sessions look again when the time that they know has come, so only an earlier one
-            // wakes them.
+            // Sessions check again at the deadline that they know, so only an earlier one must wake
+            // them.
             self.until
                 .lock()
                 .entry(address)
                 .or_insert_with(|| watch::Sender::new(OPEN))
-                .send_if_modified(|was| until < std::mem::replace(was, until));
+                .send_if_modified(|deadline| until < std::mem::replace(deadline, until));
         }
         Ok(())
     }
@@ -247,8 +250,8 @@ impl Gates {
         self.until.lock().get(&address).is_none_or(|until| boot_time() < *until.borrow())
     }
 
-    /// Returns when the gate is closed. Poll it before every byte that is passed: it reads the
-    /// clock itself, as a timer is late after the process was stopped.
+    /// Waits until the gate is closed. Poll this before forwarding any byte: it reads the clock
+    /// itself, because a timer fires late after the process was stopped.
     pub(crate) async fn closed(&self, address: SocketAddr) {
         let mut gate = self
             .until
@@ -262,8 +265,9 @@ impl Gates {
                 let _ = gate.changed().await;
                 continue;
             }
-            let Some(left @ 1..) = until.checked_sub(boot_time()) else { return };
-            let mut sleep = pin!(tokio::time::timeout(Duration::from_millis(left), gate.changed()));
+            let Some(remaining @ 1..) = until.checked_sub(boot_time()) else { return };
+            let mut sleep =
+                pin!(tokio::time::timeout(Duration::from_millis(remaining), gate.changed()));
             poll_fn(|cx| {
                 if boot_time() >= until {
                     Poll::Ready(())

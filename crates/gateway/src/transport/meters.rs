@@ -11,17 +11,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// For so long, a node on a host that did not answer is tried last: each try costs a client the
-/// whole time limit.
+/// A node whose host did not answer is tried last for this long, because each attempt costs a
+/// client the whole timeout.
 const AVOIDED_FOR: Duration = Duration::from_secs(30);
 
-/// What all sessions with one node have in common.
+/// The counters that all sessions with one node share.
 #[derive(Default)]
 pub(super) struct Meter {
     pub(super) received: AtomicU64,
     pub(super) sent: AtomicU64,
-    /// When its host last left an attempt to connect without an answer.
-    pub(super) silent_at: Mutex<Option<Instant>>,
+    /// When a connection to the node's host last timed out.
+    pub(super) timed_out_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -32,8 +32,8 @@ impl Meters {
         self.0.lock().entry(node.clone()).or_default().clone()
     }
 
-    pub(crate) fn was_silent(&self, node: &SocketAddress) -> bool {
-        self.get(node).silent_at.lock().is_some_and(|at| at.elapsed() < AVOIDED_FOR)
+    pub(crate) fn is_unresponsive(&self, node: &SocketAddress) -> bool {
+        self.get(node).timed_out_at.lock().is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 
     pub(crate) fn traffic(&self, node: &SocketAddress) -> NodeTraffic {

@@ -3,10 +3,10 @@
 //! A client's first bytes show whether it wants TLS, and they are only peeked at. So a session
 //! without TLS uses the same code and the same sockets as on a gateway that has no TLS at all.
 
-use super::backend::{Backend, speaks};
+use super::backend::{Backend, wait_until_readable};
 use crate::{
     certificates::server::{Certificates, TlsNotes},
-    system::sockets::{FIRST_MESSAGE_LIMIT, FIRST_PAUSE},
+    system::sockets::{FIRST_MESSAGE_TIMEOUT, SHORT_DELAY},
 };
 use mainstay_model::route::EncryptionRequest;
 use rustls::{AlertDescription, server::Acceptor};
@@ -25,14 +25,14 @@ use tokio::{
 };
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
-/// From the first byte of the handshake to its last.
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// What each TLS handshake begins with: a record of that kind, and the major version.
-const RECORD: [u8; 2] = [0x16, 0x03];
-/// Requests for encryption are shorter.
-const LONGEST_REQUEST: usize = 64;
+/// The time limit of the whole handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first bytes of every TLS handshake: the record type and the major version.
+const RECORD_PREFIX: [u8; 2] = [0x16, 0x03];
+/// Every request for encryption is shorter than this.
+const MAX_REQUEST_BYTES: usize = 64;
 
-/// What a client's first bytes are.
+/// The meaning of a client's first bytes.
 enum FirstBytes<'a> {
     Record,
     Request(&'a EncryptionRequest),
@@ -40,15 +40,15 @@ enum FirstBytes<'a> {
     Other,
 }
 
-fn first<'a>(seen: &[u8], requests: &'a [EncryptionRequest]) -> FirstBytes<'a> {
-    if seen.starts_with(&RECORD) {
+fn classify<'a>(bytes: &[u8], requests: &'a [EncryptionRequest]) -> FirstBytes<'a> {
+    if bytes.starts_with(&RECORD_PREFIX) {
         return FirstBytes::Record;
     }
-    match requests.iter().find(|r| seen.starts_with(&r.message) && !r.message.is_empty()) {
+    match requests.iter().find(|r| bytes.starts_with(&r.message) && !r.message.is_empty()) {
         Some(request) => FirstBytes::Request(request),
-        None if !seen.is_empty()
-            && (RECORD.starts_with(seen)
-                || requests.iter().any(|r| r.message.starts_with(seen))) =>
+        None if !bytes.is_empty()
+            && (RECORD_PREFIX.starts_with(bytes)
+                || requests.iter().any(|r| r.message.starts_with(bytes))) =>
         {
             FirstBytes::Part
         }
@@ -56,68 +56,68 @@ fn first<'a>(seen: &[u8], requests: &'a [EncryptionRequest]) -> FirstBytes<'a> {
     }
 }
 
-/// Whether the client begins a TLS handshake now. These requests for one are answered; nothing else
-/// is taken from it. A backend that speaks first ends the question.
-pub(crate) async fn begins(
+/// Returns whether the client begins a TLS handshake now. It answers `requests` for encryption, and
+/// consumes nothing else. Returns `false` if the backend sends first.
+pub(crate) async fn begins_handshake(
     client: &mut TcpStream,
     mut backend: Option<&mut Backend>,
     requests: &[EncryptionRequest],
 ) -> io::Result<bool> {
     let mut since = None;
     loop {
-        let mut seen = [0; LONGEST_REQUEST];
-        let spoken = async {
+        let mut bytes = [0; MAX_REQUEST_BYTES];
+        let backend_readable = async {
             match &mut backend {
-                Some(backend) => speaks(backend).await,
+                Some(backend) => wait_until_readable(backend).await,
                 None => std::future::pending().await,
             }
         };
-        let there = tokio::select! {
+        let length = tokio::select! {
             biased;
-            there = client.peek(&mut seen) => there?,
-            () = spoken => return Ok(false),
+            length = client.peek(&mut bytes) => length?,
+            () = backend_readable => return Ok(false),
         };
-        match first(&seen[..there], requests) {
+        match classify(&bytes[..length], requests) {
             FirstBytes::Record => return Ok(true),
             FirstBytes::Other => return Ok(false),
             FirstBytes::Request(request) => {
-                // No byte more: what follows the request unasked is part of the handshake, and
-                // breaks it.
-                client.read_exact(&mut seen[..request.message.len()]).await?;
+                // Read exactly the request. Bytes that were sent early belong to the handshake, and
+                // make it fail.
+                client.read_exact(&mut bytes[..request.message.len()]).await?;
                 client.write_all(&request.answer).await?;
                 if request.accepted {
                     return Ok(true);
                 }
             }
             FirstBytes::Part
-                if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_LIMIT =>
+                if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_TIMEOUT =>
             {
                 return Ok(false);
             }
-            // Nothing wakes us when the rest comes.
-            FirstBytes::Part => sleep(FIRST_PAUSE).await,
+            // A peek does not wait for more bytes, so poll.
+            FirstBytes::Part => sleep(SHORT_DELAY).await,
         }
     }
 }
 
 /// Why there was no TLS session.
 pub(crate) enum HandshakeFailure {
-    /// The client has been told, or has left.
-    Told(String),
-    /// It is still there and says nothing.
+    /// The client got an alert, or has closed the connection.
+    Closed(String),
+    /// The client is still connected but sends nothing.
     Silent(String),
 }
 
-/// The notes on TLS, if the client begins a handshake.
-pub(crate) async fn wanted(
+/// Returns the TLS settings if the client begins a handshake.
+pub(crate) async fn settings_if_requested(
     certificates: &Certificates,
     client: &mut TcpStream,
     backend: &mut Backend,
 ) -> Option<Arc<TlsNotes>> {
     let notes = certificates.notes()?;
-    // Without a certificate the engine itself answers the request for TLS: with a refusal.
-    let requests = if certificates.are_there() { &notes.clients.requests[..] } else { &[] };
-    begins(client, Some(backend), requests).await.unwrap_or(false).then_some(notes)
+    // Without a certificate, the request for TLS goes to the engine, which refuses it.
+    let requests = if certificates.has_certificate() { &notes.clients.requests[..] } else { &[] };
+    begins_handshake(client, Some(backend), requests).await.unwrap_or(false).then_some(notes)
 }
 
 pub(crate) async fn accept<'a>(
@@ -125,18 +125,19 @@ pub(crate) async fn accept<'a>(
     certificates: &Certificates,
     notes: &TlsNotes,
 ) -> Result<Lenient<TlsStream<&'a mut TcpStream>>, HandshakeFailure> {
-    let late = |_| {
+    let timed_out = |_| {
         HandshakeFailure::Silent(format!(
             "it did not finish the handshake within {} s",
-            HANDSHAKE_LIMIT.as_secs()
+            HANDSHAKE_TIMEOUT.as_secs()
         ))
     };
-    let stream =
-        timeout(HANDSHAKE_LIMIT, shake_hands(client, certificates, notes)).await.map_err(late)?;
-    stream.map(Lenient).map_err(|e| HandshakeFailure::Told(reason(&e)))
+    let stream = timeout(HANDSHAKE_TIMEOUT, handshake(client, certificates, notes))
+        .await
+        .map_err(timed_out)?;
+    stream.map(Lenient).map_err(|e| HandshakeFailure::Closed(explain(&e)))
 }
 
-pub(crate) async fn shake_hands<'a>(
+pub(crate) async fn handshake<'a>(
     client: &'a mut TcpStream,
     certificates: &Certificates,
     notes: &TlsNotes,
@@ -147,7 +148,7 @@ pub(crate) async fn shake_hands<'a>(
     let mut config = certificates
         .config(address, hello.server_name())
         .map_err(|e| io::Error::other(e.to_string()))?;
-    // A protocol that is not known here is not confirmed, which clients take for what it is.
+    // An unknown ALPN protocol is not an error; it is just not confirmed.
     let offered: Vec<Vec<u8>> = hello.alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
     let known: Vec<Vec<u8>> = notes
         .clients
@@ -162,8 +163,8 @@ pub(crate) async fn shake_hands<'a>(
     start.into_stream(config).await
 }
 
-/// As people who look after clients can use it.
-fn reason(error: &io::Error) -> String {
+/// Explains a failed handshake to the operator of the client.
+fn explain(error: &io::Error) -> String {
     use AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA};
     let alert = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match alert {
@@ -178,8 +179,8 @@ fn reason(error: &io::Error) -> String {
     }
 }
 
-/// A client that closes its connection without TLS's own goodbye, as many do, has ended its half
-/// like a client without TLS: what it said before is delivered.
+/// Treats a close without TLS's `close_notify`, which many clients omit, as a normal end of the
+/// stream. The bytes that came before are delivered.
 pub(crate) struct Lenient<S>(S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
@@ -223,13 +224,13 @@ mod tests {
             accepted: true,
         };
         let requests = [request(&[0, 0, 0, 8, 4, 210, 22, 47])];
-        let shown = |seen: &[u8]| match first(seen, &requests) {
+        let shown = |bytes: &[u8]| match classify(bytes, &requests) {
             FirstBytes::Record => "record",
             FirstBytes::Request(_) => "request",
             FirstBytes::Part => "part",
             FirstBytes::Other => "other",
         };
-        for (seen, expected) in [
+        for (bytes, expected) in [
             (&[0x16, 3, 1, 2][..], "record"),
             (&[0x16], "part"),
             (&[0x16, 4], "other"),
@@ -239,7 +240,7 @@ mod tests {
             (b"*1\r\n$4\r\nPING\r\n", "other"),
             (&[], "other"),
         ] {
-            assert_eq!(shown(seen), expected, "{seen:?}");
+            assert_eq!(shown(bytes), expected, "{bytes:?}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Connections to nodes on other hosts.
 //!
-//! A node has one loopback address, the same on every host. Where it does not run, the gateway
-//! listens there and carries each connection over mutual TLS to the gateway of the node's host.
-//! That one connects to the node if its table lets the calling host do so, and confirms it with one
-//! byte. So no engine listens on the network, and none has to speak TLS.
+//! A node has one loopback address, the same on every host. On hosts where the node does not run,
+//! the gateway listens at that address and forwards each connection over mutual TLS to the gateway
+//! of the node's host. That gateway connects to the node if its table allows the calling host, and
+//! confirms with one byte. So no engine listens on the network, and none needs TLS.
 
 use super::{gates::Gates, meters::Meters};
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
         listening::{Listener, ListeningSockets},
         port_holder::holder_of,
         registry::Registry,
-        sockets::{self, CONNECT_LIMIT},
+        sockets::{self, CONNECT_TIMEOUT},
         threads::Threads,
     },
 };
@@ -37,13 +37,13 @@ use tokio_rustls::client::TlsStream;
 const BUFFER_BYTES: usize = 64 * 1024;
 const CONNECTED: u8 = 1;
 /// How long the other side may take to name the node, or to confirm it.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Callers that have not said yet who they are.
-const MOST_STRANGERS: usize = 256;
-/// How often an address that is taken is tried again.
-const AGAIN: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit of callers that have not authenticated yet.
+const MAX_UNAUTHENTICATED: usize = 256;
+/// How often the gateway retries an address that is in use.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Where tunnels are kept, and who this host is.
+/// The file that stores the tunnel table, and this host's identity.
 #[derive(Debug, Clone)]
 pub struct TunnelOptions {
     pub file: PathBuf,
@@ -54,9 +54,9 @@ pub(crate) struct Network {
     options: Option<TunnelOptions>,
     table: watch::Sender<Arc<TunnelConfig>>,
     listeners: Mutex<BTreeMap<SocketAddr, JoinHandle<()>>>,
-    /// Makes changes happen one after another.
+    /// This lock serializes changes.
     changing: tokio::sync::Mutex<()>,
-    strangers: Semaphore,
+    unauthenticated: Semaphore,
     pub(crate) gates: Gates,
     pub(crate) threads: Threads,
     pub(crate) listening: ListeningSockets,
@@ -66,20 +66,21 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// With the table that was saved. One that cannot be read is sent again by the control plane.
+    /// Starts with the saved table. If that is unreadable, the control plane sends it again.
     pub(crate) fn open(options: Option<TunnelOptions>) -> Result<Arc<Network>> {
         let gates = Gates::open(options.as_ref().map(|o| o.file.with_file_name("gates.json")))?;
         let saved = options
             .as_ref()
             .and_then(|o| serde_json::from_slice(&std::fs::read(&o.file).ok()?).ok());
         let table = watch::Sender::new(Arc::new(saved.unwrap_or_default()));
-        let (listeners, changing) = Default::default();
+        let listeners = Mutex::default();
+        let changing = tokio::sync::Mutex::default();
         Ok(Arc::new(Network {
             options,
             table,
             listeners,
             changing,
-            strangers: Semaphore::new(MOST_STRANGERS),
+            unauthenticated: Semaphore::new(MAX_UNAUTHENTICATED),
             meters: Default::default(),
             ends: Registry::new(),
             gates,
@@ -94,13 +95,13 @@ impl Network {
             .ok_or_else(|| io::Error::other("this gateway does not connect to other hosts"))
     }
 
-    /// Puts the table in force. Connections that it does not have any more are ended.
+    /// Applies the table, and ends the connections that it no longer allows.
     pub(crate) async fn set(self: &Arc<Self>, table: TunnelConfig) -> Result<TunnelProblems> {
         if !table
             .outbound
             .iter()
-            .map(|far| far.address)
-            .chain(table.inbound.iter().map(|near| near.address))
+            .map(|tunnel| tunnel.address)
+            .chain(table.inbound.iter().map(|tunnel| tunnel.address))
             .all(|a| a.ip().is_loopback())
         {
             return Err(Error::invalid("tunnels", "nodes have loopback addresses"));
@@ -123,7 +124,7 @@ impl Network {
         TunnelConfig::clone(&self.table.borrow())
     }
 
-    /// Takes the table of the former gateway, which has saved it.
+    /// Takes the table that the replaced gateway has already saved.
     pub(crate) fn inherit(&self, table: TunnelConfig) {
         self.table.send_replace(Arc::new(table));
     }
@@ -133,12 +134,12 @@ impl Network {
         self.listen().await;
     }
 
-    /// Listens where the table says for as long as it is polled, also at addresses that come later,
-    /// as after a boot.
+    /// Keeps the listeners in line with the table while it is polled. This also binds addresses
+    /// that appear later, as after a boot.
     pub(crate) async fn keep_listening(self: &Arc<Self>) {
         loop {
             self.listen_now().await;
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -152,13 +153,13 @@ impl Network {
         let wanted: Vec<SocketAddr> = table
             .outbound
             .iter()
-            .map(|far| far.address)
+            .map(|tunnel| tunnel.address)
             .chain(table.listen)
             .filter(|_| !self.listening.is_draining())
             .collect();
-        let gone: Vec<_> =
+        let obsolete: Vec<_> =
             self.listeners.lock().extract_if(.., |address, _| !wanted.contains(address)).collect();
-        for (_, listener) in gone {
+        for (_, listener) in obsolete {
             listener.abort();
             let _ = listener.await;
         }
@@ -174,10 +175,10 @@ impl Network {
                         .insert(address, tokio::spawn(self.clone().accept(listener, address))),
                 ),
                 Err(e) => {
-                    let by = holder_of(address)
+                    let holder = holder_of(address)
                         .map(|(pid, name)| format!(", in use by {name} (process {pid})"))
                         .unwrap_or_default();
-                    problems.insert(address, format!("cannot listen on {address}{by}: {e}"));
+                    problems.insert(address, format!("cannot listen on {address}{holder}: {e}"));
                 }
             }
         }
@@ -200,11 +201,11 @@ impl Network {
             };
             let network = self.clone();
             self.threads.spawn(stream, move |stream| async move {
-                let carried = match network.far(address) {
-                    Some(far) => network.carry_out(stream, &far).await,
-                    None => network.carry_in(stream).await,
+                let forwarded = match network.outbound_tunnel(address) {
+                    Some(tunnel) => network.forward_outbound(stream, &tunnel).await,
+                    None => network.forward_inbound(stream).await,
                 };
-                if let Err(e) = carried {
+                if let Err(e) = forwarded {
                     tracing::debug!("a connection from {from} to {address} ended: {e}");
                 }
             });
@@ -215,65 +216,70 @@ impl Network {
         self.table.borrow().floating
     }
 
-    pub(crate) fn far(&self, address: SocketAddr) -> Option<OutboundTunnel> {
-        self.table.borrow().outbound.iter().find(|far| far.address == address).cloned()
+    pub(crate) fn outbound_tunnel(&self, address: SocketAddr) -> Option<OutboundTunnel> {
+        self.table.borrow().outbound.iter().find(|tunnel| tunnel.address == address).cloned()
     }
 
-    /// Returns when the node itself has taken the connection.
-    pub(crate) async fn dial(&self, far: &OutboundTunnel) -> io::Result<TlsStream<TcpStream>> {
-        if !self.gates.is_open(far.address) {
-            return Err(closed());
+    /// Opens a tunnel, and waits until the node itself has accepted the connection.
+    pub(crate) async fn dial(&self, tunnel: &OutboundTunnel) -> io::Result<TlsStream<TcpStream>> {
+        if !self.gates.is_open(tunnel.address) {
+            return Err(gate_closed());
         }
         let mut stream =
-            self.options()?.identity.connect(far.gateway, Role::Host(&far.host)).await?;
-        let address = far.address.to_string();
+            self.options()?.identity.connect(tunnel.gateway, Role::Host(&tunnel.host)).await?;
+        let address = tunnel.address.to_string();
         stream.write_all(&[&[address.len() as u8], address.as_bytes()].concat()).await?;
         stream.flush().await?;
-        timeout(ANSWER_LIMIT, stream.read_u8()).await??;
+        timeout(ANSWER_TIMEOUT, stream.read_u8()).await??;
         Ok(stream)
     }
 
-    async fn carry_out(&self, mut here: TcpStream, far: &OutboundTunnel) -> io::Result<()> {
-        sockets::tune(&here);
-        let carried = async {
-            self.carry(far.address, &mut here, &mut self.dial(far).await?, |table| {
-                table.outbound.contains(far)
+    async fn forward_outbound(
+        &self,
+        mut local: TcpStream,
+        tunnel: &OutboundTunnel,
+    ) -> io::Result<()> {
+        sockets::tune(&local);
+        let forwarded = async {
+            self.forward(tunnel.address, &mut local, &mut self.dial(tunnel).await?, |table| {
+                table.outbound.contains(tunnel)
             })
             .await
         };
-        let ended = carried.await;
-        ended.inspect_err(|_| sockets::reset(here))
+        let ended = forwarded.await;
+        ended.inspect_err(|_| sockets::reset(local))
     }
 
-    async fn carry_in(&self, stream: TcpStream) -> io::Result<()> {
-        let stranger = self.strangers.try_acquire().map_err(io::Error::other)?;
-        let (mut there, peer) = self.options()?.identity.accept(stream).await?;
-        let address = timeout(ANSWER_LIMIT, named(&mut there)).await??;
-        drop(stranger);
+    async fn forward_inbound(&self, stream: TcpStream) -> io::Result<()> {
+        let permit = self.unauthenticated.try_acquire().map_err(io::Error::other)?;
+        let (mut remote, peer) = self.options()?.identity.accept(stream).await?;
+        let address = timeout(ANSWER_TIMEOUT, read_address(&mut remote)).await??;
+        drop(permit);
         if !admits(&self.table.borrow(), &peer, address) || !self.gates.is_open(address) {
             return Err(io::Error::other(format!("it may not connect to {address}")));
         }
-        let mut here = sockets::connect_here(address, CONNECT_LIMIT)
+        let mut local = sockets::connect_local(address, CONNECT_TIMEOUT)
             .await
             .ok_or_else(|| io::Error::other("the node does not answer"))?;
         let _end = self.ends.register(TunnelEnd {
-            id: tunnel_id(there.get_ref().1)?,
+            id: tunnel_id(remote.get_ref().1)?,
             node: address,
-            from: here.local_addr()?,
+            from: local.local_addr()?,
         });
-        there.write_all(&[CONNECTED]).await?;
-        there.flush().await?;
-        let ended =
-            self.carry(address, &mut here, &mut there, |table| admits(table, &peer, address)).await;
-        ended.inspect_err(|_| sockets::reset(here))
+        remote.write_all(&[CONNECTED]).await?;
+        remote.flush().await?;
+        let ended = self
+            .forward(address, &mut local, &mut remote, |table| admits(table, &peer, address))
+            .await;
+        ended.inspect_err(|_| sockets::reset(local))
     }
 
-    async fn carry<S>(
+    async fn forward<S>(
         &self,
         node: SocketAddr,
-        here: &mut TcpStream,
-        there: &mut S,
-        lasts: impl Fn(&TunnelConfig) -> bool,
+        local: &mut TcpStream,
+        remote: &mut S,
+        is_allowed: impl Fn(&TunnelConfig) -> bool,
     ) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -281,27 +287,27 @@ impl Network {
         let mut table = self.table.subscribe();
         tokio::select! {
             biased;
-            () = self.gates.closed(node) => Err(closed()),
-            _ = table.wait_for(|table| !lasts(table)) => Err(io::Error::other("the node or its host was removed")),
-            copied = copy_bidirectional_with_sizes(here, there, BUFFER_BYTES, BUFFER_BYTES) => copied.map(drop),
+            () = self.gates.closed(node) => Err(gate_closed()),
+            _ = table.wait_for(|table| !is_allowed(table)) => Err(io::Error::other("the node or its host was removed")),
+            copied = copy_bidirectional_with_sizes(local, remote, BUFFER_BYTES, BUFFER_BYTES) => copied.map(drop),
         }
     }
 }
 
-/// It is not sent, so gateways of older versions need not know of it. Addresses would not do, as
-/// NAT changes them.
+/// Derives a tunnel's ID from its TLS session. The ID is not sent, so older gateways need not know
+/// of it. Addresses would not work, because NAT changes them.
 pub(super) fn tunnel_id<Data>(session: &ConnectionCommon<Data>) -> io::Result<TunnelId> {
     session
         .export_keying_material(TunnelId::default(), b"EXPORTER-mainstay-tunnel-id", None)
         .map_err(io::Error::other)
 }
 
-fn closed() -> io::Error {
+fn gate_closed() -> io::Error {
     io::Error::other("the node may no longer be the primary")
 }
 
-/// The address that a caller asks for, after its length.
-async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> {
+/// Reads the address that a caller requests: one byte of length, then the text.
+async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> {
     let mut text = vec![0; stream.read_u8().await?.into()];
     stream.read_exact(&mut text).await?;
     String::from_utf8_lossy(&text).parse().map_err(io::Error::other)
@@ -311,7 +317,7 @@ fn admits(table: &TunnelConfig, peer: &Peer, address: SocketAddr) -> bool {
     table
         .inbound
         .iter()
-        .filter(|near| near.address == address)
-        .flat_map(|near| &near.from)
+        .filter(|tunnel| tunnel.address == address)
+        .flat_map(|tunnel| &tunnel.from)
         .any(|host| peer.is(Role::Host(host)))
 }
