@@ -5,8 +5,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Does not wait, and reports no failure: the caller shows the address too. The browser outlives a
-/// Ctrl-C of the caller.
+/// Opens the page without waiting. A failure is not reported, because the caller prints the address
+/// too. The browser survives a Ctrl-C of the caller.
 pub fn open(url: &str) {
     // Anything else could be an option, a file, or the address of another program.
     if !url.starts_with("https://") && !url.starts_with("http://") {

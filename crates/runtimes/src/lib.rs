@@ -15,15 +15,15 @@ pub use process::{
 use mainstay_drivers::{Result, runtime::Runtime};
 use std::{path::PathBuf, sync::Arc};
 
-/// One way of running engines.
+/// A runtime's name and constructor.
 pub struct Driver {
-    /// As in [`Runtime::name`].
+    /// The same as [`Runtime::name`].
     pub name: &'static str,
-    /// Opens it on a directory that holds its records. Needs a Tokio runtime around it.
+    /// Opens the runtime on the directory of its records. Must be called within a Tokio runtime.
     pub open: fn(PathBuf) -> Result<Arc<dyn Runtime>>,
 }
 
-/// The list. A new runtime is one file and one line here.
+/// Lists all runtimes. Add a new runtime here.
 pub fn all() -> Vec<Driver> {
     vec![Driver {
         name: "process",

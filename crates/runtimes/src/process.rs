@@ -4,7 +4,7 @@
 //! a pipe. So killing Mainstay, even its whole process group, does not affect the instance. A
 //! record on disk has the instance's pid *and* start time, a pidfd reports its exit at once and
 //! delivers every signal, and a mark on the process finds it if the record is incomplete (see
-//! `mark`, `record`, `held`, `family`).
+//! `mark`, `record`, `tracked_process`, `family`).
 
 mod cgroup;
 mod error_context;
@@ -35,7 +35,7 @@ use error_context::{ErrorContext, blocking};
 use instances::Core;
 use mainstay_drivers::runtime::*;
 use mainstay_model::{Error, ErrorCode, Result};
-use record::{Phase, Records};
+use record::{Phase, Record, Records};
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -43,17 +43,17 @@ use std::{
 };
 use tokio::{sync::broadcast, task::AbortHandle};
 
-/// What may be set about supervision; the defaults are for production.
+/// The settings of supervision. The defaults are for production.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// An instance that ran this long has its restarts counted anew.
+    /// The restart count is reset after an instance has run this long.
     pub steady_after: Duration,
-    /// The wait before the first restart in a row; each further one waits twice as long.
+    /// The delay before the first restart. It doubles with each further restart in a row.
     pub first_backoff: Duration,
     pub longest_backoff: Duration,
     /// How long killed processes may take to disappear before a stop fails.
     pub kill_within: Duration,
-    /// A log file bigger than this is moved aside; two such are kept.
+    /// A log file larger than this is rotated. Two rotated files are kept.
     pub log_bytes: u64,
     pub rotate_every: Duration,
 }
@@ -77,24 +77,25 @@ pub struct ProcessRuntime {
 }
 
 impl ProcessRuntime {
-    /// Opens the directory of records, making it if need be, and ends tools that a former life
-    /// left behind. One runtime only may be open on a directory: take the data directory's lock
+    /// Opens or creates the directory of records, and kills the tools that an earlier run left
+    /// behind. Only one runtime may be open on a directory, so take the data directory's lock
     /// first. Must be called within a Tokio runtime.
     ///
-    /// Descriptors that our own parent left open in us are kept from all our children: a database
-    /// that holds the pipe of whoever called us would keep them waiting for as long as it runs.
+    /// Inherited descriptors are marked close-on-exec: a database that held the pipe of Mainstay's
+    /// caller would keep that caller waiting for as long as it runs.
     pub fn new(state_dir: PathBuf, options: Options) -> Result<Arc<Self>> {
         close_fds::set_fds_cloexec_threadsafe(3, &[]);
         let tokio = tokio::runtime::Handle::try_current().map_err(Error::internal)?;
-        let named = state_dir.display().to_string();
+        let dir_name = state_dir.display().to_string();
         std::fs::create_dir_all(&state_dir)
-            .doing(|| format!("could not create the directory {named}"))?;
-        let state_dir =
-            state_dir.canonicalize().doing(|| format!("could not open the directory {named}"))?;
+            .with_context(|| format!("could not create the directory {dir_name}"))?;
+        let state_dir = state_dir
+            .canonicalize()
+            .with_context(|| format!("could not open the directory {dir_name}"))?;
         files::put_dir(&state_dir, 0o700, None)?;
-        exec::end_leftovers(&state_dir);
+        exec::kill_leftovers(&state_dir);
         let core = Arc::new(Core::new(Records::new(state_dir), options)?);
-        let rotation = tokio.spawn(logs::keep_small(Arc::downgrade(&core))).abort_handle();
+        let rotation = tokio.spawn(logs::keep_rotating(Arc::downgrade(&core))).abort_handle();
         Ok(Arc::new(ProcessRuntime { core, rotation }))
     }
 }
@@ -111,8 +112,8 @@ impl Runtime for ProcessRuntime {
         "process"
     }
 
-    /// A running instance is never restarted for a changed spec: the new one is kept for its next
-    /// start. As [`Runtime::ensure`] for the rest.
+    /// A running instance is never restarted for a changed spec: the new spec applies at its next
+    /// start.
     async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
         self.core.ensure(id, spec).await
     }
@@ -122,26 +123,29 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn reload(&self, id: &InstanceId) -> Result<()> {
-        let slot = self.core.known(id).await?;
-        let held = slot.held().filter(|held| !held.is_over()).ok_or_else(|| not_running(id))?;
-        held.signal(rustix::process::Signal::HUP)
+        let slot = self.core.loaded_slot(id).await?;
+        let process = slot
+            .process()
+            .filter(|process| !process.has_exited())
+            .ok_or_else(|| not_running(id))?;
+        process.signal(rustix::process::Signal::HUP)
     }
 
     async fn remove(&self, id: &InstanceId) -> Result<()> {
-        if self.core.known(&id.companion()).await.is_ok() {
+        if self.core.loaded_slot(&id.companion()).await.is_ok() {
             self.core.remove(&id.companion()).await?;
         }
         self.core.remove(id).await?;
-        self.core.known(id).await?.limiter.remove().await
+        self.core.loaded_slot(id).await?.limiter.remove().await
     }
 
     async fn set_limits(&self, id: &InstanceId, limits: ResourceLimits) -> Result<()> {
-        let slot = self.core.known(id).await?;
+        let slot = self.core.loaded_slot(id).await?;
         slot.limiter.set(limits, slot.record()).await
     }
 
     async fn check_limits(&self, id: &InstanceId) -> Option<LimitsReport> {
-        let slot = self.core.known(id).await.ok()?;
+        let slot = self.core.loaded_slot(id).await.ok()?;
         slot.limiter.check(slot.record()).await
     }
 
@@ -190,7 +194,7 @@ impl Runtime for ProcessRuntime {
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
         let record = self
             .core
-            .known(id)
+            .loaded_slot(id)
             .await?
             .record()
             .ok_or_else(|| Error::not_found("instance", &id.0))?;
@@ -198,26 +202,27 @@ impl Runtime for ProcessRuntime {
     }
 
     async fn usage(&self, id: &InstanceId) -> Result<ResourceUsage> {
-        let own = self.core.known(id).await?.record();
-        let companion = self.core.known(&id.companion()).await.ok().and_then(|c| c.record());
-        let [own, companion] = [own, companion]
-            .map(|r| r.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)));
-        let families: Vec<_> = [own.ok_or_else(|| not_running(id))?]
+        let main = self.core.loaded_slot(id).await?.record();
+        let companion = self.core.loaded_slot(&id.companion()).await.ok().and_then(|c| c.record());
+        let is_active = |r: &Record| matches!(r.phase, Phase::Running | Phase::Stopping);
+        let main = main.filter(is_active);
+        let companion = companion.filter(is_active);
+        let families: Vec<_> = [main.ok_or_else(|| not_running(id))?]
             .iter()
             .chain(&companion)
             .map(|r| r.family())
             .collect();
-        blocking(move || Ok(usage::of(&families))).await
+        blocking(move || Ok(usage::measure(&families))).await
     }
 
     async fn replaced_files(&self, id: &InstanceId) -> Result<Vec<String>> {
         let pid = self.core.inspect(id).await?.pid.ok_or_else(|| not_running(id))?;
-        blocking(move || replaced::of(pid)).await
+        blocking(move || replaced::find(pid)).await
     }
 
     async fn host_resources(&self, data_dir: &Path) -> Result<HostResources> {
         let data_dir = data_dir.to_owned();
-        blocking(move || host::look(&data_dir)).await
+        blocking(move || host::measure(&data_dir)).await
     }
 }
 

@@ -9,28 +9,28 @@ use tokio::{sync::broadcast, task::AbortHandle};
 
 pub struct TracedRuntime {
     inner: Arc<dyn Runtime>,
-    /// The pid each instance was last said to run as.
-    said: Mutex<HashMap<InstanceId, i32>>,
+    /// The pid that was last logged for each instance.
+    logged_pids: Mutex<HashMap<InstanceId, i32>>,
     listener: AbortHandle,
 }
 
 impl TracedRuntime {
-    /// Must be called within a Tokio runtime: crashes are heard of in a task of their own.
+    /// Must be called within a Tokio runtime, because a task logs the crashes.
     pub fn new(inner: Arc<dyn Runtime>) -> Self {
-        let listener = tokio::spawn(listen(inner.subscribe())).abort_handle();
-        TracedRuntime { inner, said: Mutex::default(), listener }
+        let listener = tokio::spawn(log_events(inner.subscribe())).abort_handle();
+        TracedRuntime { inner, logged_pids: Mutex::default(), listener }
     }
 
-    fn runs(&self, instance: &InstanceStatus) {
+    fn log_running(&self, instance: &InstanceStatus) {
         let Some(pid) = instance.pid else { return };
-        if self.said.lock().insert(instance.id.clone(), pid) != Some(pid) {
+        if self.logged_pids.lock().insert(instance.id.clone(), pid) != Some(pid) {
             tracing::info!(instance = %instance.id, pid, "{} runs as process {pid}", instance.id);
         }
     }
 
-    fn ended(&self, id: &InstanceId, how: &str) {
-        if self.said.lock().remove(id).is_some() {
-            tracing::info!(instance = %id, "{id} is {how}");
+    fn log_ended(&self, id: &InstanceId, state: &str) {
+        if self.logged_pids.lock().remove(id).is_some() {
+            tracing::info!(instance = %id, "{id} is {state}");
         }
     }
 }
@@ -41,7 +41,7 @@ impl Drop for TracedRuntime {
     }
 }
 
-async fn listen(mut events: broadcast::Receiver<InstanceEvent>) {
+async fn log_events(mut events: broadcast::Receiver<InstanceEvent>) {
     loop {
         match events.recv().await {
             Ok(InstanceEvent::Exited { id, detail, will_restart: true }) => {
@@ -68,12 +68,12 @@ impl Runtime for TracedRuntime {
     }
     async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
         let instance = self.inner.ensure_running(id, spec).await?;
-        self.runs(&instance);
+        self.log_running(&instance);
         Ok(instance)
     }
     async fn stop(&self, id: &InstanceId, mode: StopMode) -> Result<()> {
         self.inner.stop(id, mode).await?;
-        self.ended(id, "stopped");
+        self.log_ended(id, "stopped");
         Ok(())
     }
     async fn reload(&self, id: &InstanceId) -> Result<()> {
@@ -83,7 +83,7 @@ impl Runtime for TracedRuntime {
     }
     async fn remove(&self, id: &InstanceId) -> Result<()> {
         self.inner.remove(id).await?;
-        self.ended(id, "removed");
+        self.log_ended(id, "removed");
         Ok(())
     }
     async fn inspect(&self, id: &InstanceId) -> Result<InstanceStatus> {
@@ -91,7 +91,7 @@ impl Runtime for TracedRuntime {
     }
     async fn list(&self) -> Result<Vec<InstanceStatus>> {
         let instances = self.inner.list().await?;
-        instances.iter().for_each(|instance| self.runs(instance));
+        instances.iter().for_each(|instance| self.log_running(instance));
         Ok(instances)
     }
     fn subscribe(&self) -> broadcast::Receiver<InstanceEvent> {

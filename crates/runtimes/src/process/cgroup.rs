@@ -1,8 +1,8 @@
 //! Limits of memory and processor time, by cgroup v2. An instance that has a group is put into it
 //! at every start.
 //!
-//! The groups are not below the service's own: systemd before 254 cannot start a service again
-//! whose group has limited children.
+//! The groups are not below the service's own group: systemd before 254 cannot restart a service
+//! whose group has children with limits.
 
 use super::error_context::ErrorContext;
 use mainstay_drivers::runtime::{InstanceId, ResourceLimits};
@@ -21,18 +21,20 @@ fn group(id: &InstanceId) -> PathBuf {
     Path::new(ROOT).join("mainstay").join(&id.0)
 }
 
-fn put(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
+fn write_value(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
     let path = dir.join(file);
     let value = value.to_string();
-    fs::write(&path, &value).doing(|| format!("could not write {value} to {}", path.display()))
+    fs::write(&path, &value)
+        .with_context(|| format!("could not write {value} to {}", path.display()))
 }
 
-/// An error if there can be no limits on this host.
-pub(super) fn require() -> Result<()> {
-    let has = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers")).unwrap_or_default();
+/// Fails if this host cannot enforce limits.
+pub(super) fn require_support() -> Result<()> {
+    let controllers =
+        fs::read_to_string(Path::new(ROOT).join("cgroup.controllers")).unwrap_or_default();
     if !["cpu", "memory"]
         .iter()
-        .all(|wanted| has.split_whitespace().any(|controller| controller == *wanted))
+        .all(|wanted| controllers.split_whitespace().any(|controller| controller == *wanted))
     {
         return Err(Error::conflict(
             ErrorCode::NoCgroups,
@@ -48,34 +50,39 @@ pub(super) fn require() -> Result<()> {
     Ok(())
 }
 
-/// Memory that the processes have already is not counted until they start again.
-pub(super) fn limit(
+/// Sets the limits and moves the processes into the group. Memory that they already use is not
+/// counted until they restart.
+pub(super) fn apply_limits(
     id: &InstanceId,
     limits: ResourceLimits,
     pids: impl FnOnce() -> Vec<i32>,
 ) -> Result<()> {
-    require()?;
+    require_support()?;
     let group = group(id);
-    fs::create_dir_all(&group).doing(|| format!("could not create {}", group.display()))?;
+    fs::create_dir_all(&group).with_context(|| format!("could not create {}", group.display()))?;
     for parent in [Path::new(ROOT), &Path::new(ROOT).join("mainstay")] {
-        put(parent, "cgroup.subtree_control", "+cpu +memory")?;
+        write_value(parent, "cgroup.subtree_control", "+cpu +memory")?;
     }
     let or_max = |amount: u64| if amount == u64::MAX { "max".into() } else { amount.to_string() };
-    put(&group, "memory.max", or_max(limits.memory_bytes))?;
+    write_value(&group, "memory.max", or_max(limits.memory_bytes))?;
     // A kernel that does not account for swap has no such file.
     if group.join("memory.swap.max").exists() {
-        put(&group, "memory.swap.max", if limits.memory_bytes == u64::MAX { "max" } else { "0" })?;
+        write_value(
+            &group,
+            "memory.swap.max",
+            if limits.memory_bytes == u64::MAX { "max" } else { "0" },
+        )?;
     }
-    put(
+    write_value(
         &group,
         "cpu.max",
         format!("{} {PERIOD_MICROS}", or_max(limits.cpus.saturating_mul(PERIOD_MICROS))),
     )?;
-    let inside = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
-    for pid in pids().into_iter().filter(|pid| !inside.lines().any(|line| line == pid.to_string()))
+    let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    for pid in pids().into_iter().filter(|pid| !members.lines().any(|line| line == pid.to_string()))
     {
-        match put(&group, "cgroup.procs", pid) {
-            Err(e) if super::procs::look(pid).is_some() => return Err(e),
+        match write_value(&group, "cgroup.procs", pid) {
+            Err(e) if super::procs::stat(pid).is_some() => return Err(e),
             _ => {}
         }
     }
@@ -83,14 +90,14 @@ pub(super) fn limit(
 }
 
 pub(super) fn contains(id: &InstanceId, pid: i32) -> bool {
-    let inside = fs::read_to_string(group(id).join("cgroup.procs")).unwrap_or_default();
-    inside.lines().any(|line| line.parse() == Ok(pid))
+    let members = fs::read_to_string(group(id).join("cgroup.procs")).unwrap_or_default();
+    members.lines().any(|line| line.parse() == Ok(pid))
 }
 
 /// The counters of a group since it was created.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct MemoryEvents {
-    /// Tells the group from an earlier one with the same name.
+    /// Distinguishes the group from an earlier one with the same name.
     pub group: String,
     /// How often the group was at its limit and no memory could be freed.
     pub limit_reached: u64,
@@ -98,7 +105,7 @@ pub(super) struct MemoryEvents {
     pub kills: u64,
 }
 
-/// `None` if the instance has no group.
+/// Returns `None` if the instance has no group.
 pub(super) fn memory_events(id: &InstanceId) -> Option<MemoryEvents> {
     let text = fs::read_to_string(group(id).join("memory.events")).ok()?;
     let counter =
@@ -107,14 +114,15 @@ pub(super) fn memory_events(id: &InstanceId) -> Option<MemoryEvents> {
     Some(MemoryEvents { group, limit_reached: counter("oom ")?, kills: counter("oom_kill ")? })
 }
 
-/// A failure shows at the next [`limit`].
+/// Moves the process into the instance's group, if it has one. The next [`apply_limits`] reports a
+/// failure.
 pub(super) fn enter(id: &InstanceId, pid: i32) {
     if group(id).is_dir() {
-        let _ = put(&group(id), "cgroup.procs", pid);
+        let _ = write_value(&group(id), "cgroup.procs", pid);
     }
 }
 
-/// Most instances have none.
+/// Removes the instance's group. Most instances have none.
 pub(super) fn remove(id: &InstanceId) {
     let _ = fs::remove_dir(group(id));
 }

@@ -5,25 +5,25 @@ use mainstay_model::{Error, Result};
 use std::{fmt::Display, io};
 
 pub(crate) trait ErrorContext<T> {
-    fn doing<D: Display>(self, what: impl FnOnce() -> D) -> Result<T>;
+    fn with_context<D: Display>(self, action: impl FnOnce() -> D) -> Result<T>;
 }
 
 impl<T, E: Into<io::Error>> ErrorContext<T> for std::result::Result<T, E> {
-    fn doing<D: Display>(self, what: impl FnOnce() -> D) -> Result<T> {
-        self.map_err(|e| Error::from(e.into()).context(what()))
+    fn with_context<D: Display>(self, action: impl FnOnce() -> D) -> Result<T> {
+        self.map_err(|e| Error::from(e.into()).context(action()))
     }
 }
 
-/// Runs file and `/proc` work where it may block.
+/// Runs file and `/proc` work on a thread that may block.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(Error::internal)?
 }
 
-/// Carries `work` to its end even when the caller stops waiting for it: half a stop or half a
-/// start must not be left behind because a client hung up.
-pub(crate) async fn to_the_end<T: Send + 'static>(
+/// Runs `work` to its end even if the caller is cancelled, so that a client that hangs up leaves no
+/// start or stop half done.
+pub(crate) async fn run_uncancelled<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     tokio::spawn(work).await.map_err(Error::internal)?

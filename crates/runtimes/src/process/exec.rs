@@ -7,12 +7,15 @@ use super::{
     family::Family,
     mark::ProcessMark,
     owner, procs,
-    record::Main,
+    record::ProcessId,
     spawn::{self, Launch},
-    stall::{WorkKind, stands_still},
+    stall::{WorkKind, wait_for_stall},
     tracked_process::{Exit, TrackedProcess},
 };
-use mainstay_drivers::runtime::{ToolCommand, ToolOutput, ToolStreams};
+use mainstay_drivers::{
+    runtime::{ToolCommand, ToolOutput, ToolStreams},
+    wait::Wait,
+};
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result};
 use process_wrap::std::ChildWrapper;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
@@ -27,9 +30,9 @@ use tokio::{
     process::{ChildStderr, ChildStdin, ChildStdout},
 };
 
-const MOST_STDOUT: usize = 64 << 20;
-const STDERR_KEPT: usize = 64 << 10;
-const END_WITHIN: Duration = Duration::from_secs(10);
+const MAX_STDOUT_BYTES: usize = 64 << 20;
+const STDERR_TAIL_BYTES: usize = 64 << 10;
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(
     state_dir: PathBuf,
@@ -44,31 +47,31 @@ pub(crate) async fn run(
         .map_or_else(|| if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }, Stdio::from);
     let output = files.output.map_or_else(Stdio::piped, Stdio::from);
     let mut tool = blocking(move || Tool::start(&state_dir, &exec, input, output)).await?;
-    let held = TrackedProcess::new(&tool.main)?
+    let process = TrackedProcess::new(&tool.main)?
         .ok_or_else(|| Error::internal("a child that was not waited for is gone"))?;
     let family = tool.family();
     let ended = tokio::select! {
-        ended = converse(&mut tool, &held, stdin, &name) => ended,
-        still = stands_still(&family, timeout, WorkKind::Any) => {
-            let sentence = format!("{name} made no progress for {timeout:?} and was killed");
-            still.and(Err(Error::timed_out(sentence)))
+        ended = communicate(&mut tool, &process, stdin, &name) => ended,
+        stalled = wait_for_stall(&family, timeout, WorkKind::Any) => {
+            let message = format!("{name} made no progress for {timeout:?} and was killed");
+            stalled.and(Err(Error::timed_out(message)))
         }
     };
     match ended {
         Ok((stdout, stderr)) => {
             tool.reaped = true;
-            let status = status_of(held.reap(), &name)?;
+            let status = exit_code(process.reap(), &name)?;
             Ok(ToolOutput { status, stdout, stderr })
         }
-        Err(e) => tool.end(&held).await.and(Err(e)),
+        Err(e) => tool.end(&process).await.and(Err(e)),
     }
 }
 
-fn status_of(exit: Exit, name: &str) -> Result<i32> {
+fn exit_code(exit: Exit, name: &str) -> Result<i32> {
     match exit {
         Exit::Code(code) => Ok(code),
         Exit::Signal { number, .. } => Ok(-number),
-        Exit::Unseen => Err(Error::failed(
+        Exit::Unknown => Err(Error::failed(
             ErrorCode::NoExitCode,
             format!("the exit code of {name} is unknown; try again"),
         )),
@@ -77,7 +80,7 @@ fn status_of(exit: Exit, name: &str) -> Result<i32> {
 
 /// A running tool. Until it is reaped, its pid is not reused, so its group can be killed by number.
 struct Tool {
-    main: Main,
+    main: ProcessId,
     mark: ProcessMark,
     child: Box<dyn ChildWrapper>,
     reaped: bool,
@@ -102,11 +105,11 @@ impl Tool {
         })?;
         let pid = child.id().cast_signed();
         if exec.background {
-            procs::put_behind(pid);
+            procs::prefer_for_oom_kill(pid);
         }
-        let stat = procs::look(pid)
+        let stat = procs::stat(pid)
             .ok_or_else(|| Error::internal("a child that was not waited for has no stat"))?;
-        Ok(Tool { main: Main::of(&stat), mark, child, reaped: false })
+        Ok(Tool { main: ProcessId::from_stat(&stat), mark, child, reaped: false })
     }
 
     fn family(&self) -> Family {
@@ -115,17 +118,17 @@ impl Tool {
 
     fn kill_group(&self) {
         if let Some(pid) = Pid::from_raw(self.main.pid) {
-            let _ = kill_process_group(pid, Signal::KILL); // an empty group is what is wanted
+            let _ = kill_process_group(pid, Signal::KILL); // The group may be empty already.
         }
     }
 
-    /// Kills it with all that came of it and returns when nothing of it is left.
-    async fn end(&mut self, held: &TrackedProcess) -> Result<()> {
+    /// Kills the tool and its descendants, and waits until they are gone.
+    async fn end(&mut self, process: &TrackedProcess) -> Result<()> {
         self.kill_group();
-        let ended = self.family().end(END_WITHIN).await;
+        let ended = self.family().end(KILL_TIMEOUT).await;
         if ended.is_ok() {
-            held.over().await;
-            held.reap();
+            process.wait_for_exit().await;
+            process.reap();
             self.reaped = true;
         }
         ended
@@ -140,22 +143,22 @@ impl Drop for Tool {
         self.kill_group();
         let family = self.family();
         let pid = Pid::from_raw(self.main.pid);
-        let bury = async move {
-            let _ = family.end(END_WITHIN).await; // nobody is left to be told; the next start looks again
+        let clean_up = async move {
+            let _ = family.end(KILL_TIMEOUT).await; // The next start kills what is left.
             let _ = pid
                 .map(|pid| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG));
         };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(bury);
+            runtime.spawn(clean_up);
         }
     }
 }
 
-/// Feeds and reads it until it has ended. With its end its group ends too, so that a child that was
-/// left behind cannot keep the pipes open.
-async fn converse(
+/// Writes the tool's input and reads its output until it exits. Its process group is then killed,
+/// so that a leftover child cannot keep the pipes open.
+async fn communicate(
     tool: &mut Tool,
-    held: &TrackedProcess,
+    process: &TrackedProcess,
     input: Vec<u8>,
     name: &str,
 ) -> Result<(Vec<u8>, String)> {
@@ -165,92 +168,96 @@ async fn converse(
         .take()
         .map(ChildStdin::from_std)
         .transpose()
-        .doing(|| format!("could not send data to {name}"))?;
+        .with_context(|| format!("could not send data to {name}"))?;
     let stdout = tool
         .child
         .stdout()
         .take()
         .map(ChildStdout::from_std)
         .transpose()
-        .doing(|| format!("could not read from {name}"))?;
+        .with_context(|| format!("could not read from {name}"))?;
     let stderr = tool
         .child
         .stderr()
         .take()
         .map(ChildStderr::from_std)
         .transpose()
-        .doing(|| format!("could not read from {name}"))?;
+        .with_context(|| format!("could not read from {name}"))?;
     let tool = &*tool;
-    let over = async {
-        held.over().await;
+    let exited = async {
+        process.wait_for_exit().await;
         tool.kill_group();
         Ok(())
     };
     let (_, _, stdout, stderr) = tokio::try_join!(
-        over,
-        feed(stdin, &input, name),
-        collect(stdout, name),
-        keep_end(stderr, name)
+        exited,
+        write_stdin(stdin, &input, name),
+        read_stdout(stdout, name),
+        read_stderr_tail(stderr, name)
     )?;
     Ok((stdout, stderr))
 }
 
-/// A tool that ends without reading all of its input has seen enough.
-async fn feed(stdin: Option<ChildStdin>, input: &[u8], name: &str) -> Result<()> {
+/// Writes the input. It is not an error if the tool exits without reading all of it.
+async fn write_stdin(stdin: Option<ChildStdin>, input: &[u8], name: &str) -> Result<()> {
     let Some(mut stdin) = stdin else { return Ok(()) };
     match stdin.write_all(input).await {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
-            Err(e).doing(|| format!("could not send data to {name}"))
+            Err(e).with_context(|| format!("could not send data to {name}"))
         }
         _ => Ok(()),
     }
 }
 
-async fn collect(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<Vec<u8>> {
+async fn read_stdout(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<Vec<u8>> {
     let Some(pipe) = pipe else { return Ok(vec![]) };
     let mut bytes = Vec::new();
-    pipe.take(MOST_STDOUT as u64 + 1)
+    pipe.take(MAX_STDOUT_BYTES as u64 + 1)
         .read_to_end(&mut bytes)
         .await
-        .doing(|| format!("could not read from {name}"))?;
-    if bytes.len() > MOST_STDOUT {
-        let sentence = format!(
+        .with_context(|| format!("could not read from {name}"))?;
+    if bytes.len() > MAX_STDOUT_BYTES {
+        let message = format!(
             "{name} wrote more than {} MiB of unexpected output and was killed",
-            MOST_STDOUT >> 20
+            MAX_STDOUT_BYTES >> 20
         );
-        return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooMuchOutput, sentence));
+        return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooMuchOutput, message));
     }
     Ok(bytes)
 }
 
-async fn keep_end(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<String> {
+async fn read_stderr_tail(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<String> {
     let Some(mut pipe) = pipe else { return Ok(String::new()) };
-    let mut kept = Vec::new();
+    let mut tail = Vec::new();
     let mut block = vec![0; 16 << 10];
     loop {
-        let read = pipe.read(&mut block).await.doing(|| format!("could not read from {name}"))?;
+        let read =
+            pipe.read(&mut block).await.with_context(|| format!("could not read from {name}"))?;
         if read == 0 {
             break;
         }
-        kept.extend_from_slice(&block[..read]);
-        if kept.len() > 2 * STDERR_KEPT {
-            kept.drain(..kept.len() - STDERR_KEPT);
+        tail.extend_from_slice(&block[..read]);
+        if tail.len() > 2 * STDERR_TAIL_BYTES {
+            tail.drain(..tail.len() - STDERR_TAIL_BYTES);
         }
     }
-    let from = kept.len().saturating_sub(STDERR_KEPT);
-    Ok(String::from_utf8_lossy(&kept[from..]).into_owned())
+    let start = tail.len().saturating_sub(STDERR_TAIL_BYTES);
+    Ok(String::from_utf8_lossy(&tail[start..]).into_owned())
 }
 
-/// Kills the tools that a former life of this runtime left running.
-pub(crate) fn end_leftovers(state_dir: &Path) {
+/// Kills the tools that an earlier run of Mainstay left running.
+pub(crate) fn kill_leftovers(state_dir: &Path) {
     let family = Family { mark: ProcessMark::tools(state_dir), main: None };
-    for _ in 0..100 {
+    let mut wait = Wait::new(Duration::from_secs(2), Duration::from_millis(20));
+    loop {
         let members = family.members();
         if members.is_empty() {
             return;
         }
         members.iter().for_each(super::tracked_process::kill);
-        std::thread::sleep(Duration::from_millis(20));
+        if !wait.tick_blocking() {
+            break;
+        }
     }
     tracing::warn!("tools of an earlier run are still running after being killed");
 }

@@ -9,89 +9,96 @@ use super::{
     error_context::blocking,
     mark::{MarkStatus, ProcessMark},
     procs,
-    record::Main,
+    record::ProcessId,
     tracked_process,
 };
+use mainstay_drivers::wait::Wait;
 use mainstay_model::{Error, Result};
 use procfs::process::Stat;
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, time::Duration};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Family {
     pub mark: ProcessMark,
-    pub main: Option<Main>,
+    pub main: Option<ProcessId>,
 }
 
 impl Family {
-    /// Every living member, the main process first.
-    pub fn members(&self) -> Vec<Main> {
+    /// Returns every living member, the main process first.
+    pub fn members(&self) -> Vec<ProcessId> {
         let all = procs::all();
-        let near = self.near_in(&all);
-        let leader = self.main.as_ref().map_or(0, |m| m.pid);
-        let number_is_free = !all.iter().any(|p| p.pid == leader);
-        let belongs = |p: &&Stat| {
-            near.contains(&p.pid)
-                || match self.mark.on(p.pid) {
+        let direct = self.direct_pids(&all);
+        let leader = self.main.as_ref().map_or(0, |member| member.pid);
+        let pid_is_free = !all.iter().any(|stat| stat.pid == leader);
+        let belongs = |stat: &&Stat| {
+            direct.contains(&stat.pid)
+                || match self.mark.status_of(stat.pid) {
                     MarkStatus::Marked => true,
                     MarkStatus::Unmarked => false,
                     MarkStatus::Hidden => {
-                        number_is_free && leader > 0 && (p.session == leader || p.pgrp == leader)
+                        pid_is_free && leader > 0 && (stat.session == leader || stat.pgrp == leader)
                     }
                 }
         };
-        let mut members: Vec<_> =
-            all.iter().filter(|p| self.may_belong(p)).filter(belongs).map(Main::of).collect();
-        members.sort_by_key(|m| (m.pid != leader, m.start_ticks));
+        let mut members: Vec<_> = all
+            .iter()
+            .filter(|stat| self.may_belong(stat))
+            .filter(belongs)
+            .map(ProcessId::from_stat)
+            .collect();
+        members.sort_by_key(|member| (member.pid != leader, member.start_ticks));
         members
     }
 
-    /// The members that can be told from the process table alone, while the main process lives:
-    /// cheap enough to be asked every few seconds.
-    pub fn near(&self) -> Vec<Stat> {
+    /// Returns the members that the process table alone identifies while the main process lives.
+    /// This is cheap enough to call every few seconds.
+    pub fn direct_members(&self) -> Vec<Stat> {
         let all = procs::all();
-        let near = self.near_in(&all);
-        all.into_iter().filter(|p| near.contains(&p.pid) && self.may_belong(p)).collect()
+        let direct = self.direct_pids(&all);
+        all.into_iter().filter(|stat| direct.contains(&stat.pid) && self.may_belong(stat)).collect()
     }
 
-    /// Ourselves and the machine's first process are nobody's family, nor is who was there before.
-    fn may_belong(&self, p: &Stat) -> bool {
-        let since = self.main.as_ref().map_or(0, |m| m.start_ticks);
-        procs::lives(p)
-            && p.pid > 1
-            && p.pid != std::process::id().cast_signed()
-            && p.starttime >= since
+    /// Excludes dead processes, init, Mainstay itself, and processes older than the main one.
+    fn may_belong(&self, stat: &Stat) -> bool {
+        let since = self.main.as_ref().map_or(0, |member| member.start_ticks);
+        procs::is_alive(stat)
+            && stat.pid > 1
+            && stat.pid != std::process::id().cast_signed()
+            && stat.starttime >= since
     }
 
-    fn near_in(&self, all: &[Stat]) -> BTreeSet<i32> {
-        let Some(main) = self.main.as_ref().filter(|main| all.iter().any(|p| procs::is(p, main)))
+    fn direct_pids(&self, all: &[Stat]) -> BTreeSet<i32> {
+        let Some(main) = self
+            .main
+            .as_ref()
+            .filter(|main| all.iter().any(|stat| procs::is_same_process(stat, main)))
         else {
             return BTreeSet::new();
         };
-        let mut near: BTreeSet<i32> = all
+        let mut direct: BTreeSet<i32> = all
             .iter()
-            .filter(|p| p.pid == main.pid || p.session == main.pid || p.pgrp == main.pid)
-            .map(|p| p.pid)
+            .filter(|stat| {
+                stat.pid == main.pid || stat.session == main.pid || stat.pgrp == main.pid
+            })
+            .map(|stat| stat.pid)
             .collect();
         loop {
             let children: Vec<i32> = all
                 .iter()
-                .filter(|p| near.contains(&p.ppid) && !near.contains(&p.pid))
-                .map(|p| p.pid)
+                .filter(|stat| direct.contains(&stat.ppid) && !direct.contains(&stat.pid))
+                .map(|stat| stat.pid)
                 .collect();
             if children.is_empty() {
-                return near;
+                return direct;
             }
-            near.extend(children);
+            direct.extend(children);
         }
     }
 
     /// Kills until no process is left. Processes may fork in the meantime, hence the loop.
-    pub async fn end(&self, within: Duration) -> Result<()> {
-        let deadline = Instant::now() + within;
-        let mut pause = Duration::from_millis(2);
+    pub async fn end(&self, timeout: Duration) -> Result<()> {
+        let mut wait =
+            Wait::new(timeout, Duration::from_millis(2)).with_backoff(Duration::from_millis(100));
         loop {
             let family = self.clone();
             let members = blocking(move || {
@@ -103,17 +110,15 @@ impl Family {
             if members.is_empty() {
                 return Ok(());
             }
-            if Instant::now() > deadline {
+            if !wait.tick().await {
                 return Err(unkillable(&members));
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(100));
         }
     }
 }
 
-fn unkillable(members: &[Main]) -> Error {
-    let pids: Vec<String> = members.iter().take(8).map(|m| m.pid.to_string()).collect();
+fn unkillable(members: &[ProcessId]) -> Error {
+    let pids: Vec<String> = members.iter().take(8).map(|member| member.pid.to_string()).collect();
     Error::timed_out(format!(
         "process {} is still running after being killed; it is frozen or waits for a disk that does not answer; see /proc/{}/stack",
         pids.join(", "),

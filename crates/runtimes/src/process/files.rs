@@ -24,21 +24,22 @@ use std::{
 
 const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// Replaces `path` by a file of this content: beside it, to disk, renamed over it. What was there,
-/// a link included, is replaced and never written through.
+/// Replaces `path` atomically: writes a temporary file, syncs it and renames it. An existing link
+/// is replaced, never followed.
 pub(crate) fn write(path: &Path, content: &[u8], mode: u32, owner: Option<&Owner>) -> Result<()> {
-    let (dir, name) = place(path)?;
-    let beside = beside(name);
-    let done = fill(&dir, &beside, content, mode, owner)
-        .and_then(|()| rfs::renameat(&dir, &beside, &dir, name).map_err(io::Error::from));
-    if done.is_err() {
-        let _ = rfs::unlinkat(&dir, &beside, AtFlags::empty()); // the first error is the one to tell
+    let (dir, name) = open_parent(path)?;
+    let temporary = temporary_name(name);
+    let written = write_new(&dir, &temporary, content, mode, owner)
+        .and_then(|()| rfs::renameat(&dir, &temporary, &dir, name).map_err(io::Error::from));
+    if written.is_err() {
+        let _ = rfs::unlinkat(&dir, &temporary, AtFlags::empty()); // Report the first error.
     }
-    done.and_then(|()| Ok(rfs::fsync(&dir)?))
-        .doing(|| format!("could not write {}", path.display()))
+    written
+        .and_then(|()| Ok(rfs::fsync(&dir)?))
+        .with_context(|| format!("could not write {}", path.display()))
 }
 
-fn fill(
+fn write_new(
     dir: &OwnedFd,
     name: &OsStr,
     content: &[u8],
@@ -47,39 +48,43 @@ fn fill(
 ) -> io::Result<()> {
     let mut file = create(dir, name)?;
     file.write_all(content)?;
-    give(file.as_fd(), mode, owner)?;
+    set_owner_and_mode(file.as_fd(), mode, owner)?;
     file.sync_all()
 }
 
-/// A new file that only we can read until it is given away.
+/// Creates a new file with mode 0600.
 pub(crate) fn create(dir: &OwnedFd, name: &OsStr) -> io::Result<File> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rfs::openat(dir, name, flags, Mode::from_raw_mode(0o600))?.into())
 }
 
-/// A name for a file on its way to being `name`.
-pub(crate) fn beside(name: &OsStr) -> OsString {
-    let mut beside = OsString::from(".");
-    beside.push(name);
-    beside.push(format!(".{:016x}", rand::random::<u64>()));
-    beside
+/// Returns a random temporary name for a file that will become `name`.
+pub(crate) fn temporary_name(name: &OsStr) -> OsString {
+    let mut temporary = OsString::from(".");
+    temporary.push(name);
+    temporary.push(format!(".{:016x}", rand::random::<u64>()));
+    temporary
 }
 
-pub(crate) fn give(fd: BorrowedFd<'_>, mode: u32, owner: Option<&Owner>) -> io::Result<()> {
+pub(crate) fn set_owner_and_mode(
+    fd: BorrowedFd<'_>,
+    mode: u32,
+    owner: Option<&Owner>,
+) -> io::Result<()> {
     if let Some(owner) = owner {
         rfs::fchown(fd, Some(Uid::from_raw(owner.uid)), Some(Gid::from_raw(owner.gid)))?;
     }
     Ok(rfs::fchmod(fd, Mode::from_raw_mode(mode & 0o7777))?)
 }
 
-/// Removes a file. Absent is done.
+/// Removes a file. A missing file is not an error.
 pub(crate) fn remove(path: &Path) -> Result<()> {
-    let (dir, name) = place(path)?;
+    let (dir, name) = open_parent(path)?;
     match rfs::unlinkat(&dir, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => {
-            rfs::fsync(&dir).doing(|| format!("could not remove {}", path.display()))
+            rfs::fsync(&dir).with_context(|| format!("could not remove {}", path.display()))
         }
-        Err(e) => Err(e).doing(|| format!("could not remove {}", path.display())),
+        Err(e) => Err(e).with_context(|| format!("could not remove {}", path.display())),
     }
 }
 
@@ -89,9 +94,10 @@ pub(crate) fn is_same(a: &Path, b: &Path) -> bool {
     inode(a).is_some_and(|a| inode(b) == Some(a))
 }
 
-/// An ordinary file by one name only, as whatever `flags` say, or `None` if there is none.
-pub(crate) fn open_plain(dir: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Result<Option<File>> {
-    // Without NONBLOCK a planted FIFO would hold us for ever; an ordinary file does not care.
+/// Opens a regular file that has exactly one hard link. Returns `None` if it does not exist.
+pub(crate) fn open_regular(dir: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Result<Option<File>> {
+    // Without NONBLOCK, a planted FIFO would block forever. The flag does not affect a regular
+    // file.
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = match rfs::openat(dir, name, flags, Mode::from_raw_mode(0o600)) {
         Ok(file) => file,
@@ -99,26 +105,26 @@ pub(crate) fn open_plain(dir: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Resu
         Err(e) => return Err(e.into()),
     };
     let stat = rfs::fstat(&file)?;
-    let plain = FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_nlink == 1;
-    plain
+    let is_regular = FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_nlink == 1;
+    is_regular
         .then(|| Some(file.into()))
         .ok_or_else(|| io::Error::other("it is not a regular file, or it has several names"))
 }
 
-/// The log file, opened so that every write goes to its end, also after it was truncated.
+/// Opens a log file so that every write goes to its end, even after it was truncated.
 pub(crate) fn append(path: &Path, owner: Option<&Owner>) -> Result<File> {
-    let (dir, name) = place(path)?;
+    let (dir, name) = open_parent(path)?;
     let open = || {
-        let file = open_plain(&dir, name, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?
+        let file = open_regular(&dir, name, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?
             .ok_or(Errno::NOENT)?;
-        give(file.as_fd(), 0o600, owner)?;
+        set_owner_and_mode(file.as_fd(), 0o600, owner)?;
         io::Result::Ok(file)
     };
-    open().doing(|| format!("could not open the log file {}", path.display()))
+    open().with_context(|| format!("could not open the log file {}", path.display()))
 }
 
-/// The directory of `path`, reached safely, and its last name.
-pub(crate) fn place(path: &Path) -> Result<(OwnedFd, &OsStr)> {
+/// Opens the parent directory of `path` safely, and returns it with the file name.
+pub(crate) fn open_parent(path: &Path) -> Result<(OwnedFd, &OsStr)> {
     let parts = path.parent().zip(path.file_name());
     let (parent, name) = parts
         .ok_or_else(|| Error::invalid("path", format!("{} is not a file name", path.display())))?;
@@ -127,67 +133,68 @@ pub(crate) fn place(path: &Path) -> Result<(OwnedFd, &OsStr)> {
 
 fn open_dir(path: &Path) -> Result<OwnedFd> {
     let walk = || {
-        let mut at = root()?;
+        let mut parent = root()?;
         for name in names(path)? {
-            at = enter(&at, name)?;
+            parent = enter(&parent, name)?;
         }
         io::Result::Ok(rfs::openat(
-            &at,
+            &parent,
             ".",
             OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
             Mode::empty(),
         )?)
     };
-    walk().doing(|| format!("could not open the directory {}", path.display()))
+    walk().with_context(|| format!("could not open the directory {}", path.display()))
 }
 
-/// Makes `path` a directory with this mode and owner. A missing parent goes to `owner` if the
-/// directory it is made in is theirs; else it stays ours and lets others pass but not look
-/// around, so that the first engine does not lock out the second.
+/// Makes `path` a directory with this mode and owner. A missing parent is given to `owner` if it is
+/// created in a directory of that user. Otherwise Mainstay's user keeps it with mode 0711, so that
+/// the first engine does not lock out the second.
 pub(crate) fn put_dir(path: &Path, mode: u32, owner: Option<&Owner>) -> Result<()> {
-    let names =
-        names(path).doing(|| format!("could not create the directory {}", path.display()))?;
-    let mut at = root().doing(|| "could not open /")?;
-    let mut here = PathBuf::from("/");
+    let names = names(path)
+        .with_context(|| format!("could not create the directory {}", path.display()))?;
+    let mut parent = root().with_context(|| "could not open /")?;
+    let mut current = PathBuf::from("/");
     for (i, name) in names.iter().enumerate() {
-        let last = i + 1 == names.len();
-        passable(&at, &here, owner)?;
-        here.push(name);
-        at = descend(&at, name, last.then_some(mode), owner)
-            .doing(|| format!("could not create the directory {}", here.display()))?;
+        let is_last = i + 1 == names.len();
+        require_enterable(&parent, &current, owner)?;
+        current.push(name);
+        parent = descend(&parent, name, is_last.then_some(mode), owner)
+            .with_context(|| format!("could not create the directory {}", current.display()))?;
     }
     Ok(())
 }
 
-/// One step down, making what is missing. `mode` is given for the directory wanted, not for those
-/// on the way.
+/// Enters the directory `name`, and creates it if it is missing. `mode` is set only for the last
+/// component of a path.
 fn descend(
-    at: &OwnedFd,
+    parent: &OwnedFd,
     name: &OsStr,
     mode: Option<u32>,
     owner: Option<&Owner>,
 ) -> io::Result<OwnedFd> {
-    let made = match rfs::mkdirat(at, name, Mode::from_raw_mode(0o700)) {
+    let is_new = match rfs::mkdirat(parent, name, Mode::from_raw_mode(0o700)) {
         Ok(()) => true,
         Err(Errno::EXIST) => false,
-        // A read-only or foreign directory on the way: what matters is whether one can enter.
-        Err(e) => return enter(at, name).map_err(|_| e.into()),
+        // The parent may be read-only or another user's. That is fine if the directory can be
+        // entered.
+        Err(e) => return enter(parent, name).map_err(|_| e.into()),
     };
-    let dir = enter(at, name)?;
-    let theirs =
-        owner.filter(|o| mode.is_some() || rfs::fstat(at).is_ok_and(|s| s.st_uid == o.uid));
-    if mode.is_some() || made {
+    let dir = enter(parent, name)?;
+    let new_owner =
+        owner.filter(|o| mode.is_some() || rfs::fstat(parent).is_ok_and(|s| s.st_uid == o.uid));
+    if mode.is_some() || is_new {
         let opened = rfs::openat(
             &dir,
             ".",
             OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
             Mode::empty(),
         )?;
-        give(opened.as_fd(), mode.unwrap_or(0o711), theirs)?;
+        set_owner_and_mode(opened.as_fd(), mode.unwrap_or(0o711), new_owner)?;
     }
-    if made {
+    if is_new {
         rfs::fsync(rfs::openat(
-            at,
+            parent,
             ".",
             OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
             Mode::empty(),
@@ -196,20 +203,20 @@ fn descend(
     Ok(dir)
 }
 
-/// Says before anything is built below it that the user would never get there.
-fn passable(dir: &OwnedFd, path: &Path, owner: Option<&Owner>) -> Result<()> {
+/// Fails if the owner cannot enter this directory, before anything is created below it.
+fn require_enterable(dir: &OwnedFd, path: &Path, owner: Option<&Owner>) -> Result<()> {
     let Some(owner) = owner else { return Ok(()) };
-    let stat =
-        rfs::fstat(dir).doing(|| format!("could not read the attributes of {}", path.display()))?;
+    let stat = rfs::fstat(dir)
+        .with_context(|| format!("could not read the attributes of {}", path.display()))?;
     if may_enter(&stat, owner) {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "the user \"{}\" has no access to {1}, so it cannot use anything inside; run: chmod o+x {1}  (or choose another data directory)",
         owner.name,
         path.display()
     );
-    Err(Error::failed(ErrorCode::ParentNotEnterable, sentence))
+    Err(Error::failed(ErrorCode::ParentNotEnterable, message))
 }
 
 fn may_enter(stat: &Stat, owner: &Owner) -> bool {
@@ -238,20 +245,23 @@ fn names(path: &Path) -> io::Result<Vec<&OsStr>> {
     }
 }
 
-fn enter(at: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
-    match rfs::openat(at, name, ENTER | OFlags::NOFOLLOW, Mode::empty()) {
-        Err(Errno::LOOP | Errno::NOTDIR) if trusted_link(at, name)? => {
-            Ok(rfs::openat(at, name, ENTER, Mode::empty())?)
+fn enter(parent: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
+    match rfs::openat(parent, name, ENTER | OFlags::NOFOLLOW, Mode::empty()) {
+        Err(Errno::LOOP | Errno::NOTDIR) if is_trusted_link(parent, name)? => {
+            Ok(rfs::openat(parent, name, ENTER, Mode::empty())?)
         }
         other => Ok(other?),
     }
 }
 
-/// A link that only root or we can have made and can replace.
-fn trusted_link(at: &OwnedFd, name: &OsStr) -> io::Result<bool> {
-    let link = rfs::statat(at, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    let dir = rfs::fstat(at)?;
-    let ours = |stat: &Stat| stat.st_uid == 0 || stat.st_uid == geteuid().as_raw();
-    let guarded = dir.st_mode & 0o022 == 0 || dir.st_mode & 0o1000 != 0;
-    Ok(FileType::from_raw_mode(link.st_mode).is_symlink() && ours(&link) && ours(&dir) && guarded)
+/// Whether `name` is a link that only root or Mainstay's user can have created or can replace.
+fn is_trusted_link(parent: &OwnedFd, name: &OsStr) -> io::Result<bool> {
+    let link = rfs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let dir = rfs::fstat(parent)?;
+    let is_ours = |stat: &Stat| stat.st_uid == 0 || stat.st_uid == geteuid().as_raw();
+    let is_protected = dir.st_mode & 0o022 == 0 || dir.st_mode & 0o1000 != 0;
+    Ok(FileType::from_raw_mode(link.st_mode).is_symlink()
+        && is_ours(&link)
+        && is_ours(&dir)
+        && is_protected)
 }

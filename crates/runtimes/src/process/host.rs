@@ -1,4 +1,4 @@
-//! The machine: processors, memory, space.
+//! Measures the host's processors, memory and disk space.
 
 use super::{error_context::ErrorContext, owner, procs};
 use mainstay_drivers::runtime::{CpuTime, HostResources};
@@ -6,14 +6,14 @@ use mainstay_model::{Error, ErrorCode, Result};
 use procfs::{CurrentSI, FromRead, KernelStats, Meminfo};
 use std::path::{Path, PathBuf};
 
-pub(crate) fn look(data_dir: &Path) -> Result<HostResources> {
+pub(crate) fn measure(data_dir: &Path) -> Result<HostResources> {
     let space = rustix::fs::statvfs(data_dir)
-        .doing(|| format!("could not read the file system of {}", data_dir.display()))?;
+        .with_context(|| format!("could not read the file system of {}", data_dir.display()))?;
     let memory = Meminfo::from_file("/proc/meminfo").map_err(|e| {
         Error::failed(ErrorCode::Proc, format!("could not read /proc/meminfo: {e}"))
     })?;
     let limit = memory_limit().filter(|(bytes, _)| *bytes < memory.mem_total);
-    // What is set aside for root is neither free nor used, as `df` counts.
+    // As in `df`, the blocks reserved for root count as neither free nor used.
     let blocks = space.f_blocks.saturating_sub(space.f_bfree).saturating_add(space.f_bavail);
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get());
     Ok(HostResources {
@@ -23,7 +23,7 @@ pub(crate) fn look(data_dir: &Path) -> Result<HostResources> {
             Some((_, file)) => used_in_group(file),
             None => memory.mem_available.map(|free| memory.mem_total.saturating_sub(free)),
         },
-        cpu_time: processors(),
+        cpu_time: cpu_time(),
         disk_total_bytes: blocks.saturating_mul(space.f_frsize),
         disk_free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         boot_id: procs::boot_id()?,
@@ -31,15 +31,15 @@ pub(crate) fn look(data_dir: &Path) -> Result<HostResources> {
     })
 }
 
-fn processors() -> Option<CpuTime> {
+fn cpu_time() -> Option<CpuTime> {
     let time = KernelStats::current().ok()?.total;
     let rest = [time.irq, time.softirq, time.steal].into_iter().flatten().sum::<u64>();
     let busy = time.user + time.nice + time.system + rest;
     Some(CpuTime { busy, total: busy + time.idle + time.iowait.unwrap_or(0) })
 }
 
-/// The least that a control group around this process allows, and where that is written: containers
-/// and services have less than the machine.
+/// Returns the lowest memory limit of this process's cgroups, and its file. A container or service
+/// may have less memory than the machine.
 fn memory_limit() -> Option<(u64, PathBuf)> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     let read = |file: PathBuf| {
@@ -48,26 +48,28 @@ fn memory_limit() -> Option<(u64, PathBuf)> {
     groups.lines().flat_map(limit_files).filter_map(read).min()
 }
 
-/// What the group with this limit uses, without cached files.
+/// Returns the memory that the cgroup with this limit file uses, without the page cache.
 fn used_in_group(limit: &Path) -> Option<u64> {
     let read = |name: &str| std::fs::read_to_string(limit.with_file_name(name)).ok();
-    let all: u64 =
+    let used: u64 =
         read("memory.current").or_else(|| read("memory.usage_in_bytes"))?.trim().parse().ok()?;
-    cached(&read("memory.stat")?).map(|cached| all.saturating_sub(cached))
+    page_cache_bytes(&read("memory.stat")?).map(|cached| used.saturating_sub(cached))
 }
 
-/// Files, but no shared memory, which databases have their buffers in.
-fn cached(stat: &str) -> Option<u64> {
+/// Returns the size of the page cache. It excludes shared memory, which holds the buffers of
+/// databases.
+fn page_cache_bytes(stat: &str) -> Option<u64> {
     let field = |name: &str| {
         stat.lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<u64>().ok())
     };
-    let of = |name: &str| field(&format!("total_{name}")).or_else(|| field(name));
-    Some(of("active_file")? + of("inactive_file")?)
+    let counter = |name: &str| field(&format!("total_{name}")).or_else(|| field(name));
+    Some(counter("active_file")? + counter("inactive_file")?)
 }
 
-/// Where the limits of a line of `/proc/self/cgroup` are: its own group's, and those of all above
-/// it. Seen from inside a container the group may have no such path, and its limit is the topmost.
+/// Returns the limit files for a line of `/proc/self/cgroup`: those of the group and of all its
+/// ancestors. Inside a container the group's path may not exist, and the topmost file has its
+/// limit.
 fn limit_files(line: &str) -> Vec<PathBuf> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { return vec![] };
@@ -91,19 +93,21 @@ mod tests {
     #[test]
     fn shared_memory_is_no_cache() {
         assert_eq!(
-            cached("anon 5\nfile 100\nshmem 60\ninactive_file 30\nactive_file 10"),
+            page_cache_bytes("anon 5\nfile 100\nshmem 60\ninactive_file 30\nactive_file 10"),
             Some(40)
         );
         assert_eq!(
-            cached("active_file 1\ninactive_file 2\ntotal_active_file 3\ntotal_inactive_file 4"),
+            page_cache_bytes(
+                "active_file 1\ninactive_file 2\ntotal_active_file 3\ntotal_inactive_file 4"
+            ),
             Some(7)
         );
-        assert_eq!(cached("anon 5"), None);
+        assert_eq!(page_cache_bytes("anon 5"), None);
     }
 
     #[test]
     fn the_machine_is_measured() {
-        let host = look(Path::new("/")).unwrap();
+        let host = measure(Path::new("/")).unwrap();
         let time = host.cpu_time.unwrap();
         assert!(time.busy > 0);
         assert!(time.busy <= time.total);

@@ -1,21 +1,21 @@
-//! Starting, stopping and finding instances again.
+//! Starts and stops instances, and adopts their processes after a restart of Mainstay.
 //!
-//! A start first records the intent with a fresh mark, then starts, then records the pid: at any
-//! moment at which we may be killed, the record leads to the process. A stop first records that
-//! the end is wanted, so that it is not taken for a crash.
+//! A start first records the intent with a fresh mark, then spawns, then records the pid. So
+//! whenever Mainstay is killed, the record leads to the process. A stop is recorded first too, so
+//! that the exit is not taken for a crash.
 
 use super::{
     Options,
-    error_context::{blocking, to_the_end},
+    error_context::{blocking, run_uncancelled},
     files,
     limits::Limiter,
     lock_files,
     owner::{self, Owner},
     procs,
-    record::{self, Main, Phase, Record, Records},
+    record::{self, Phase, ProcessId, Record, Records},
     slot::Slot,
     spawn::{self, Launch},
-    stall::ask_to_end,
+    stall::stop_gracefully,
     supervise,
     tracked_process::TrackedProcess,
 };
@@ -58,27 +58,28 @@ impl Core {
         spec: &InstanceSpec,
     ) -> Result<InstanceStatus> {
         let slot = self.slot(id)?;
-        let turn = slot.turn().await;
+        let lock = slot.lock_changes().await;
         let core = self.clone();
         let spec = spec.clone();
-        to_the_end(async move {
-            let _turn = turn;
+        run_uncancelled(async move {
+            let _lock = lock;
             core.load(&slot).await?;
             core.run(&slot, spec).await?;
-            Ok(slot.view())
+            Ok(slot.status())
         })
         .await
     }
 
     pub async fn stop(self: &Arc<Self>, id: &InstanceId, mode: StopMode) -> Result<()> {
         let slot = self.slot(id)?;
-        let turn = slot.turn().await;
+        let lock = slot.lock_changes().await;
         let core = self.clone();
-        to_the_end(async move {
-            let _turn = turn;
-            // In the instance's turn, or a start that comes meanwhile would be told that it runs.
-            if let Ok(companion) = core.known(&slot.id.companion()).await {
-                let _turn = companion.turn().await;
+        run_uncancelled(async move {
+            let _lock = lock;
+            // Stop the companion under the instance's lock, or a concurrent start would report that
+            // the instance runs.
+            if let Ok(companion) = core.loaded_slot(&slot.id.companion()).await {
+                let _lock = companion.lock_changes().await;
                 core.end(&companion, mode).await?;
             }
             core.load(&slot).await?;
@@ -89,18 +90,18 @@ impl Core {
 
     pub async fn remove(self: &Arc<Self>, id: &InstanceId) -> Result<()> {
         let slot = self.slot(id)?;
-        let turn = slot.turn().await;
+        let lock = slot.lock_changes().await;
         let core = self.clone();
-        to_the_end(async move {
-            let _turn = turn;
+        run_uncancelled(async move {
+            let _lock = lock;
             core.load(&slot).await?;
             core.end(&slot, StopMode::Graceful).await?;
             let records = core.records.clone();
             let id = slot.id.clone();
             blocking(move || records.forget(&id)).await?;
             slot.forget();
-            // A slot without a record that nobody holds is the same as a new one. This one goes
-            // with the next removal.
+            // An unused slot without a record equals a new one, so it can be dropped. The next
+            // removal drops this one.
             core.slots.lock().retain(|_, other| Arc::strong_count(other) > 1 || other.has_record());
             Ok(())
         })
@@ -108,15 +109,15 @@ impl Core {
     }
 
     pub async fn inspect(self: &Arc<Self>, id: &InstanceId) -> Result<InstanceStatus> {
-        Ok(self.known(id).await?.view())
+        Ok(self.loaded_slot(id).await?.status())
     }
 
     pub async fn list(self: &Arc<Self>) -> Result<Vec<InstanceStatus>> {
         let mut instances = Vec::new();
         let records = self.records.clone();
         for id in blocking(move || records.ids()).await? {
-            match self.known(&id).await {
-                Ok(slot) if slot.record().is_some() => instances.push(slot.view()),
+            match self.loaded_slot(&id).await {
+                Ok(slot) if slot.record().is_some() => instances.push(slot.status()),
                 Ok(_) => {}
                 // One damaged record must not hide all the others.
                 Err(e) => tracing::error!(instance = %id, "{id} is ignored: {e}"),
@@ -126,15 +127,15 @@ impl Core {
         Ok(instances)
     }
 
-    /// The slot of an instance, its record read and its process adopted.
-    pub async fn known(self: &Arc<Self>, id: &InstanceId) -> Result<Arc<Slot>> {
+    /// Returns the slot of an instance, with its record read and its process adopted.
+    pub async fn loaded_slot(self: &Arc<Self>, id: &InstanceId) -> Result<Arc<Slot>> {
         let slot = self.slot(id)?;
         if !slot.is_loaded() {
-            let turn = slot.turn().await;
+            let lock = slot.lock_changes().await;
             let core = self.clone();
             let slot = slot.clone();
-            to_the_end(async move {
-                let _turn = turn;
+            run_uncancelled(async move {
+                let _lock = lock;
                 core.load(&slot).await
             })
             .await?;
@@ -142,7 +143,7 @@ impl Core {
         Ok(slot)
     }
 
-    /// The log files to keep small, each once, and whose they are.
+    /// Returns the log files to rotate, with their owners.
     pub fn logs(&self) -> HashMap<PathBuf, Option<Owner>> {
         let records = self.slots().into_iter().filter_map(|slot| slot.record());
         let files = records.flat_map(|r| {
@@ -158,7 +159,7 @@ impl Core {
     }
 
     fn slot(&self, id: &InstanceId) -> Result<Arc<Slot>> {
-        record::check(id)?;
+        record::validate_id(id)?;
         let mut slots = self.slots.lock();
         Ok(slots
             .entry(id.clone())
@@ -172,7 +173,7 @@ impl Core {
         self.slots.lock().values().cloned().collect()
     }
 
-    /// Reads the record once in our life and finds out what became of its process meanwhile.
+    /// Reads the record on first use, and adopts its process or records that it has exited.
     async fn load(self: &Arc<Self>, slot: &Arc<Slot>) -> Result<()> {
         if slot.is_loaded() {
             return Ok(());
@@ -181,37 +182,38 @@ impl Core {
         let id = slot.id.clone();
         let boot_id = self.boot_id.clone();
         let found =
-            blocking(move || Ok(records.load(&id)?.map(|record| find(record, &boot_id)))).await?;
+            blocking(move || Ok(records.load(&id)?.map(|record| locate_process(record, &boot_id))))
+                .await?;
         let Some(mut record) = found else {
-            slot.loaded(None);
+            slot.set_loaded(None);
             return Ok(());
         };
-        let held = record.main.as_ref().map(TrackedProcess::new).transpose()?.flatten();
-        let (held, gone) = match held {
-            Some(held) if held.is_over() => (None, Some(held.reap().to_string())),
-            Some(held) => (Some(held), None),
+        let process = record.main.as_ref().map(TrackedProcess::new).transpose()?.flatten();
+        let (process, exit) = match process {
+            Some(process) if process.has_exited() => (None, Some(process.reap().to_string())),
+            Some(process) => (Some(process), None),
             None if record.boot_id != self.boot_id => {
                 (None, Some("stopped when the host was restarted".into()))
             }
             None => (None, Some("stopped while Mainstay was not running".into())),
         };
-        if let (Phase::Running, Some(how)) = (&record.phase, &gone) {
-            record.crashed_earlier(how);
+        if let (Phase::Running, Some(detail)) = (&record.phase, &exit) {
+            record.record_earlier_crash(detail);
         }
-        record.phase = record::awakened(record.phase, gone.as_deref());
-        let adopted = held.is_some() && matches!(record.phase, Phase::Running | Phase::Stopping);
+        record.phase = record::reconcile_phase(record.phase, exit.as_deref());
+        let adopted = process.is_some() && matches!(record.phase, Phase::Running | Phase::Stopping);
         self.save_if_possible(&record).await;
-        slot.loaded(Some(record));
-        if let Some(held) = held.filter(|_| adopted) {
-            self.take_charge(slot, held);
+        slot.set_loaded(Some(record));
+        if let Some(process) = process.filter(|_| adopted) {
+            self.supervise_process(slot, process);
         }
         Ok(())
     }
 
-    /// Makes a loaded instance run.
+    /// Starts a loaded instance unless it is running.
     async fn run(self: &Arc<Self>, slot: &Arc<Slot>, spec: InstanceSpec) -> Result<()> {
-        if let Some(held) = slot.held().filter(|held| held.is_over()) {
-            self.note_end(slot, &held).await;
+        if let Some(process) = slot.process().filter(|process| process.has_exited()) {
+            self.record_exit(slot, &process).await;
         }
         let Some(mut record) = slot.record() else { return self.start(slot, spec, 0).await };
         match record.phase {
@@ -242,29 +244,30 @@ impl Core {
     ) -> Result<()> {
         let mut record = Record::intent(&slot.id, spec, &self.boot_id, restarted);
         if let Some(old) = slot.record() {
-            self.end_family(&old).await?; // two incarnations never touch the same data
-            (record.crashes, record.crash) = (old.crashes, old.crash);
+            self.kill_family(&old).await?; // Two servers must never share the data.
+            record.crashes = old.crashes;
+            record.crash = old.crash;
         }
-        // After a reboot, this creates the group that the process is put into.
+        // After a reboot, this creates the cgroup that the process is put into.
         slot.limiter.check(None).await;
         self.save(slot, record.clone()).await?;
         match self.launch(&mut record).await {
-            Ok(held) => {
-                slot.know(record);
-                self.take_charge(slot, held);
+            Ok(process) => {
+                slot.set_record(record);
+                self.supervise_process(slot, process);
                 Ok(())
             }
             Err(e) => {
                 record.phase = Phase::Stopped;
                 self.save_if_possible(&record).await;
-                slot.know(record);
+                slot.set_record(record);
                 Err(e.context(format!("{} could not be started", slot.id)))
             }
         }
     }
 
-    /// Starts the process of an intent and completes the record. A process whose record cannot be
-    /// completed is ended again.
+    /// Spawns the process and saves its pid in the record. The process is killed if the record
+    /// cannot be saved.
     async fn launch(&self, record: &mut Record) -> Result<TrackedProcess> {
         let records = self.records.clone();
         let mut started = record.clone();
@@ -272,7 +275,7 @@ impl Core {
             let main = spawn_main(&started)?;
             started.main = Some(main.clone());
             started.phase = Phase::Running;
-            records.save(&started).inspect_err(|_| put_down(&main))?;
+            records.save(&started).inspect_err(|_| kill_untracked(&main))?;
             Ok(started)
         });
         *record = launched.await?;
@@ -281,48 +284,48 @@ impl Core {
             .as_ref()
             .ok_or_else(|| Error::internal("a started instance has no process"))?;
         match TrackedProcess::new(main) {
-            Ok(Some(held)) => Ok(held),
+            Ok(Some(process)) => Ok(process),
             Ok(None) => Err(Error::internal("a child that was not waited for is gone")),
             Err(e) => {
-                put_down(main);
+                kill_untracked(main);
                 Err(e)
             }
         }
     }
 
-    fn take_charge(self: &Arc<Self>, slot: &Arc<Slot>, held: TrackedProcess) {
-        let held = Arc::new(held);
-        slot.hold(held.clone());
-        let watcher = tokio::spawn(supervise::watch(Arc::downgrade(self), slot.clone(), held));
-        slot.watched_by(watcher.abort_handle());
+    fn supervise_process(self: &Arc<Self>, slot: &Arc<Slot>, process: TrackedProcess) {
+        let process = Arc::new(process);
+        slot.set_process(process.clone());
+        let watcher = tokio::spawn(supervise::watch(Arc::downgrade(self), slot.clone(), process));
+        slot.set_watcher(watcher.abort_handle());
     }
 
-    /// Makes a loaded instance not run.
+    /// Stops a loaded instance if it is running.
     async fn end(&self, slot: &Slot, mode: StopMode) -> Result<()> {
         let Some(mut record) = slot.record() else { return Ok(()) };
-        if let Some(held) = slot.held() {
+        if let Some(process) = slot.process() {
             record.phase = Phase::Stopping;
-            self.save_if_possible(&record).await; // a full disk must not keep anything running
-            slot.know(record.clone());
+            self.save_if_possible(&record).await; // A full disk must not prevent a stop.
+            slot.set_record(record.clone());
             if mode == StopMode::Graceful {
-                ask_to_end(&held, &record.family(), &record.spec).await?;
+                stop_gracefully(&process, &record.family(), &record.spec).await?;
             }
-            held.signal(Sig::KILL)?;
+            process.signal(Sig::KILL)?;
         }
-        self.end_family(&record).await?;
-        if let Some(held) = slot.held() {
-            held.over().await;
-            held.reap();
-            slot.let_go();
+        self.kill_family(&record).await?;
+        if let Some(process) = slot.process() {
+            process.wait_for_exit().await;
+            process.reap();
+            slot.clear_process();
         }
         record.phase = Phase::Stopped;
         record.restarted = 0;
-        slot.know(record.clone());
+        slot.set_record(record.clone());
         self.save_if_possible(&record).await;
         Ok(())
     }
 
-    pub async fn end_family(&self, record: &Record) -> Result<()> {
+    pub async fn kill_family(&self, record: &Record) -> Result<()> {
         if record.boot_id != self.boot_id {
             return Ok(());
         }
@@ -333,12 +336,12 @@ impl Core {
         let records = self.records.clone();
         let copy = record.clone();
         blocking(move || records.save(&copy)).await?;
-        slot.know(record);
+        slot.set_record(record);
         Ok(())
     }
 
-    /// For what has happened already: the world is as it is, written down or not, and a record left
-    /// behind is settled by looking at the process.
+    /// Saves a change that has already happened, and only logs a failure. A stale record is
+    /// corrected from its process when it is loaded.
     pub async fn save_if_possible(&self, record: &Record) {
         let records = self.records.clone();
         let copy = record.clone();
@@ -354,32 +357,33 @@ impl Drop for Core {
     }
 }
 
-/// Looks for the process of an intent whose pid was never recorded, and forgets pids of before the
-/// machine's restart.
-fn find(mut record: Record, boot_id: &str) -> Record {
+/// Finds the process of a start whose pid was never recorded, and drops a pid from before a reboot.
+fn locate_process(mut record: Record, boot_id: &str) -> Record {
     if record.boot_id != boot_id {
         record.main = None;
     } else if record.phase == Phase::Starting {
         let family = record.family();
         let mut members = family.members();
         if members.is_empty() {
-            // A child of a killed parent may still be between its fork and carrying the mark.
+            // The child of a killed parent may still be between fork and exec, and so not have the
+            // mark yet.
             std::thread::sleep(Duration::from_millis(100));
             members = family.members();
         }
-        record.main = topmost(members);
+        record.main = root_process(members);
     }
     record
 }
 
-/// Of the processes with one mark the one that none of the others started.
-fn topmost(members: Vec<Main>) -> Option<Main> {
+/// Returns the member whose parent is not a member.
+fn root_process(members: Vec<ProcessId>) -> Option<ProcessId> {
     let is_member = |pid: i32| members.iter().any(|m| m.pid == pid);
-    let started_by_member = |m: &Main| procs::look(m.pid).is_some_and(|stat| is_member(stat.ppid));
+    let started_by_member =
+        |m: &ProcessId| procs::stat(m.pid).is_some_and(|stat| is_member(stat.ppid));
     members.iter().find(|m| !started_by_member(m)).cloned()
 }
 
-fn spawn_main(record: &Record) -> Result<Main> {
+fn spawn_main(record: &Record) -> Result<ProcessId> {
     let spec = &record.spec;
     let owner = owner::resolve(spec.user.as_deref())?;
     let log = files::append(&spec.log_file, owner.as_ref())?;
@@ -400,17 +404,17 @@ fn spawn_main(record: &Record) -> Result<Main> {
     })?;
     super::cgroup::enter(&record.id, child.id().cast_signed());
     if spec.background {
-        procs::put_behind(child.id().cast_signed());
+        procs::prefer_for_oom_kill(child.id().cast_signed());
     }
-    let stat = procs::look(child.id().cast_signed());
+    let stat = procs::stat(child.id().cast_signed());
     stat.as_ref()
-        .map(Main::of)
+        .map(ProcessId::from_stat)
         .ok_or_else(|| Error::internal("a child that was not waited for has no stat"))
 }
 
-/// Ends a child that was not registered yet. It was not reaped, so the pid is still its own.
-fn put_down(main: &Main) {
+/// Kills a child that is not tracked yet. It was not reaped, so its pid cannot have been reused.
+fn kill_untracked(main: &ProcessId) {
     let Some(pid) = Pid::from_raw(main.pid) else { return };
-    let _ = kill_process_group(pid, Sig::KILL); // it may have ended by itself
+    let _ = kill_process_group(pid, Sig::KILL); // It may have exited already.
     let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED);
 }

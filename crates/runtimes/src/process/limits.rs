@@ -54,7 +54,7 @@ impl SavedLimits {
 pub(crate) struct Limiter {
     id: InstanceId,
     file: PathBuf,
-    /// Keeps a check from putting back limits that have just been replaced.
+    /// This lock keeps a check from restoring limits that have just been replaced.
     changing: Arc<Mutex<()>>,
 }
 
@@ -67,11 +67,11 @@ impl Limiter {
         }
     }
 
-    /// All processes of `record` are moved into the group, also those that were forked before their
-    /// parent was in it.
+    /// Saves and applies the limits. All processes of `record` are moved into the group, including
+    /// those that were forked before their parent was in it.
     pub async fn set(&self, limits: ResourceLimits, record: Option<Record>) -> Result<()> {
         self.locked(move |limiter| {
-            cgroup::require()?;
+            cgroup::require_support()?;
             // Kills from before there was a file have no time, so they are not reported.
             let first = || SavedLimits {
                 limits,
@@ -85,7 +85,7 @@ impl Limiter {
             let written =
                 if before.as_ref() == Some(&saved) { Ok(()) } else { limiter.write(&saved) };
             if written.is_err() {
-                // On a full disk, no check must put the old limits back.
+                // On a full disk, remove the file so that no check restores the old limits.
                 let _ = files::remove(&limiter.file);
             }
             limiter.apply(limits, record.as_ref()).and(written)
@@ -93,7 +93,8 @@ impl Limiter {
         .await
     }
 
-    /// Puts the limits back, and counts new kills. `None` if the instance has no limits.
+    /// Applies the saved limits again, and counts new kills. Returns `None` if the instance has no
+    /// limits.
     pub async fn check(&self, record: Option<Record>) -> Option<LimitsReport> {
         let checked = self.locked(move |limiter| {
             let Some(mut saved) = limiter.read()? else { return Ok(None) };
@@ -150,7 +151,7 @@ impl Limiter {
 
     fn apply(&self, limits: ResourceLimits, record: Option<&Record>) -> Result<()> {
         let running = record.filter(|record| record.phase == Phase::Running);
-        cgroup::limit(&self.id, limits, || {
+        cgroup::apply_limits(&self.id, limits, || {
             running
                 .iter()
                 .flat_map(|record| record.family().members())
@@ -162,7 +163,7 @@ impl Limiter {
     fn read(&self) -> Result<Option<SavedLimits>> {
         let bytes = match std::fs::read(&self.file) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-            read => read.doing(|| format!("could not read {}", self.file.display()))?,
+            read => read.with_context(|| format!("could not read {}", self.file.display()))?,
         };
         serde_json::from_slice(&bytes).map(Some).map_err(|e| {
             Error::integrity(format!("{} is damaged", self.file.display())).with_internal_detail(e)

@@ -11,7 +11,8 @@ use mainstay_model::Result;
 use rustix::fs::OFlags;
 use std::{fs, io::Read, path::Path};
 
-/// A file that cannot be read, or whose pid does not exist, is left to the server.
+/// Removes the stale lock files of `spec`. A file that cannot be read, or whose pid does not exist,
+/// is left to the server.
 pub(crate) fn remove_stale(spec: &InstanceSpec) -> Result<()> {
     for file in &spec.lock_files {
         if let Some(pid) =
@@ -28,17 +29,17 @@ pub(crate) fn remove_stale(spec: &InstanceSpec) -> Result<()> {
 }
 
 fn pid_in(file: &Path) -> Option<i32> {
-    let (dir, name) = files::place(file).ok()?;
+    let (dir, name) = files::open_parent(file).ok()?;
     let mut start = Vec::new();
-    files::open_plain(&dir, name, OFlags::RDONLY).ok()??.take(16).read_to_end(&mut start).ok()?;
+    files::open_regular(&dir, name, OFlags::RDONLY).ok()??.take(16).read_to_end(&mut start).ok()?;
     // PostgreSQL writes a negative pid in single-user mode.
     String::from_utf8_lossy(&start).lines().next()?.trim().trim_start_matches('-').parse().ok()
 }
 
-/// A server works in its data directory, also one that was started by hand. If that cannot be
-/// checked, the lock holds.
+/// Whether `pid` is certainly not a server of this directory. A server runs in its data directory,
+/// even if it was started by hand. If that cannot be checked, the lock counts as valid.
 fn is_another_process(pid: i32, file: &Path, working_dir: &Path) -> bool {
-    let Some(stat) = procs::look(pid) else { return false };
+    let Some(stat) = procs::stat(pid) else { return false };
     let contains =
         |dir: &Path, cwd: &Path| dir.canonicalize().map_or(true, |dir| cwd.starts_with(dir));
     let is_elsewhere = |cwd: &Path| {
@@ -47,6 +48,6 @@ fn is_another_process(pid: i32, file: &Path, working_dir: &Path) -> bool {
     let cwd = format!("/proc/{pid}/cwd");
     // In another mount namespace, the same directory may have another path.
     let is_same_path = |path: &Path| files::is_same(path, Path::new(&cwd));
-    !procs::lives(&stat)
+    !procs::is_alive(&stat)
         || fs::read_link(&cwd).is_ok_and(|path| is_same_path(&path) && is_elsewhere(&path))
 }

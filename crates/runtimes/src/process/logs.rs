@@ -23,39 +23,39 @@ use std::{
 };
 
 /// However long the lines are, no more than this is read.
-const MOST_BYTES: u64 = 1 << 20;
-const BLOCK: u64 = 64 << 10;
+const MAX_READ_BYTES: u64 = 1 << 20;
+const BLOCK_BYTES: u64 = 64 << 10;
 
-/// The last lines, reaching back into the file rotated away last where the current one is short.
+/// Returns the last lines. If the log is too short, the rest comes from the last rotated file.
 pub(crate) fn tail(path: &Path, lines: usize) -> Result<Vec<String>> {
-    let (dir, name) = files::place(path)?;
-    let read = |name: &OsStr, lines: usize| match files::open_plain(&dir, name, OFlags::RDONLY)? {
+    let (dir, name) = files::open_parent(path)?;
+    let read = |name: &OsStr, lines: usize| match files::open_regular(&dir, name, OFlags::RDONLY)? {
         Some(file) => last_lines(&file, lines),
         None => Ok(vec![]),
     };
-    let both = || {
+    let read_both = || {
         let newer = read(name, lines)?;
-        let mut all = read(&older(name, 1), lines - newer.len())?;
+        let mut all = read(&rotated_name(name, 1), lines - newer.len())?;
         all.extend(newer);
         io::Result::Ok(all)
     };
-    both().doing(|| format!("could not read the log file {}", path.display()))
+    read_both().with_context(|| format!("could not read the log file {}", path.display()))
 }
 
-/// Reads backwards, block by block, until enough lines are in hand.
+/// Reads backwards, block by block, until it has enough lines.
 fn last_lines(file: &File, lines: usize) -> io::Result<Vec<String>> {
     if lines == 0 {
         return Ok(vec![]);
     }
     let end = file.metadata()?.len();
-    let mut from = end;
+    let mut offset = end;
     let mut bytes = Vec::new();
-    let enough = |bytes: &[u8]| bytes.iter().filter(|b| **b == b'\n').count() > lines;
-    while from > 0 && end - from < MOST_BYTES && !enough(&bytes) {
-        let length = BLOCK.min(from);
-        from -= length;
+    let has_enough_lines = |bytes: &[u8]| bytes.iter().filter(|b| **b == b'\n').count() > lines;
+    while offset > 0 && end - offset < MAX_READ_BYTES && !has_enough_lines(&bytes) {
+        let length = BLOCK_BYTES.min(offset);
+        offset -= length;
         let mut block = vec![0; length as usize];
-        let read = read_at(file, &mut block, from)?;
+        let read = read_at(file, &mut block, offset)?;
         block.truncate(read);
         block.append(&mut bytes);
         bytes = block;
@@ -65,26 +65,26 @@ fn last_lines(file: &File, lines: usize) -> io::Result<Vec<String>> {
     Ok(all.split_off(all.len().saturating_sub(lines)))
 }
 
-/// A file that was cut while being read is shorter than it was, not an error.
-fn read_at(file: &File, block: &mut [u8], from: u64) -> io::Result<usize> {
-    let mut got = 0;
-    while got < block.len() {
-        match file.read_at(&mut block[got..], from + got as u64)? {
+/// Fills `block`, and returns fewer bytes if the file was truncated meanwhile.
+fn read_at(file: &File, block: &mut [u8], offset: u64) -> io::Result<usize> {
+    let mut filled = 0;
+    while filled < block.len() {
+        match file.read_at(&mut block[filled..], offset + filled as u64)? {
             0 => break,
-            n => got += n,
+            n => filled += n,
         }
     }
-    Ok(got)
+    Ok(filled)
 }
 
-fn older(name: &OsStr, age: u32) -> OsString {
-    let mut older = name.to_owned();
-    older.push(format!(".{age}"));
-    older
+fn rotated_name(name: &OsStr, age: u32) -> OsString {
+    let mut rotated = name.to_owned();
+    rotated.push(format!(".{age}"));
+    rotated
 }
 
-/// Keeps the logs of all known instances small for as long as their runtime lives.
-pub(crate) async fn keep_small(core: Weak<Core>) {
+/// Rotates the logs of all known instances until the runtime is dropped.
+pub(crate) async fn keep_rotating(core: Weak<Core>) {
     loop {
         let Some(options) = core.upgrade().map(|core| core.options.clone()) else { return };
         tokio::time::sleep(options.rotate_every).await;
@@ -98,54 +98,54 @@ pub(crate) async fn keep_small(core: Weak<Core>) {
     }
 }
 
-/// Moves a log that has grown over `limit` bytes aside, keeping two old ones of that size.
+/// Rotates a log that is larger than `limit` bytes. Two old files of that size are kept.
 pub(crate) fn rotate(path: &Path, limit: u64, owner: Option<&Owner>) -> Result<()> {
-    let (dir, name) = files::place(path)?;
+    let (dir, name) = files::open_parent(path)?;
     let work = || {
-        let Some(log) = files::open_plain(&dir, name, OFlags::RDWR)? else { return Ok(()) };
+        let Some(log) = files::open_regular(&dir, name, OFlags::RDWR)? else { return Ok(()) };
         if log.metadata()?.len() <= limit {
             Ok(())
         } else {
-            move_aside(&dir, name, &log, limit, owner)
+            copy_and_truncate(&dir, name, &log, limit, owner)
         }
     };
-    work().doing(|| format!("could not rotate {}", path.display()))
+    work().with_context(|| format!("could not rotate {}", path.display()))
 }
 
-fn move_aside(
+fn copy_and_truncate(
     dir: &OwnedFd,
     name: &OsStr,
     log: &File,
     limit: u64,
     owner: Option<&Owner>,
 ) -> io::Result<()> {
-    let beside = files::beside(name);
-    let copied = copy_end(dir, &beside, log, limit, owner);
+    let temporary = files::temporary_name(name);
+    let copied = copy_tail(dir, &temporary, log, limit, owner);
     if copied.is_err() {
-        let _ = rfs::unlinkat(dir, &beside, AtFlags::empty()); // the first error is the one to tell
+        let _ = rfs::unlinkat(dir, &temporary, AtFlags::empty()); // Report the first error.
         return copied;
     }
-    match rfs::renameat(dir, older(name, 1), dir, older(name, 2)) {
+    match rfs::renameat(dir, rotated_name(name, 1), dir, rotated_name(name, 2)) {
         Ok(()) | Err(rustix::io::Errno::NOENT) => {}
         Err(e) => return Err(e.into()),
     }
-    rfs::renameat(dir, &beside, dir, older(name, 1))?;
+    rfs::renameat(dir, &temporary, dir, rotated_name(name, 1))?;
     log.set_len(0)
 }
 
-fn copy_end(
+fn copy_tail(
     dir: &OwnedFd,
-    beside: &OsStr,
+    temporary: &OsStr,
     mut log: &File,
     limit: u64,
     owner: Option<&Owner>,
 ) -> io::Result<()> {
-    let mut copy = files::create(dir, beside)?;
+    let mut copy = files::create(dir, temporary)?;
     let length = log.metadata()?.len();
     log.seek(SeekFrom::Start(length.saturating_sub(limit)))?;
-    // Twice the limit at most: a log that grows faster than it is copied must not keep us here.
+    // Copy at most twice the limit, because the log may grow faster than it is copied.
     io::copy(&mut log.take(limit.saturating_mul(2)), &mut copy)?;
-    files::give(copy.as_fd(), 0o600, owner)
+    files::set_owner_and_mode(copy.as_fd(), 0o600, owner)
 }
 
 #[cfg(test)]
@@ -172,7 +172,7 @@ mod tests {
         let log = dir.path().join("x.log");
         fs::write(&log, vec![0xff; 3 << 20]).expect("write");
         let lines = tail(&log, 10).expect("tail");
-        assert!(lines.iter().map(|l| l.chars().count() as u64).sum::<u64>() <= MOST_BYTES);
+        assert!(lines.iter().map(|l| l.chars().count() as u64).sum::<u64>() <= MAX_READ_BYTES);
         let many: String = (0..100_000).map(|i| format!("line {i}\n")).collect();
         fs::write(&log, many).expect("write");
         let lines = tail(&log, 20_000).expect("tail");

@@ -22,12 +22,12 @@ pub(crate) struct ProcessMark {
     value: OsString,
 }
 
-/// What a look at one process says.
+/// Whether a process has a mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MarkStatus {
     Marked,
     Unmarked,
-    /// We may not look: root without the right to trace, inside a container.
+    /// The process may not be inspected, as for root in a container without the right to trace.
     Hidden,
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn nonce() -> String {
 }
 
 impl ProcessMark {
-    /// The mark of one incarnation of an instance.
+    /// The mark of one start of an instance.
     pub fn instance(id: &InstanceId, nonce: &str) -> Self {
         ProcessMark { key: INSTANCE, value: format!("{id}:{nonce}").into() }
     }
@@ -48,7 +48,7 @@ impl ProcessMark {
         mark
     }
 
-    /// What the marks of all tools of one runtime begin with.
+    /// The common prefix of the marks of all tools of one runtime.
     pub fn tools(state_dir: &Path) -> Self {
         let mut value = state_dir.as_os_str().to_owned();
         value.push(":");
@@ -62,7 +62,7 @@ impl ProcessMark {
         let (id, nonce) = value.rsplit_once(':')?;
         let id = InstanceId(id.into());
         // The mark of a tool begins with a path.
-        record::check(&id).ok()?;
+        record::validate_id(&id).ok()?;
         let mark = ProcessMark::instance(&id, nonce);
         Some((id, mark))
     }
@@ -75,13 +75,13 @@ impl ProcessMark {
     pub fn stdin(&self) -> Result<OwnedFd> {
         let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
         let file = memfd_create(self.file_name(), flags)
-            .doing(|| "could not create an empty standard input")?;
+            .with_context(|| "could not create an empty standard input")?;
         let seals = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;
-        fcntl_add_seals(&file, seals).doing(|| "could not seal an empty standard input")?;
+        fcntl_add_seals(&file, seals).with_context(|| "could not seal an empty standard input")?;
         Ok(file)
     }
 
-    pub fn on(&self, pid: i32) -> MarkStatus {
+    pub fn status_of(&self, pid: i32) -> MarkStatus {
         let by_input = match fs::read_link(format!("/proc/{pid}/fd/0")) {
             Ok(target) if target.as_os_str() == self.link().as_os_str() => {
                 return MarkStatus::Marked;
@@ -142,7 +142,7 @@ mod tests {
     fn this_process_carries_no_mark() {
         assert_eq!(
             ProcessMark::instance(&InstanceId("nd_a".into()), "1")
-                .on(std::process::id().cast_signed()),
+                .status_of(std::process::id().cast_signed()),
             MarkStatus::Unmarked
         );
     }

@@ -10,7 +10,7 @@ use super::{
     files::is_same,
     mark::ProcessMark,
     procs,
-    record::{Main, Records},
+    record::{ProcessId, Records},
     tracked_process::TrackedProcess,
 };
 use mainstay_drivers::runtime::InstanceId;
@@ -19,9 +19,9 @@ use procfs::process::Stat;
 use rustix::process::Signal;
 use std::{fs, path::Path, time::Duration};
 
-/// How long a process may take to end by itself. It has no files to save anything to.
+/// How long a process may take to exit by itself. It is short because its files are gone.
 const GRACE: Duration = Duration::from_secs(3);
-const KILL_WITHIN: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone)]
 pub struct Orphan {
@@ -31,52 +31,53 @@ pub struct Orphan {
     family: Family,
 }
 
-/// The orphans of a data directory. Processes that have a record in `state_dir` are none.
+/// Finds the orphans of a data directory. A process that has a record in `state_dir` is not an
+/// orphan.
 pub fn orphans(data_dir: &Path, state_dir: &Path) -> Vec<Orphan> {
     let records = Records::new(state_dir.into());
     let is_recorded = |(_, id, mark): &(Stat, InstanceId, ProcessMark)| {
         records.load(id).ok().flatten().is_some_and(|r| r.mark() == *mark)
     };
-    let marked = procs::all().into_iter().filter(procs::lives).filter_map(|stat| {
+    let marked = procs::all().into_iter().filter(procs::is_alive).filter_map(|stat| {
         let (id, mark) = ProcessMark::carried_by(stat.pid)?;
         Some((stat, id, mark))
     });
     let marked: Vec<_> =
-        marked.filter(|m| lost_directory(m.0.pid, data_dir) && !is_recorded(m)).collect();
+        marked.filter(|m| has_lost_directory(m.0.pid, data_dir) && !is_recorded(m)).collect();
     let is_child = |stat: &Stat, mark: &ProcessMark| {
         marked.iter().any(|(parent, _, same)| parent.pid == stat.ppid && same == mark)
     };
-    let first = marked.iter().filter(|(stat, _, mark)| !is_child(stat, mark));
+    let roots = marked.iter().filter(|(stat, _, mark)| !is_child(stat, mark));
     let orphan = |(stat, id, mark): &(Stat, InstanceId, ProcessMark)| Orphan {
         id: id.clone(),
         pid: stat.pid,
         program: stat.comm.clone(),
-        family: Family { mark: mark.clone(), main: Some(Main::of(stat)) },
+        family: Family { mark: mark.clone(), main: Some(ProcessId::from_stat(stat)) },
     };
-    first.map(orphan).collect()
+    roots.map(orphan).collect()
 }
 
 impl Orphan {
     /// Stops the process and its children.
     pub async fn end(&self) -> Result<()> {
-        if let Some(held) =
+        if let Some(process) =
             self.family.main.as_ref().map(TrackedProcess::new).transpose()?.flatten()
         {
-            held.signal(Signal::INT)?;
-            let _ = tokio::time::timeout(GRACE, held.over()).await;
+            process.signal(Signal::INT)?;
+            let _ = tokio::time::timeout(GRACE, process.wait_for_exit()).await;
         }
-        self.family.end(KILL_WITHIN).await
+        self.family.end(KILL_TIMEOUT).await
     }
 }
 
 /// Whether the working directory of a process was in `data_dir`, and is not there any more.
 /// Processes in containers have paths of their own.
-fn lost_directory(pid: i32, data_dir: &Path) -> bool {
+fn has_lost_directory(pid: i32, data_dir: &Path) -> bool {
     let cwd = format!("/proc/{pid}/cwd");
     let Ok(path) = fs::read_link(&cwd) else { return false };
     let text = path.to_string_lossy();
-    let was = text.strip_suffix(" (deleted)").unwrap_or(&text);
-    Path::new(was).starts_with(data_dir)
+    let former_path = text.strip_suffix(" (deleted)").unwrap_or(&text);
+    Path::new(former_path).starts_with(data_dir)
         && is_same(Path::new(&format!("/proc/{pid}/root")), Path::new("/"))
         && !is_same(&path, Path::new(&cwd))
 }
@@ -112,8 +113,10 @@ mod tests {
     async fn only_what_was_started_in_a_lost_directory_is_ended() {
         let base = tempfile::tempdir().unwrap();
         let base = base.path().canonicalize().unwrap();
-        let (data, other) = (base.join("data"), base.join("data (deleted)"));
-        let (state, other_state) = (data.join("state"), other.join("state"));
+        let data = base.join("data");
+        let other = base.join("data (deleted)");
+        let state = data.join("state");
+        let other_state = other.join("state");
         let mut runtimes = vec![];
         for (dir, state) in [(&data, &state), (&other, &other_state)] {
             fs::create_dir_all(state).unwrap();

@@ -15,7 +15,7 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// `None` means our own user.
+/// Looks up the user. `None` stands for Mainstay's own user.
 pub(crate) fn resolve(user: Option<&str>) -> Result<Option<Owner>> {
     let Some(name) = user.filter(|_| is_root()) else { return Ok(None) };
     match User::from_name(name) {

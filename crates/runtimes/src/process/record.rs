@@ -14,31 +14,32 @@ use procfs::process::Stat;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::PathBuf};
 
-/// A process, told from everybody who had or will have its pid by when it was started.
+/// Identifies a process by its pid and start time, because pids are reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Main {
+pub(crate) struct ProcessId {
     pub pid: i32,
-    /// Field 22 of `/proc/<pid>/stat`: clock ticks from the machine's start.
+    /// Field 22 of `/proc/<pid>/stat`: the clock ticks since boot.
     pub start_ticks: u64,
     pub started_at: Time,
 }
 
-impl Main {
-    pub fn of(stat: &Stat) -> Self {
-        Main { pid: stat.pid, start_ticks: stat.starttime, started_at: procs::now() }
+impl ProcessId {
+    pub fn from_stat(stat: &Stat) -> Self {
+        ProcessId { pid: stat.pid, start_ticks: stat.starttime, started_at: procs::now() }
     }
 }
 
-/// How far an instance is.
+/// The lifecycle state of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "phase", rename_all = "snake_case")]
 pub(crate) enum Phase {
-    /// Written before the start: a process with this mark may exist, its pid is not known yet.
+    /// This is saved before the start. A process with the mark may exist, but its pid is not known
+    /// yet.
     Starting,
     Running,
-    /// Asked to stop; it is not to be started again when it ends.
+    /// The instance was asked to stop, so it is not restarted when it exits.
     Stopping,
-    /// Crashed, and about to be started again.
+    /// The instance has crashed and will be restarted.
     Restarting {
         detail: String,
     },
@@ -52,16 +53,16 @@ pub(crate) enum Phase {
 pub(crate) struct Record {
     pub id: InstanceId,
     pub spec: InstanceSpec,
-    /// New for every start; half of the mark.
+    /// A random value for each start. Together with the ID it forms the mark.
     pub nonce: String,
     pub boot_id: String,
-    /// The main process of this nonce, gone or not.
-    pub main: Option<Main>,
+    /// The main process of this start. It may have exited.
+    pub main: Option<ProcessId>,
     pub restarted: u32,
-    /// How often it has ended by itself.
+    /// How often the instance has exited unexpectedly.
     #[serde(default)]
     pub crashes: u32,
-    /// The last time that it ended by itself, in whatever life.
+    /// The last unexpected exit, even if it was before a restart of Mainstay.
     #[serde(default)]
     pub crash: Option<Crash>,
     #[serde(flatten)]
@@ -85,16 +86,16 @@ impl Record {
         }
     }
 
-    /// Records that it ended by itself. The exact time is unknown, so now is used.
-    pub fn crashed(&mut self, detail: &str) {
+    /// Records an unexpected exit, with the current time.
+    pub fn record_crash(&mut self, detail: &str) {
         self.crashes += 1;
         self.crash =
             Some(Crash { at: procs::now(), detail: detail.into(), is_noticed_late: false });
     }
 
-    /// The same for an end at an unknown time before this runtime was opened.
-    pub fn crashed_earlier(&mut self, detail: &str) {
-        self.crashed(detail);
+    /// Records an unexpected exit at an unknown time before this runtime was opened.
+    pub fn record_earlier_crash(&mut self, detail: &str) {
+        self.record_crash(detail);
         self.crash.iter_mut().for_each(|crash| crash.is_noticed_late = true);
     }
 
@@ -107,14 +108,14 @@ impl Record {
     }
 }
 
-/// What a record read at start means, now that we know whether its process lives. `None` is gone,
-/// with what is known of its end.
-pub(crate) fn awakened(phase: Phase, gone: Option<&str>) -> Phase {
-    match (phase, gone) {
+/// Returns the true phase of a record that was just loaded. `exit` describes how its process ended,
+/// and is `None` if the process is alive.
+pub(crate) fn reconcile_phase(phase: Phase, exit: Option<&str>) -> Phase {
+    match (phase, exit) {
         (Phase::Starting | Phase::Running, None) => Phase::Running,
         (Phase::Stopping, None) => Phase::Stopping,
         (Phase::Starting | Phase::Stopping, Some(_)) => Phase::Stopped,
-        (Phase::Running, Some(how)) => Phase::Crashed { detail: how.into() },
+        (Phase::Running, Some(detail)) => Phase::Crashed { detail: detail.into() },
         (Phase::Restarting { detail }, _) => Phase::Crashed { detail },
         (settled @ (Phase::Crashed { .. } | Phase::Stopped), _) => settled,
     }
@@ -135,20 +136,21 @@ impl Records {
         &self.dir
     }
 
-    /// A record that cannot be read is an error and no absence: a process may run under it.
+    /// Reads a record. An unreadable one is an error and does not count as missing, because its
+    /// process may be running.
     pub fn load(&self, id: &InstanceId) -> Result<Option<Record>> {
         let path = self.path(id);
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(e).doing(|| format!("could not read {}", path.display())),
+            Err(e) => return Err(e).with_context(|| format!("could not read {}", path.display())),
         };
         let unreadable = |e: serde_json::Error| {
-            let sentence = format!(
+            let message = format!(
                 "the record of {id} in {} is damaged; make sure that no process of it is running, delete the file and start it again",
                 path.display()
             );
-            Error::new(ErrorKind::Integrity, ErrorCode::DamagedRecord, sentence)
+            Error::new(ErrorKind::Integrity, ErrorCode::DamagedRecord, message)
                 .with_internal_detail(e)
         };
         serde_json::from_slice(&bytes).map(Some).map_err(unreadable)
@@ -164,11 +166,11 @@ impl Records {
     }
 
     pub fn ids(&self) -> Result<Vec<InstanceId>> {
-        let entries =
-            fs::read_dir(&self.dir).doing(|| format!("could not read {}", self.dir.display()))?;
+        let entries = fs::read_dir(&self.dir)
+            .with_context(|| format!("could not read {}", self.dir.display()))?;
         let names = entries.flatten().filter_map(|e| e.file_name().into_string().ok());
         let ids = names.filter_map(|n| n.strip_suffix(".json").map(|id| InstanceId(id.into())));
-        Ok(ids.filter(|id| check(id).is_ok()).collect())
+        Ok(ids.filter(|id| validate_id(id).is_ok()).collect())
     }
 
     fn path(&self, id: &InstanceId) -> PathBuf {
@@ -176,11 +178,12 @@ impl Records {
     }
 }
 
-/// An id becomes a file name, so it may hold nothing that means something in one.
-pub(crate) fn check(id: &InstanceId) -> Result<()> {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.');
-    let fine = (1..=100).contains(&id.0.len()) && id.0.bytes().all(plain) && !id.0.starts_with('.');
-    let say = || {
+/// Checks that the ID is safe as a file name.
+pub(crate) fn validate_id(id: &InstanceId) -> Result<()> {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.');
+    let is_valid =
+        (1..=100).contains(&id.0.len()) && id.0.bytes().all(is_allowed) && !id.0.starts_with('.');
+    let invalid = || {
         Error::invalid(
             "id",
             format!(
@@ -189,7 +192,7 @@ pub(crate) fn check(id: &InstanceId) -> Result<()> {
             ),
         )
     };
-    fine.then_some(()).ok_or_else(say)
+    is_valid.then_some(()).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -199,22 +202,25 @@ mod tests {
     #[test]
     fn no_id_leaves_the_directory() {
         for bad in ["", ".", "..", "../x", "a/b", ".hidden", "a\0", "ä", &"x".repeat(101)] {
-            assert!(check(&InstanceId(bad.into())).is_err(), "{bad:?}");
+            assert!(validate_id(&InstanceId(bad.into())).is_err(), "{bad:?}");
         }
-        assert!(check(&InstanceId("nd_00000000000000000000000000.check".into())).is_ok());
+        assert!(validate_id(&InstanceId("nd_00000000000000000000000000.check".into())).is_ok());
     }
 
     #[test]
     fn every_phase_settles_after_a_restart_of_ours() {
         let crashed = |d: &str| Phase::Crashed { detail: d.into() };
-        assert_eq!(awakened(Phase::Starting, None), Phase::Running);
-        assert_eq!(awakened(Phase::Running, None), Phase::Running);
-        assert_eq!(awakened(Phase::Stopping, None), Phase::Stopping);
-        assert_eq!(awakened(Phase::Starting, Some("x")), Phase::Stopped);
-        assert_eq!(awakened(Phase::Stopping, Some("x")), Phase::Stopped);
-        assert_eq!(awakened(Phase::Running, Some("x")), crashed("x"));
-        assert_eq!(awakened(Phase::Restarting { detail: "y".into() }, Some("x")), crashed("y"));
-        assert_eq!(awakened(crashed("z"), Some("x")), crashed("z"));
-        assert_eq!(awakened(Phase::Stopped, Some("x")), Phase::Stopped);
+        assert_eq!(reconcile_phase(Phase::Starting, None), Phase::Running);
+        assert_eq!(reconcile_phase(Phase::Running, None), Phase::Running);
+        assert_eq!(reconcile_phase(Phase::Stopping, None), Phase::Stopping);
+        assert_eq!(reconcile_phase(Phase::Starting, Some("x")), Phase::Stopped);
+        assert_eq!(reconcile_phase(Phase::Stopping, Some("x")), Phase::Stopped);
+        assert_eq!(reconcile_phase(Phase::Running, Some("x")), crashed("x"));
+        assert_eq!(
+            reconcile_phase(Phase::Restarting { detail: "y".into() }, Some("x")),
+            crashed("y")
+        );
+        assert_eq!(reconcile_phase(crashed("z"), Some("x")), crashed("z"));
+        assert_eq!(reconcile_phase(Phase::Stopped, Some("x")), Phase::Stopped);
     }
 }

@@ -5,15 +5,15 @@ use super::error_context::ErrorContext;
 use mainstay_model::Result;
 use std::{collections::BTreeSet, fs, path::Path};
 
-pub(crate) fn of(pid: i32) -> Result<Vec<String>> {
+pub(crate) fn find(pid: i32) -> Result<Vec<String>> {
     let maps = fs::read(format!("/proc/{pid}/maps"))
-        .doing(|| format!("could not read the memory map of process {pid}"))?;
-    Ok(in_maps(&String::from_utf8_lossy(&maps), |path| Path::new(path).exists()))
+        .with_context(|| format!("could not read the memory map of process {pid}"))?;
+    Ok(find_in_maps(&String::from_utf8_lossy(&maps), |path| Path::new(path).exists()))
 }
 
-/// Code that a server makes or unpacks for itself has no file either, but no package has put
-/// another one in its place.
-fn in_maps(maps: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
+/// Finds the replaced files in a memory map. Code that a server generates or unpacks itself has no
+/// file either, but is skipped because no package replaced it.
+fn find_in_maps(maps: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let code = maps
         .lines()
         .filter(|line| line.split(' ').nth(1).is_some_and(|rights| rights.contains('x')));
@@ -46,8 +46,9 @@ mod tests {
         ] {
             let line =
                 format!("55d0c8a00000-55d0c8b00000 {rights} 00001000 fe:01 1234      {file}\n");
-            let found =
-                in_maps(&line.repeat(2), |path| path.starts_with("/opt/") || path == "/dev/zero");
+            let found = find_in_maps(&line.repeat(2), |path| {
+                path.starts_with("/opt/") || path == "/dev/zero"
+            });
             assert_eq!(found, Vec::from_iter(expected), "{file}");
         }
     }

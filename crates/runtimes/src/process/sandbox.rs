@@ -14,10 +14,10 @@ use std::{
 
 /// Rights that an older kernel does not know are left out.
 const ABI: ABI = ABI::V9;
-/// Programs expect to write there.
+/// Programs expect these directories to be writable.
 const SHARED: [&str; 3] = ["/dev", "/tmp", "/var/tmp"];
 
-/// Restricts the calling thread, and the processes that it starts, for good.
+/// Permanently restricts the calling thread and the processes that it starts.
 pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
     let hidden: Vec<PathBuf> =
         sandbox.hidden.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
@@ -47,8 +47,8 @@ pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
     Ok(())
 }
 
-/// What is below `dir` and has nothing hidden. Links are left out: their targets are judged where
-/// they are.
+/// Returns the paths below `dir` that contain nothing hidden. Links are skipped, because the rules
+/// of their targets apply.
 fn visible(dir: &Path, hidden: &[PathBuf]) -> Vec<PathBuf> {
     if !hidden.iter().any(|hidden| hidden.starts_with(dir)) {
         return vec![dir.into()];

@@ -1,5 +1,5 @@
-//! The only place in the product where a program is started. It takes an argument list and a whole
-//! environment; there is no shell and nothing is inherited but three descriptors.
+//! The only place where the runtime starts a program. It takes an argument list and a whole
+//! environment. There is no shell, and only the three standard descriptors are inherited.
 
 use super::{mark::ProcessMark, owner::Owner};
 use mainstay_drivers::runtime::Sandbox;
@@ -23,15 +23,16 @@ pub(crate) struct Launch<'a> {
     pub stdin: Stdio,
     pub stdout: Stdio,
     pub stderr: Stdio,
-    /// In a network that leads nowhere, where we may make one.
+    /// Whether to run in an isolated network namespace, if Mainstay may create one.
     pub offline: bool,
     pub sandbox: Option<&'a Sandbox>,
 }
 
-/// Starts a session of its own: no terminal of ours can stop it or be read by it. As another user
-/// it has that user's own group and no other. Dropping the child neither stops nor reaps it.
+/// Starts the program in its own session, so that Mainstay's terminal can neither stop it nor be
+/// read by it. As another user, it has only that user's primary group. Dropping the child neither
+/// stops nor reaps it.
 pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
-    check(&launch)?;
+    validate(&launch)?;
     #[allow(clippy::disallowed_methods, reason = "the one place that spawns")]
     let mut command = Command::new(launch.program);
     let (key, value) = launch.mark.env();
@@ -51,18 +52,17 @@ pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
     let owner = launch.owner;
     command.wrap(ProcessSession);
     let spawned = if launch.offline || launch.sandbox.is_some() {
-        spawn_apart(&mut command, launch.offline, launch.sandbox)
+        spawn_isolated(&mut command, launch.offline, launch.sandbox)
     } else {
         command.spawn()
     };
-    spawned.map_err(|e| refused(program, dir, owner, &e))
+    spawned.map_err(|e| spawn_error(program, dir, owner, &e))
 }
 
-/// A child is born into the network of the thread that starts it: so a thread of its own leaves
-/// ours for one that has nothing but its own loopback, starts the child and ends. Where we may not
-/// do that (without root) the child has our network, and whoever asked sees that from the instance.
-/// It inherits the thread's sandbox in the same way.
-fn spawn_apart(
+/// Spawns from a temporary thread, because a child inherits the network namespace and the sandbox
+/// of the thread that starts it. The new namespace has only loopback. Without root, the child keeps
+/// Mainstay's network, and the instance's status shows that.
+fn spawn_isolated(
     command: &mut CommandWrap,
     offline: bool,
     sandbox: Option<&Sandbox>,
@@ -88,7 +88,8 @@ fn spawn_apart(
     })
 }
 
-/// For servers that cannot listen on a Unix socket. The kernel does it before the request returns.
+/// Brings loopback up, for servers that cannot listen on a Unix socket. The kernel has done so when
+/// the request returns.
 fn raise_loopback() -> io::Result<()> {
     use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socket_with};
     const RTM_NEWLINK: u16 = 16;
@@ -109,21 +110,22 @@ fn raise_loopback() -> io::Result<()> {
     Ok(send(socket, &request, SendFlags::empty()).map(drop)?)
 }
 
-fn check(launch: &Launch<'_>) -> Result<()> {
-    let whole = |path: &Path, field| {
-        let say = || Error::invalid(field, format!("{} is not an absolute path", path.display()));
-        path.is_absolute().then_some(()).ok_or_else(say)
+fn validate(launch: &Launch<'_>) -> Result<()> {
+    let require_absolute = |path: &Path, field| {
+        let invalid =
+            || Error::invalid(field, format!("{} is not an absolute path", path.display()));
+        path.is_absolute().then_some(()).ok_or_else(invalid)
     };
-    whole(launch.program, "program")?;
-    whole(launch.working_dir, "working_dir")?;
+    require_absolute(launch.program, "program")?;
+    require_absolute(launch.working_dir, "working_dir")?;
     let bad_key = launch.env.keys().find(|key| key.is_empty() || key.contains('='));
     bad_key.map_or(Ok(()), |_| {
         Err(Error::invalid("env", "the name of a variable is empty or contains an equals sign"))
     })
 }
 
-fn refused(program: &Path, dir: &Path, owner: Option<&Owner>, e: &io::Error) -> Error {
-    let who = owner.map(|o| format!(" as {}", o.name)).unwrap_or_default();
+fn spawn_error(program: &Path, dir: &Path, owner: Option<&Owner>, e: &io::Error) -> Error {
+    let as_user = owner.map(|o| format!(" as {}", o.name)).unwrap_or_default();
     let hint = match e.kind() {
         io::ErrorKind::NotFound => "the program or the directory does not exist",
         io::ErrorKind::PermissionDenied => {
@@ -133,6 +135,10 @@ fn refused(program: &Path, dir: &Path, owner: Option<&Owner>, e: &io::Error) -> 
     };
     Error::failed(
         ErrorCode::NotStarted,
-        format!("could not start {}{who} in {}: {hint} ({e})", program.display(), dir.display()),
+        format!(
+            "could not start {}{as_user} in {}: {hint} ({e})",
+            program.display(),
+            dir.display()
+        ),
     )
 }

@@ -10,38 +10,39 @@ use rustix::process::{Pid, Signal as Sig, kill_process};
 use std::time::{Duration, Instant};
 
 /// A write to a working disk takes less than this.
-const ONE_WRITE: Duration = Duration::from_secs(15 * 60);
+const MAX_WRITE_TIME: Duration = Duration::from_secs(15 * 60);
 
-/// The polite half of a stop: the signal goes to the main process alone, which knows the order in
-/// which its children end. Returns when it has ended, or has done nothing for the spec's grace.
-pub(crate) async fn ask_to_end(
-    held: &TrackedProcess,
+/// Sends the stop signal to the main process only, which stops its children in the right order.
+/// Returns when it has exited, or has made no progress for the spec's grace period.
+pub(crate) async fn stop_gracefully(
+    process: &TrackedProcess,
     family: &Family,
     spec: &InstanceSpec,
 ) -> Result<()> {
-    held.signal(match spec.stop_signal {
+    process.signal(match spec.stop_signal {
         Signal::Term => Sig::TERM,
         Signal::Int => Sig::INT,
         Signal::Quit => Sig::QUIT,
         Signal::Kill => Sig::KILL,
     })?;
     tokio::select! {
-        () = held.over() => Ok(()),
-        failed = keep_thawed(family, held.main.pid) => failed,
-        still = stands_still(family, spec.grace, WorkKind::Disk) => {
-            let pid = held.main.pid;
+        () = process.wait_for_exit() => Ok(()),
+        failed = keep_thawed(family, process.main.pid) => failed,
+        stalled = wait_for_stall(family, spec.grace, WorkKind::Disk) => {
+            let pid = process.main.pid;
             tracing::warn!(pid, "process {pid} was asked to stop, made no progress for {:?} and is being killed", spec.grace);
-            still
+            stalled
         }
     }
 }
 
-/// A process that is frozen, as a primary without a lease is, would never act on the signal.
+/// Resumes the family whenever it is frozen, as a primary without a lease is. A frozen process
+/// would never act on the stop signal.
 async fn keep_thawed(family: &Family, main: i32) -> Result<()> {
     loop {
-        if super::procs::look(main).is_some_and(|stat| stat.state == 'T') {
+        if super::procs::stat(main).is_some_and(|stat| stat.state == 'T') {
             let family = family.clone();
-            let members = blocking(move || Ok(family.near())).await?;
+            let members = blocking(move || Ok(family.direct_members())).await?;
             members
                 .iter()
                 .filter_map(|stat| Pid::from_raw(stat.pid))
@@ -51,60 +52,65 @@ async fn keep_thawed(family: &Family, main: i32) -> Result<()> {
     }
 }
 
-/// What counts as work.
+/// The kind of activity that counts as progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WorkKind {
-    /// The bytes it reads from and writes to a disk. A process that ignores a request to stop may
-    /// still be busy with that.
+    /// Only disk reads and writes count, because a process that ignores a stop request may still
+    /// use the processor.
     Disk,
-    /// Processor time as well, for tools that read what the system has in memory.
+    /// Processor time counts too, for tools that read from the page cache.
     Any,
 }
 
-/// Returns when nothing of the family has moved for so long.
-pub(crate) async fn stands_still(family: &Family, timeout: Duration, work: WorkKind) -> Result<()> {
-    let pause = (timeout / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
-    let mut stillness = StallTimer::new(Instant::now());
+/// Waits until the family has made no progress for `timeout`.
+pub(crate) async fn wait_for_stall(
+    family: &Family,
+    timeout: Duration,
+    work: WorkKind,
+) -> Result<()> {
+    let interval = (timeout / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
+    let mut timer = StallTimer::new(Instant::now());
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(interval).await;
         let family = family.clone();
-        let look = blocking(move || Ok(usage::moves(&family, work))).await?;
-        if stillness.lasts(look, Instant::now()) >= timeout {
+        let activity = blocking(move || Ok(usage::sample_activity(&family, work))).await?;
+        if timer.stalled_for(activity, Instant::now()) >= timeout {
             return Ok(());
         }
     }
 }
 
-/// What a look at a family shows of its work.
+/// One sample of a family's activity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Moves {
+pub(crate) struct Activity {
     /// Bytes read from and written to the disk, or processor time if these cannot be read.
-    pub done: u64,
-    /// A member waits for the disk, as in the middle of a long flush, when nothing is counted.
+    pub counter: u64,
+    /// Whether a member waits for the disk. No counter moves during a long flush.
     pub waits_for_disk: bool,
 }
 
 struct StallTimer {
-    done: Option<u64>,
+    counter: Option<u64>,
     since: Instant,
-    /// Since when it waits for one and the same write.
-    waiting: Option<Instant>,
+    /// Since when the family has been waiting for the same write.
+    waiting_since: Option<Instant>,
 }
 
 impl StallTimer {
     fn new(now: Instant) -> Self {
-        StallTimer { done: None, since: now, waiting: None }
+        StallTimer { counter: None, since: now, waiting_since: None }
     }
 
-    /// For how long nothing has moved.
-    fn lasts(&mut self, look: Moves, now: Instant) -> Duration {
-        let moved = self.done.replace(look.done).is_some_and(|before| before != look.done);
-        if moved || !look.waits_for_disk {
-            self.waiting = None;
+    /// Takes a sample, and returns how long there has been no progress.
+    fn stalled_for(&mut self, activity: Activity, now: Instant) -> Duration {
+        let has_progressed =
+            self.counter.replace(activity.counter).is_some_and(|before| before != activity.counter);
+        if has_progressed || !activity.waits_for_disk {
+            self.waiting_since = None;
         }
-        let patient =
-            look.waits_for_disk && now.duration_since(*self.waiting.get_or_insert(now)) < ONE_WRITE;
-        if moved || patient {
+        let is_writing = activity.waits_for_disk
+            && now.duration_since(*self.waiting_since.get_or_insert(now)) < MAX_WRITE_TIME;
+        if has_progressed || is_writing {
             self.since = now;
         }
         now.duration_since(self.since)
@@ -119,22 +125,22 @@ mod tests {
     fn only_what_stands_still_is_still() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut stillness = StallTimer::new(start);
-        let mut lasts = |done, waits_for_disk, seconds| {
-            stillness.lasts(Moves { done, waits_for_disk }, at(seconds)).as_secs()
+        let mut timer = StallTimer::new(start);
+        let mut stalled_for = |counter, waits_for_disk, seconds| {
+            timer.stalled_for(Activity { counter, waits_for_disk }, at(seconds)).as_secs()
         };
         assert_eq!(
-            [lasts(5, false, 10), lasts(6, false, 50), lasts(6, false, 80)],
+            [stalled_for(5, false, 10), stalled_for(6, false, 50), stalled_for(6, false, 80)],
             [10, 0, 30],
             "it writes, then it does not"
         );
         assert_eq!(
-            [lasts(6, true, 100), lasts(6, true, 900), lasts(6, false, 930)],
+            [stalled_for(6, true, 100), stalled_for(6, true, 900), stalled_for(6, false, 930)],
             [0, 0, 30],
             "a long flush"
         );
         assert_eq!(
-            [lasts(6, true, 1000), lasts(6, true, 1899), lasts(6, true, 1960)],
+            [stalled_for(6, true, 1000), stalled_for(6, true, 1899), stalled_for(6, true, 1960)],
             [0, 0, 61],
             "a disk that does not answer"
         );

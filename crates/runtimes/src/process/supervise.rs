@@ -17,47 +17,52 @@ use std::{
 
 #[derive(Debug, PartialEq, Eq)]
 enum RestartDecision {
-    StartAgain { attempt: u32, after: Duration },
+    StartAgain { attempt: u32, delay: Duration },
     GiveUp,
 }
 
-/// One that ran for a while begins its count anew; one that keeps falling waits a little longer
-/// each time.
-fn judge(allowed: u32, restarted: u32, ran: Duration, options: &Options) -> RestartDecision {
-    let restarted = if ran >= options.steady_after { 0 } else { restarted };
+/// Decides whether to restart. The count is reset after a long run, and the delay doubles with each
+/// crash in a row.
+fn decide_restart(
+    allowed: u32,
+    restarted: u32,
+    uptime: Duration,
+    options: &Options,
+) -> RestartDecision {
+    let restarted = if uptime >= options.steady_after { 0 } else { restarted };
     if restarted >= allowed {
         return RestartDecision::GiveUp;
     }
-    let after =
+    let delay =
         options.first_backoff.saturating_mul(1 << restarted.min(16)).min(options.longest_backoff);
-    RestartDecision::StartAgain { attempt: restarted + 1, after }
+    RestartDecision::StartAgain { attempt: restarted + 1, delay }
 }
 
 /// Watches a process until it ends. The reference to the runtime is weak: after the runtime was
 /// dropped, the processes continue alone.
-pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, held: Arc<TrackedProcess>) {
-    held.over().await;
-    held.reap();
-    let Some(after) = note_under_turn(&core, &slot, &held).await else { return };
-    tokio::time::sleep(after).await;
+pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, process: Arc<TrackedProcess>) {
+    process.wait_for_exit().await;
+    process.reap();
+    let Some(delay) = record_exit_locked(&core, &slot, &process).await else { return };
+    tokio::time::sleep(delay).await;
     if let Some(core) = core.upgrade() {
-        core.restart(&slot, &held).await;
+        core.restart(&slot, &process).await;
     }
 }
 
-async fn note_under_turn(
+async fn record_exit_locked(
     core: &Weak<Core>,
     slot: &Slot,
-    held: &Arc<TrackedProcess>,
+    process: &Arc<TrackedProcess>,
 ) -> Option<Duration> {
-    let _turn = slot.turn().await;
-    core.upgrade()?.note_end(slot, held).await
+    let _lock = slot.lock_changes().await;
+    core.upgrade()?.record_exit(slot, process).await
 }
 
-/// The exit status of an adopted process is unknown, but its group has counted a kill for lack of
-/// memory.
+/// Describes an exit. The status of an adopted process is unknown, but its cgroup shows an OOM
+/// kill.
 async fn describe(exit: Exit, slot: &Slot) -> String {
-    let may_be_killed = matches!(exit, Exit::Signal { number: 9, .. } | Exit::Unseen);
+    let may_be_killed = matches!(exit, Exit::Signal { number: 9, .. } | Exit::Unknown);
     let kill = if may_be_killed { slot.limiter.recent_kill().await } else { None };
     kill.map_or_else(
         || exit.to_string(),
@@ -66,57 +71,62 @@ async fn describe(exit: Exit, slot: &Slot) -> String {
 }
 
 impl Core {
-    /// Records the end of the main process and says so, once; needs the turn. Returns after what
-    /// time it is to be started again.
-    pub async fn note_end(&self, slot: &Slot, held: &Arc<TrackedProcess>) -> Option<Duration> {
-        let mut record = slot.record().filter(|_| slot.holds(held))?;
-        let detail = describe(held.reap(), slot).await;
-        let ran = procs::age(held.main.start_ticks);
-        slot.let_go();
-        let after = match judge(record.spec.restarts, record.restarted, ran, &self.options) {
-            _ if record.phase == Phase::Stopping => {
-                record.phase = Phase::Stopped;
-                None
-            }
-            RestartDecision::StartAgain { attempt, after } => {
-                record.restarted = attempt;
-                record.phase = Phase::Restarting { detail: detail.clone() };
-                Some(after)
-            }
-            RestartDecision::GiveUp => {
-                record.phase = Phase::Crashed { detail: detail.clone() };
-                None
-            }
-        };
+    /// Records and announces the exit of the main process, once. The caller must hold the change
+    /// lock. Returns the delay until the restart, if there will be one.
+    pub async fn record_exit(
+        &self,
+        slot: &Slot,
+        process: &Arc<TrackedProcess>,
+    ) -> Option<Duration> {
+        let mut record = slot.record().filter(|_| slot.is_current(process))?;
+        let detail = describe(process.reap(), slot).await;
+        let uptime = procs::age(process.main.start_ticks);
+        slot.clear_process();
+        let delay =
+            match decide_restart(record.spec.restarts, record.restarted, uptime, &self.options) {
+                _ if record.phase == Phase::Stopping => {
+                    record.phase = Phase::Stopped;
+                    None
+                }
+                RestartDecision::StartAgain { attempt, delay } => {
+                    record.restarted = attempt;
+                    record.phase = Phase::Restarting { detail: detail.clone() };
+                    Some(delay)
+                }
+                RestartDecision::GiveUp => {
+                    record.phase = Phase::Crashed { detail: detail.clone() };
+                    None
+                }
+            };
         if record.phase != Phase::Stopped {
-            record.crashed(&detail);
+            record.record_crash(&detail);
         }
-        slot.know(record.clone());
+        slot.set_record(record.clone());
         if record.phase != Phase::Stopped {
             let _ = self.events.send(InstanceEvent::Exited {
                 id: slot.id.clone(),
                 detail,
-                will_restart: after.is_some(),
+                will_restart: delay.is_some(),
             });
         }
         self.save_if_possible(&record).await;
-        after
+        delay
     }
 
-    /// Restarts it, unless it was stopped or started in the meantime.
+    /// Restarts the instance, unless it was stopped or started in the meantime.
     async fn restart(self: &Arc<Self>, slot: &Arc<Slot>, ended: &TrackedProcess) {
         let guard = self.guard.borrow().as_ref().and_then(Weak::upgrade);
-        let objection = match guard {
+        let veto = match guard {
             Some(guard) => guard.veto_reason(&slot.id).await,
             None => None,
         };
-        let _turn = slot.turn().await;
-        let waits = |r: &Record| {
+        let _lock = slot.lock_changes().await;
+        let awaits_restart = |r: &Record| {
             matches!(r.phase, Phase::Restarting { .. }) && r.main.as_ref() == Some(&ended.main)
         };
-        let Some(record) = slot.record().filter(waits) else { return };
-        if let Some(objection) = objection {
-            return self.give_up(slot, record, objection).await;
+        let Some(record) = slot.record().filter(awaits_restart) else { return };
+        if let Some(veto) = veto {
+            return self.give_up(slot, record, veto).await;
         }
         match self.start(slot, record.spec.clone(), record.restarted).await {
             Ok(()) => {
@@ -128,7 +138,7 @@ impl Core {
 
     async fn give_up(&self, slot: &Slot, mut record: Record, detail: String) {
         record.phase = Phase::Crashed { detail: detail.clone() };
-        slot.know(record.clone());
+        slot.set_record(record.clone());
         let _ = self.events.send(InstanceEvent::Exited {
             id: slot.id.clone(),
             detail,
@@ -146,22 +156,22 @@ mod tests {
     fn restarts_are_counted_in_a_row_and_wait_longer_each_time() {
         let options = Options::default();
         let soon = Duration::from_secs(1);
-        let mut waits = vec![];
+        let mut delays = vec![];
         let mut restarted = 0;
-        while let RestartDecision::StartAgain { attempt, after } =
-            judge(3, restarted, soon, &options)
+        while let RestartDecision::StartAgain { attempt, delay } =
+            decide_restart(3, restarted, soon, &options)
         {
             restarted = attempt;
-            waits.push(after);
+            delays.push(delay);
         }
         assert_eq!(restarted, 3);
-        assert!(waits.is_sorted(), "{waits:?}");
-        assert!(waits[2] > waits[0], "{waits:?}");
-        assert_eq!(judge(0, 0, soon, &options), RestartDecision::GiveUp);
-        let again = judge(3, 3, options.steady_after, &options);
-        assert_eq!(again, RestartDecision::StartAgain { attempt: 1, after: options.first_backoff });
+        assert!(delays.is_sorted(), "{delays:?}");
+        assert!(delays[2] > delays[0], "{delays:?}");
+        assert_eq!(decide_restart(0, 0, soon, &options), RestartDecision::GiveUp);
+        let again = decide_restart(3, 3, options.steady_after, &options);
+        assert_eq!(again, RestartDecision::StartAgain { attempt: 1, delay: options.first_backoff });
         assert!(
-            matches!(judge(u32::MAX, 1000, soon, &options), RestartDecision::StartAgain { after, .. } if after == options.longest_backoff)
+            matches!(decide_restart(u32::MAX, 1000, soon, &options), RestartDecision::StartAgain { delay, .. } if delay == options.longest_backoff)
         );
     }
 }
