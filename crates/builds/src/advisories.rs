@@ -13,8 +13,8 @@ pub struct Advisory {
     text: String,
 }
 
-/// One sentence for each advisory about a package of the build.
-pub(crate) fn about(build: &Build, advisories: &[Advisory]) -> Vec<String> {
+/// Returns one sentence for each advisory that applies to a package of the build.
+pub(crate) fn for_build(build: &Build, advisories: &[Advisory]) -> Vec<String> {
     let packages = releases(build);
     let applies = |advisory: &&Advisory| {
         let version = packages.get(advisory.package.as_str()).map(|release| release.version);

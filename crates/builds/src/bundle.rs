@@ -7,7 +7,7 @@
 use crate::{
     cache::{Cache, each_chunk},
     catalogue::{self, ARCH},
-    tree::{decompressed, inside, unreadable},
+    tree::{decompressed, relative_path, unreadable},
 };
 use mainstay_drivers::engine::EngineInfo;
 use mainstay_model::{
@@ -24,9 +24,9 @@ use std::{
 const ENTRIES: &str = "builds.json";
 const MAX_ENTRIES_BYTES: u64 = 16 << 20;
 
-/// The cache must have all packages.
-pub fn write_bundle(builds: &[Build], cache: &Cache, to: impl Write) -> Result<()> {
-    let mut tar = tar::Builder::new(to);
+/// Writes a bundle of these builds. The cache must have all their packages.
+pub fn write_bundle(builds: &[Build], cache: &Cache, writer: impl Write) -> Result<()> {
+    let mut tar = tar::Builder::new(writer);
     let mut append = |name: &str, size: u64, content: &mut dyn Read| {
         let mut header = tar::Header::new_gnu();
         header.set_size(size);
@@ -49,13 +49,14 @@ fn packages(builds: &[Build]) -> BTreeMap<&str, &Package> {
         .collect()
 }
 
-/// Takes the builds of a bundle or an archive into the cache. `file` may be moved there.
+/// Imports the builds of a bundle or an archive into the cache. `file` may be moved there.
 pub fn import(file: &Path, engines: &[EngineInfo], cache: &Cache) -> Result<Vec<Build>> {
     let mut tar = tar::Archive::new(decompressed(File::open(file)?)?);
     let mut entries = tar.entries().map_err(unreadable)?;
     let builds = loop {
-        let first = entries.next().and_then(|entry| entry.ok()).ok_or_else(|| unknown(engines))?;
-        let path = inside(&first.path().map_err(unreadable)?)?;
+        let first =
+            entries.next().and_then(|entry| entry.ok()).ok_or_else(|| unknown_format(engines))?;
+        let path = relative_path(&first.path().map_err(unreadable)?)?;
         match path.iter().next().and_then(|top| top.to_str()) {
             None | Some("pax_global_header") => {}
             Some(top) if top.starts_with("._") => {}
@@ -75,12 +76,12 @@ fn import_packages(
     entries: tar::Entries<'_, impl Read>,
     cache: &Cache,
 ) -> Result<Vec<Build>> {
-    let other = builds.first().map_or("no".into(), |build| build.arch.clone());
+    let bundle_arch = builds.first().map_or("no".into(), |build| build.arch.clone());
     builds.retain(|build| build.arch == ARCH);
     if builds.is_empty() {
         return Err(Error::invalid(
             "from",
-            format!("the bundle is for {other} processors; make one with `--arch {ARCH}`"),
+            format!("the bundle is for {bundle_arch} processors; make one with `--arch {ARCH}`"),
         ));
     }
     let mut wanted = packages(&builds);
@@ -116,9 +117,10 @@ fn import_archive(
             .filter(|version| version.contains('.'))?;
         Some((info.clone(), info.archive?, version.to_string()))
     };
-    let (info, archive, version) = engines.iter().find_map(read).ok_or_else(|| unknown(engines))?;
+    let (info, archive, version) =
+        engines.iter().find_map(read).ok_or_else(|| unknown_format(engines))?;
     let package = cache.adopt(file, "archive")?;
-    catalogue::checked(Build {
+    catalogue::validate(Build {
         id: String::new(),
         name: info.name.into(),
         title: info.title.into(),
@@ -133,12 +135,12 @@ fn import_archive(
     })
 }
 
-fn unknown(engines: &[EngineInfo]) -> Error {
+fn unknown_format(engines: &[EngineInfo]) -> Error {
     let titles: Vec<&str> =
         engines.iter().filter(|info| info.archive.is_some()).map(|info| info.title).collect();
-    let sentence = format!(
+    let message = format!(
         "the file is neither a bundle of `mainstay engine bundle` nor the .tar.gz of a release of {}",
         titles.join(", ")
     );
-    Error::invalid("from", sentence)
+    Error::invalid("from", message)
 }

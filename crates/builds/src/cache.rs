@@ -21,7 +21,7 @@ const FOUND: &str = "found-builds";
 #[derive(Debug, Clone)]
 pub struct Cache(PathBuf);
 
-/// A file on its way into the cache. It is deleted unless it is finished.
+/// A file that is being written to the cache. It is deleted unless it is finished.
 pub struct Incoming {
     file: NamedTempFile,
     hash: Sha256,
@@ -43,14 +43,14 @@ impl Cache {
             .recursive(true)
             .mode(0o700)
             .create(&self.0)
-            .map_err(|e| at(&self.0, e))
+            .map_err(|e| io_error(&self.0, e))
     }
 
     pub fn open(&self, sha256: &str) -> Result<File> {
         let path = Some(self.0.join(sha256))
             .filter(|_| is_sha256(sha256))
             .ok_or_else(|| Error::not_found("file", sha256))?;
-        File::open(&path).map_err(|e| at(&path, e))
+        File::open(&path).map_err(|e| io_error(&path, e))
     }
 
     pub fn missing<'a>(&self, build: &'a Build) -> Vec<&'a Package> {
@@ -76,11 +76,12 @@ impl Cache {
 
     pub fn begin(&self) -> Result<Incoming> {
         self.create()?;
-        let file = NamedTempFile::with_prefix_in(PARTIAL, &self.0).map_err(|e| at(&self.0, e))?;
+        let file =
+            NamedTempFile::with_prefix_in(PARTIAL, &self.0).map_err(|e| io_error(&self.0, e))?;
         Ok(Incoming { file, hash: Sha256::new(), size: 0, cache: self.clone() })
     }
 
-    /// Moves a file of the same file system in.
+    /// Moves a file into the cache. It must be on the same file system.
     pub(crate) fn adopt(&self, file: &Path, name: &str) -> Result<Package> {
         let package = Package {
             path: name.into(),
@@ -92,7 +93,7 @@ impl Cache {
         Ok(package)
     }
 
-    /// Keeps the entry, so that the build stays known without the catalogue that had it.
+    /// Saves the build's entry, so that the build stays known without its catalogue.
     pub fn remember(&self, build: &Build) -> Result<()> {
         let Incoming { mut file, .. } = self.begin()?;
         file.write_all(&serde_json::to_vec(&[build]).map_err(Error::internal)?)?;
@@ -117,7 +118,7 @@ impl Cache {
             .unwrap_or_default()
     }
 
-    /// The file is not synced: the control plane has the list too, and sets it regularly.
+    /// Saves the list without syncing it: the control plane has it too, and sets it regularly.
     pub fn set_found(&self, builds: &[Build]) -> Result<()> {
         if self.found() == builds {
             return Ok(());
@@ -129,25 +130,27 @@ impl Cache {
 
     /// Deletes the entry, and its files that no other entry has.
     pub fn forget(&self, build: &Build) -> Result<()> {
-        let kept: Vec<Package> = self
+        let still_used: Vec<Package> = self
             .entries()
             .into_iter()
             .filter(|other| other.id != build.id)
             .flat_map(|other| other.files)
             .collect();
-        let unused =
-            build.files.iter().filter(|file| kept.iter().all(|other| other.sha256 != file.sha256));
+        let unused = build
+            .files
+            .iter()
+            .filter(|file| still_used.iter().all(|other| other.sha256 != file.sha256));
         for path in unused
             .map(|file| self.0.join(&file.sha256))
             .chain([self.entry(build)])
             .filter(|path| path.exists())
         {
-            fs::remove_file(&path).map_err(|e| at(&path, e))?;
+            fs::remove_file(&path).map_err(|e| io_error(&path, e))?;
         }
         Ok(())
     }
 
-    /// Deletes what a killed process left.
+    /// Deletes the partial files that a killed process left.
     pub(crate) fn sweep(&self) {
         self.names()
             .iter()
@@ -155,7 +158,7 @@ impl Cache {
             .for_each(|name| drop(fs::remove_file(self.0.join(name))));
     }
 
-    /// Where an upload is collected. It is deleted at the next start.
+    /// Returns the path at which an upload is collected. The file is deleted at the next start.
     pub fn upload(&self, name: &str) -> Result<PathBuf> {
         if name.is_empty()
             || name.len() > 64
@@ -189,19 +192,20 @@ impl Incoming {
     pub fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.hash.update(bytes);
         self.size += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(|e| at(&self.cache.0, e))
+        self.file.write_all(bytes).map_err(|e| io_error(&self.cache.0, e))
     }
 
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The file without its name, unless it has another checksum.
+    /// Returns the open, unlinked file if it has this checksum.
     pub(crate) fn into_file(self, sha256: &str) -> Option<File> {
         (hex::encode(self.hash.finalize()) == sha256).then_some(self.file.into_file())
     }
 
-    /// The file is not synced: it is checked again before each use.
+    /// Verifies the checksum and moves the file into place. It is not synced, because it is checked
+    /// again before each use.
     pub fn finish(self, package: &Package) -> Result<()> {
         if hex::encode(self.hash.finalize()) != package.sha256 {
             return Err(Error::integrity(format!(
@@ -212,13 +216,13 @@ impl Incoming {
         self.file
             .persist(self.cache.0.join(&package.sha256))
             .map(drop)
-            .map_err(|e| at(&self.cache.0, e.error))
+            .map_err(|e| io_error(&self.cache.0, e.error))
     }
 }
 
-pub(crate) fn sha256(from: impl Read) -> io::Result<String> {
+pub(crate) fn sha256(reader: impl Read) -> io::Result<String> {
     let mut hash = Sha256::new();
-    each_chunk(from, |chunk| {
+    each_chunk(reader, |chunk| {
         hash.update(chunk);
         io::Result::Ok(())
     })?;
@@ -226,17 +230,17 @@ pub(crate) fn sha256(from: impl Read) -> io::Result<String> {
 }
 
 pub(crate) fn each_chunk<E: From<io::Error>>(
-    mut from: impl Read,
+    mut reader: impl Read,
     mut take: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut buffer = vec![0; 128 << 10];
-    while let read @ 1.. = from.read(&mut buffer)? {
+    while let read @ 1.. = reader.read(&mut buffer)? {
         take(&buffer[..read])?;
     }
     Ok(())
 }
 
 /// Adds the path to an I/O error.
-pub(crate) fn at(path: &Path, e: io::Error) -> Error {
+pub(crate) fn io_error(path: &Path, e: io::Error) -> Error {
     Error::from(e).context(path.display())
 }

@@ -13,7 +13,7 @@ use mainstay_model::{
 };
 use sha2::{Digest, Sha256};
 
-/// Of this machine, by Debian's name.
+/// This machine's architecture, by Debian's name.
 pub const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 /// The builds that can be downloaded, and from where.
@@ -26,14 +26,14 @@ pub struct Catalogue {
 }
 
 impl Catalogue {
-    /// Without builds. `recipes` and `advisories` are JSON.
+    /// Creates a catalogue without builds. `recipes` and `advisories` are JSON.
     pub fn new(recipes: &str, advisories: &str, mirror: Option<Mirror>) -> Result<Catalogue> {
         let recipes = serde_json::from_str(recipes).map_err(Error::internal)?;
         let advisories = serde_json::from_str(advisories).map_err(Error::internal)?;
         Ok(Catalogue { builds: vec![], mirror, recipes, advisories })
     }
 
-    /// The build as users see it among the `known` ones.
+    /// Describes the build for users, with its advisories and its replacement among `known`.
     pub fn entry(
         &self,
         build: &Build,
@@ -44,7 +44,7 @@ impl Catalogue {
         let replaced_by = self.recipes.replacement(build, known).map(|next| next.id.clone());
         EngineBuild {
             replaced_by,
-            advisories: advisories::about(build, &self.advisories),
+            advisories: advisories::for_build(build, &self.advisories),
             ..build.to_engine_build(installed, download_bytes)
         }
     }
@@ -64,11 +64,11 @@ pub(crate) fn read(json: &[u8]) -> Result<Vec<Build>> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     let builds: Vec<Build> = serde_json::from_slice(json)
         .map_err(|e| Error::invalid("catalogue", format!("not a list of builds: {e}")))?;
-    builds.into_iter().map(checked).collect()
+    builds.into_iter().map(validate).collect()
 }
 
-/// The entry with its ID.
-pub(crate) fn checked(build: Build) -> Result<Build> {
+/// Validates the entry, and computes its ID.
+pub(crate) fn validate(build: Build) -> Result<Build> {
     let is_word = |text: &str| {
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
         text.len() <= 40
@@ -79,7 +79,7 @@ pub(crate) fn checked(build: Build) -> Result<Build> {
         path.split('/')
             .all(|part| !["", ".", ".."].contains(&part) && !part.contains(['?', '#', '%', '\\']))
     };
-    let fault = if ![&build.name, &build.version, &build.arch]
+    let problem = if ![&build.name, &build.version, &build.arch]
         .into_iter()
         .chain(&build.extensions)
         .all(|text| is_word(text))
@@ -104,7 +104,7 @@ pub(crate) fn checked(build: Build) -> Result<Build> {
     Err(Error::invalid(
         "catalogue",
         format!(
-            "the entry of {} {} is invalid: {fault}",
+            "the entry of {} {} is invalid: {problem}",
             sanitize(&build.name),
             sanitize(&build.version)
         ),

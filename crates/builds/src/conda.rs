@@ -1,20 +1,21 @@
 //! Unpacks a `.conda` package: a zip file with one `.tar.zst` of metadata and one of content.
 
-use crate::tree::{Tree, inside, unreadable};
+use crate::tree::{Tree, relative_path, unreadable};
 use mainstay_model::{Error, ErrorCode, Result};
 use memchr::memmem;
 use rattler_conda_types::package::{FileMode, PackageFile, PathsJson};
 use std::{fs::File, io::Read, os::unix::ffi::OsStrExt, path::Path};
 use zip::ZipArchive;
 
-/// Where packages go below a build's directory, which makes it look like the root of a machine.
+/// The folder for packages in a build's directory, which then looks like a machine's root.
 const PREFIX: &str = "usr";
 
-/// Packages name their own directory in some files, so `home` is where the tree will be in the end.
+/// Unpacks a package into `tree`. Some files contain their install prefix, which is set to `home`,
+/// the final place of the tree.
 pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<()> {
     let mut zip = ZipArchive::new(package).map_err(unreadable)?;
-    let paths = paths(member(&mut zip, "info-")?)?;
-    tree.unpack(member(&mut zip, "pkg-")?, &|path| Ok(Some(Path::new(PREFIX).join(path))))?;
+    let paths = paths(open_member(&mut zip, "info-")?)?;
+    tree.unpack(open_member(&mut zip, "pkg-")?, &|path| Ok(Some(Path::new(PREFIX).join(path))))?;
     let prefix = home.join(PREFIX);
     for entry in paths.paths {
         let Some(found) = entry.prefix_placeholder.filter(|found| !found.placeholder.is_empty())
@@ -23,23 +24,22 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<
         };
         let old = found.placeholder.as_bytes();
         let new = prefix.as_os_str().as_bytes();
-        tree.rewrite(
-            &Path::new(PREFIX).join(inside(&entry.relative_path)?),
-            |content| match found.file_mode {
+        tree.rewrite(&Path::new(PREFIX).join(relative_path(&entry.relative_path)?), |content| {
+            match found.file_mode {
                 FileMode::Text => Ok(replace(&content, old, new)),
                 FileMode::Binary if new.len() <= old.len() => {
                     Ok(replace_in_c_strings(content, old, new))
                 }
                 FileMode::Binary => {
-                    let sentence = format!(
+                    let message = format!(
                         "the path {} is longer than {} bytes; use a shorter data directory",
                         prefix.display(),
                         old.len()
                     );
-                    Err(Error::conflict(ErrorCode::BuildUnsupported, sentence))
+                    Err(Error::conflict(ErrorCode::BuildUnsupported, message))
                 }
-            },
-        )?;
+            }
+        })?;
     }
     Ok(())
 }
@@ -47,7 +47,7 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<
 /// Whether conda would run a script of the package when it installs or removes it.
 pub(crate) fn has_install_script(package: File) -> Result<bool> {
     let mut zip = ZipArchive::new(package).map_err(unreadable)?;
-    let paths = paths(member(&mut zip, "info-")?)?;
+    let paths = paths(open_member(&mut zip, "info-")?)?;
     Ok(paths.paths.iter().any(|entry| is_install_script(&entry.relative_path.to_string_lossy())))
 }
 
@@ -58,7 +58,7 @@ fn is_install_script(path: &str) -> bool {
             .any(|end| path.ends_with(end))
 }
 
-fn member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Read + 'a> {
+fn open_member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Read + 'a> {
     let is_wanted = |name: &str| name.starts_with(start) && name.ends_with(".tar.zst");
     let index = (0..zip.len()).find(|index| {
         zip.by_index_raw(*index)
@@ -81,21 +81,22 @@ fn paths(info: impl Read) -> Result<PathsJson> {
 fn replace(content: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
     let mut replaced = Vec::with_capacity(content.len());
     let mut copied = 0;
-    for at in memmem::find_iter(content, old) {
-        replaced.extend_from_slice(&content[copied..at]);
+    for offset in memmem::find_iter(content, old) {
+        replaced.extend_from_slice(&content[copied..offset]);
         replaced.extend_from_slice(new);
-        copied = at + old.len();
+        copied = offset + old.len();
     }
     replaced.extend_from_slice(&content[copied..]);
     replaced
 }
 
-/// Each string is padded with NULs to its old length, so that nothing in the file moves.
+/// Replaces text in NUL-terminated strings. Each is padded to its old length, so that no offset
+/// changes.
 fn replace_in_c_strings(mut content: Vec<u8>, old: &[u8], new: &[u8]) -> Vec<u8> {
     let mut from = 0;
-    while let Some(start) = memmem::find(&content[from..], old).map(|at| from + at) {
+    while let Some(start) = memmem::find(&content[from..], old).map(|offset| from + offset) {
         let after = start + old.len();
-        from = memchr::memchr(0, &content[after..]).map_or(content.len(), |at| after + at);
+        from = memchr::memchr(0, &content[after..]).map_or(content.len(), |offset| after + offset);
         let mut string = replace(&content[start..from], old, new);
         string.resize(from - start, 0);
         content[start..from].copy_from_slice(&string);

@@ -13,14 +13,14 @@ use mainstay_model::{
 use reqwest::{Client, Response, Url, header::RANGE};
 use std::time::Duration;
 
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Attempts in a row that bring no new byte.
+/// The limit of attempts in a row that bring no new byte.
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Brings the build's missing files into the cache. Proxy variables and the machine's CA
+/// Downloads the build's missing files into the cache. Proxy variables and the machine's CA
 /// certificates apply.
 pub async fn download(
     build: &Build,
@@ -33,21 +33,21 @@ pub async fn download(
         return Ok(());
     }
     if build.is_archive {
-        let sentence = format!(
+        let message = format!(
             "the archive of {} is no longer there; run `mainstay engine install --from FILE` with it",
             build.label()
         );
-        return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
+        return Err(Error::conflict(ErrorCode::EngineNotInstalled, message));
     }
     progress.start_phase(&format!("downloading {}", build.label()));
     progress.set_total(cache.missing_bytes(build));
     let source = Source::new(mirror, progress)?;
     let downloads: Vec<_> =
         missing.into_iter().map(|package| source.fetch(package, cache)).collect();
-    let from = source.origin();
-    let done = stream::iter(downloads).buffer_unordered(AT_ONCE).try_collect().await;
+    let origin = source.origin();
+    let done = stream::iter(downloads).buffer_unordered(CONCURRENCY).try_collect().await;
     done.map_err(|e: Error| match e.code {
-        ErrorCode::DownloadFailed | ErrorCode::Integrity => e.context(format!("cannot download {} from {from}", build.label())).with_hint(
+        ErrorCode::DownloadFailed | ErrorCode::Integrity => e.context(format!("cannot download {} from {origin}", build.label())).with_hint(
             "check the network and the proxy variables of Mainstay, or start it with --engine-mirror; without internet, see `mainstay \
              engine bundle --help`",
         ),
@@ -74,7 +74,7 @@ impl<'a> Source<'a> {
         Ok(Source { client: client()?, channels: channel_urls(mirror), progress })
     }
 
-    /// Without the password and the path, which may be secret.
+    /// Returns the channel's origin, without the password and the path, which may be secret.
     pub fn origin(&self) -> String {
         self.channels[0].origin().ascii_serialization()
     }
@@ -91,13 +91,13 @@ impl<'a> Source<'a> {
         self.receive(package, cache).await?.finish(package)
     }
 
-    /// A download that is cut goes on where it was. The checksum is not compared yet.
+    /// Downloads a package, and resumes after an interruption. The checksum is not verified yet.
     pub async fn receive(&self, package: &Package, cache: &Cache) -> Result<Incoming> {
         let mut file = cache.begin()?;
         let mut attempts = 0;
         loop {
             let before = file.size();
-            match self.rest(package, &mut file).await {
+            match self.receive_rest(package, &mut file).await {
                 Ok(()) => return Ok(file),
                 Err(e) if e.is_transient() => {
                     attempts = if file.size() > before { 1 } else { attempts + 1 };
@@ -111,9 +111,9 @@ impl<'a> Source<'a> {
         }
     }
 
-    async fn rest(&self, package: &Package, file: &mut Incoming) -> Result<()> {
+    async fn receive_rest(&self, package: &Package, file: &mut Incoming) -> Result<()> {
         let mut response = self.request(&package.path, file.size()).await?;
-        // A server that knows no ranges sends the whole file again.
+        // A server without support for ranges sends the whole file again.
         let mut skip = if response.status().as_u16() == 206 { 0 } else { file.size() };
         while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
             self.refuse_cancelled()?;
@@ -137,12 +137,15 @@ impl<'a> Source<'a> {
         }
     }
 
-    pub async fn request(&self, path: &str, from: u64) -> Result<Response> {
+    pub async fn request(&self, path: &str, offset: u64) -> Result<Response> {
         let mut status = 0;
         for channel in &self.channels {
             let request = self.client.get(format!("{channel}{path}"));
-            let request =
-                if from == 0 { request } else { request.header(RANGE, format!("bytes={from}-")) };
+            let request = if offset == 0 {
+                request
+            } else {
+                request.header(RANGE, format!("bytes={offset}-"))
+            };
             let response = request.send().await.map_err(|e| failed(&e.without_url()))?;
             status = response.status().as_u16();
             match status {
@@ -151,11 +154,11 @@ impl<'a> Source<'a> {
                 _ => break,
             }
         }
-        let sentence = format!("the server answered {status} for {path}");
+        let message = format!("the server answered {status} for {path}");
         Err(if status == 429 || status >= 500 {
-            Error::unavailable(ErrorCode::DownloadFailed, sentence)
+            Error::unavailable(ErrorCode::DownloadFailed, message)
         } else {
-            Error::failed(ErrorCode::DownloadFailed, sentence)
+            Error::failed(ErrorCode::DownloadFailed, message)
         })
     }
 }

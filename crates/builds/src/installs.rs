@@ -3,7 +3,7 @@
 
 use crate::{
     amendments,
-    cache::{Cache, at},
+    cache::{Cache, io_error},
     catalogue::ARCH,
     conda, manifest,
     tree::{Tree, decompressed, unsafe_entry},
@@ -18,11 +18,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// It holds the folder's own path, because a build that was moved does not work.
+/// The marker contains the folder's path, because a build that was moved does not work.
 const MARKER: &str = ".installed";
 const CACHE: &str = ".cache";
 /// An install must not take the last space from the databases on the same disk.
-const KEPT_FREE: u64 = 64 << 20;
+const RESERVED_BYTES: u64 = 64 << 20;
 const LOADER: &str = if cfg!(target_arch = "aarch64") {
     "/lib/ld-linux-aarch64.so.1"
 } else {
@@ -36,13 +36,13 @@ pub struct Installs {
 }
 
 impl Installs {
-    /// Deletes what an interrupted install or removal left. The directory is created by the first
-    /// install.
+    /// Opens the directory, and deletes what an interrupted install or removal left. The first
+    /// install creates the directory.
     pub fn open(dir: PathBuf) -> Installs {
         let installs = Installs { cache: Installs::cache_in(&dir), dir };
         installs.cache.sweep();
         for build in installs.cache.entries() {
-            let _ = remove_tree(&beside(&installs.home(&build)));
+            let _ = remove_tree(&staging_path(&installs.home(&build)));
             if !installs.home(&build).join(MARKER).exists() {
                 let _ = installs.discard(&build);
             } else if let Err(e) = manifest::amend(&installs.home(&build)) {
@@ -69,12 +69,13 @@ impl Installs {
         fs::read(home.join(MARKER)).is_ok_and(|marked| marked == home.as_os_str().as_bytes())
     }
 
-    /// Creates the directory. An error if the build cannot run there, or does not fit.
+    /// Prepares an install: creates the directory, and fails if the build cannot run there or does
+    /// not fit.
     pub fn admit(&self, build: &Build) -> Result<()> {
         refuse_unsupported(build, &self.dir)?;
         self.cache.create()?;
         fs::set_permissions(&self.dir, fs::Permissions::from_mode(0o755))
-            .map_err(|e| at(&self.dir, e))?;
+            .map_err(|e| io_error(&self.dir, e))?;
         self.require_space(
             &build.label(),
             self.cache.missing_bytes(build).saturating_add(build.disk_bytes),
@@ -82,26 +83,26 @@ impl Installs {
         self.cache.remember(build)
     }
 
-    /// An error unless so many more bytes fit into the directory, which must exist.
-    pub fn require_space(&self, what: &str, bytes: u64) -> Result<()> {
+    /// Fails unless `bytes` more fit into the directory, which must exist.
+    pub fn require_space(&self, subject: &str, bytes: u64) -> Result<()> {
         let disk = statvfs(&self.dir).map_err(std::io::Error::from)?;
         let free = disk.f_bavail * disk.f_frsize;
-        let needed = bytes.saturating_add(KEPT_FREE);
+        let needed = bytes.saturating_add(RESERVED_BYTES);
         if free >= needed {
             return Ok(());
         }
         let dir = self.dir.display();
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        let sentence = format!(
-            "{what} needs {} MiB in {dir}, but only {} MiB are free; free some space",
+        let message = format!(
+            "{subject} needs {} MiB in {dir}, but only {} MiB are free; free some space",
             mib(needed),
             mib(free)
         );
-        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
+        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message))
     }
 
-    /// Puts the files in place of those that may be there, without the marker. The cache must have
-    /// all packages.
+    /// Unpacks the build over any existing files, without the marker. The cache must have all
+    /// packages.
     pub fn unpack(
         &self,
         build: &Build,
@@ -111,10 +112,10 @@ impl Installs {
         unpack_to(build, archive, &self.cache, &self.home(build), progress)
     }
 
-    /// From now on the build is installed.
+    /// Writes the manifest and the marker, which make the build count as installed.
     pub fn mark(&self, build: &Build) -> Result<()> {
         let home = self.home(build);
-        manifest::make_readable(&home).map_err(|e| at(&home, e))?;
+        manifest::make_readable(&home).map_err(|e| io_error(&home, e))?;
         manifest::write(&home)?;
         let mark = || {
             let new = home.join(MARKER).with_extension("new");
@@ -123,10 +124,10 @@ impl Installs {
             fs::rename(new, home.join(MARKER))?;
             File::open(&home)?.sync_all()
         };
-        mark().map_err(|e| at(&home, e))
+        mark().map_err(|e| io_error(&home, e))
     }
 
-    /// What was changed since the install, one sentence each.
+    /// Returns one sentence for each change since the install.
     pub fn differences(&self, build: &Build) -> Result<Vec<String>> {
         manifest::differences(&self.home(build))
     }
@@ -134,21 +135,21 @@ impl Installs {
     /// Deletes the build's folder, and keeps its packages.
     pub fn discard(&self, build: &Build) -> Result<()> {
         let home = self.home(build);
-        remove_tree(&beside(&home))?;
-        match fs::rename(&home, beside(&home)) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(at(&home, e)),
-            _ => remove_tree(&beside(&home)),
+        remove_tree(&staging_path(&home))?;
+        match fs::rename(&home, staging_path(&home)) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_error(&home, e)),
+            _ => remove_tree(&staging_path(&home)),
         }
     }
 }
 
-/// An error if the build's programs would not start from `dir` on this machine.
+/// Fails if the build's programs would not start from `dir` on this machine.
 pub fn refuse_unsupported(build: &Build, dir: &Path) -> Result<()> {
     let is_noexec = dir
         .ancestors()
         .find_map(|dir| statvfs(dir).ok())
         .is_some_and(|disk| disk.f_flag.contains(StatVfsMountFlags::NOEXEC));
-    let why = if build.arch != ARCH {
+    let reason = if build.arch != ARCH {
         format!("it is for {} processors, and this host has {ARCH}", build.arch)
     } else if !Path::new(LOADER).exists() {
         "it needs the GNU C library, which this host does not have; use the packages of your distribution".into()
@@ -162,7 +163,7 @@ pub fn refuse_unsupported(build: &Build, dir: &Path) -> Result<()> {
     };
     Err(Error::conflict(
         ErrorCode::BuildUnsupported,
-        format!("{} cannot be installed: {why}", build.label()),
+        format!("{} cannot be installed: {reason}", build.label()),
     ))
 }
 
@@ -176,41 +177,43 @@ pub fn unpack_to(
 ) -> Result<()> {
     progress.start_phase(&format!("unpacking {}", build.label()));
     progress.set_total(build.disk_bytes);
-    let new = beside(home);
+    let staging = staging_path(home);
     let unpack = || {
-        remove_tree(&new)?;
-        let mut tree = Tree::create(&new, progress)?;
+        remove_tree(&staging)?;
+        let mut tree = Tree::create(&staging, progress)?;
         for package in &build.files {
             let file = cache.open(&package.sha256)?;
             match archive {
                 None => conda::unpack(file, &mut tree, home)?,
-                Some(archive) => tree.unpack(decompressed(file)?, &|path| place(archive, path))?,
+                Some(archive) => {
+                    tree.unpack(decompressed(file)?, &|path| destination(archive, path))?
+                }
             }
         }
         tree.finish()?;
-        for (path, content) in amendments::missing(&new)? {
-            amendments::replace(&new, path, content.as_bytes())?;
+        for (path, content) in amendments::missing(&staging)? {
+            amendments::replace(&staging, path, content.as_bytes())?;
         }
-        // Servers that run keep the files that they have open.
+        // Running servers keep the files that they have open.
         let flags = if home.exists() {
             rustix::fs::RenameFlags::EXCHANGE
         } else {
             rustix::fs::RenameFlags::empty()
         };
-        Ok(rustix::fs::renameat_with(rustix::fs::CWD, &new, rustix::fs::CWD, home, flags)
+        Ok(rustix::fs::renameat_with(rustix::fs::CWD, &staging, rustix::fs::CWD, home, flags)
             .map_err(std::io::Error::from)?)
     };
     let unpacked = unpack().map_err(|e: Error| {
         e.context(format!("cannot unpack {} to {}", build.label(), home.display()))
     });
-    unpacked.and(remove_tree(&new))
+    unpacked.and(remove_tree(&staging))
 }
 
-/// Where an entry of the makers' archive goes.
-fn place(archive: &VendorArchive, path: &Path) -> Result<Option<PathBuf>> {
+/// Returns the destination of an entry of a vendor's archive, or `None` to skip it.
+fn destination(archive: &VendorArchive, path: &Path) -> Result<Option<PathBuf>> {
     let mut parts = path.components();
     let top = parts.next().map(|top| top.as_os_str().as_bytes()).unwrap_or_default();
-    // What macOS adds when it packs a folder.
+    // macOS adds these files when it packs a folder.
     if path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"._")) {
         return Ok(None);
     }
@@ -222,7 +225,7 @@ fn place(archive: &VendorArchive, path: &Path) -> Result<Option<PathBuf>> {
         .then(|| Path::new(archive.home).join(rest)))
 }
 
-fn beside(home: &Path) -> PathBuf {
+fn staging_path(home: &Path) -> PathBuf {
     home.with_file_name(format!(
         ".{}.partial",
         home.file_name().unwrap_or_default().to_string_lossy()
@@ -231,7 +234,7 @@ fn beside(home: &Path) -> PathBuf {
 
 fn remove_tree(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(at(path, e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_error(path, e)),
         _ => Ok(()),
     }
 }

@@ -1,8 +1,8 @@
-//! The list of a build's files as they were installed, to compare them with later.
+//! The list of a build's files as they were installed, which reveals later changes.
 
 use crate::{
     amendments,
-    cache::{at, sha256},
+    cache::{io_error, sha256},
 };
 use mainstay_model::{Error, Result};
 use std::{
@@ -14,18 +14,18 @@ use std::{
 
 const FILE: &str = ".files.json";
 
-/// What each path is: its mode and checksum, or where it links to.
+/// Maps each path to its mode and checksum, or to its link target.
 type Manifest = BTreeMap<String, String>;
 
 pub(crate) fn write(dir: &Path) -> Result<()> {
     fs::write(dir.join(FILE), serde_json::to_vec(&scan(dir)?).map_err(Error::internal)?)
-        .map_err(|e| at(dir, e))
+        .map_err(|e| io_error(dir, e))
 }
 
-/// One sentence for each path that differs.
+/// Returns one sentence for each path that differs from the manifest.
 pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
     let listed = match fs::read(dir.join(FILE)) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(at(dir, e)),
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io_error(dir, e)),
         read => read.ok().and_then(|json| serde_json::from_slice::<Manifest>(&json).ok()),
     };
     let Some(listed) = listed else { return Ok(vec![format!("{FILE} is missing or damaged")]) };
@@ -33,7 +33,7 @@ pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
     let differs = |path: &String| match (listed.get(path), found.get(path)) {
         (Some(_), None) => Some(format!("{path} is missing")),
         (None, Some(_)) => Some(format!("{path} was added")),
-        (was, is) => (was != is).then(|| format!("{path} was changed")),
+        (before, after) => (before != after).then(|| format!("{path} was changed")),
     };
     Ok(BTreeSet::from_iter(listed.keys().chain(found.keys()))
         .into_iter()
@@ -41,15 +41,15 @@ pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
         .collect())
 }
 
-/// For a build that an earlier version has installed. A file that somebody has changed stays as it
-/// is, and is still reported.
+/// Amends a build that an earlier version installed. A file that somebody has changed is left
+/// alone, and is still reported.
 pub(crate) fn amend(dir: &Path) -> Result<()> {
     for (name, content) in amendments::missing(dir)? {
         let path = dir.join(name);
         let described = || {
             path.symlink_metadata()
-                .and_then(|found| describe(&path, &found))
-                .map_err(|e| at(&path, e))
+                .and_then(|metadata| describe(&path, &metadata))
+                .map_err(|e| io_error(&path, e))
         };
         let mut listed: Manifest =
             serde_json::from_slice(&fs::read(dir.join(FILE))?).map_err(Error::internal)?;
@@ -62,27 +62,28 @@ pub(crate) fn amend(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Names with a dot at the top are Mainstay's own.
+/// Lists the build's files. Top-level names that start with a dot are Mainstay's own, and are
+/// skipped.
 fn scan(dir: &Path) -> Result<Manifest> {
     let mut manifest = Manifest::new();
     let mut folders = vec![dir.to_path_buf()];
     while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).map_err(|e| at(&folder, e))? {
+        for entry in fs::read_dir(&folder).map_err(|e| io_error(&folder, e))? {
             let path = entry?.path();
             let name = path.strip_prefix(dir).unwrap_or(&path).to_string_lossy().into_owned();
             if !name.starts_with('.') {
-                let found = path.symlink_metadata().map_err(|e| at(&path, e))?;
-                manifest.insert(name, describe(&path, &found).map_err(|e| at(&path, e))?);
-                folders.extend(found.is_dir().then_some(path));
+                let metadata = path.symlink_metadata().map_err(|e| io_error(&path, e))?;
+                manifest.insert(name, describe(&path, &metadata).map_err(|e| io_error(&path, e))?);
+                folders.extend(metadata.is_dir().then_some(path));
             }
         }
     }
     Ok(manifest)
 }
 
-fn describe(path: &Path, found: &fs::Metadata) -> std::io::Result<String> {
-    let mode = found.permissions().mode();
-    Ok(match found.file_type() {
+fn describe(path: &Path, metadata: &fs::Metadata) -> std::io::Result<String> {
+    let mode = metadata.permissions().mode();
+    Ok(match metadata.file_type() {
         kind if kind.is_symlink() => format!("-> {}", fs::read_link(path)?.display()),
         kind if kind.is_file() => format!("{mode:o} {}", sha256(File::open(path)?)?),
         _ => format!("{mode:o}"),
@@ -91,13 +92,13 @@ fn describe(path: &Path, found: &fs::Metadata) -> std::io::Result<String> {
 
 /// Lets everybody read what a build's own program has written, whatever the umask was.
 pub(crate) fn make_readable(path: &Path) -> std::io::Result<()> {
-    let found = path.symlink_metadata()?;
-    let mode = found.permissions().mode() & 0o7777;
-    let wanted = if found.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
-    if !found.is_symlink() && mode != wanted {
+    let metadata = path.symlink_metadata()?;
+    let mode = metadata.permissions().mode() & 0o7777;
+    let wanted = if metadata.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
+    if !metadata.is_symlink() && mode != wanted {
         fs::set_permissions(path, fs::Permissions::from_mode(wanted))?;
     }
-    if found.is_dir() {
+    if metadata.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| make_readable(&entry?.path()))
     } else {
         Ok(())

@@ -26,7 +26,7 @@ impl FromStr for Mirror {
     }
 }
 
-/// Without user, password and path, in which some servers have a token.
+/// Shows only the origin, because the login and the path may contain a token.
 impl fmt::Debug for Mirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.origin().ascii_serialization())

@@ -10,7 +10,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 pub struct Recipes {
     /// The oldest C library that Mainstay itself runs with.
     pub(crate) glibc: String,
-    /// The beginnings of the names of packages that are left out, although others depend on them.
+    /// The name prefixes of packages that are left out, although others depend on them.
     pub(crate) unused: Vec<String>,
     recipes: Vec<Recipe>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Base<'a> {
 }
 
 impl Recipes {
-    /// `None` for a build that no recipe makes.
+    /// Returns `None` for a build that no recipe makes.
     pub(crate) fn base<'a>(&'a self, build: &'a Build) -> Option<Base<'a>> {
         let recipe = self.recipes.iter().find(|recipe| recipe.makes(build))?;
         Some(Base { build, recipe, recipes: self, packages: releases(build) })
@@ -88,17 +88,19 @@ impl Recipes {
 }
 
 impl Base<'_> {
-    /// Whether a later build may have this package. Those that the recipe names keep their major
-    /// version: another ICU sorts text in another order, and another major version of an extension
-    /// may not read its data.
+    /// Whether a later build may have this package. The packages that the recipe names keep their
+    /// major version: another ICU sorts text in another order, and another major version of an
+    /// extension may not read its data.
     pub fn admits(&self, release: &Release<'_>) -> bool {
-        let Some(own) = self.packages.get(release.name) else { return !release.is_prerelease() };
-        let changes_major =
-            release.major() != own.major() && self.recipe.names().any(|name| name == release.name);
-        release == own
+        let Some(current) = self.packages.get(release.name) else {
+            return !release.is_prerelease();
+        };
+        let changes_major = release.major() != current.major()
+            && self.recipe.names().any(|name| name == release.name);
+        release == current
             || !changes_major
                 && !release.is_prerelease()
-                && release.order(own).is_some_and(Ordering::is_ge)
+                && release.order(current).is_some_and(Ordering::is_ge)
     }
 
     pub fn is_patch(&self, version: &str) -> bool {
@@ -106,18 +108,22 @@ impl Base<'_> {
             && series(version) == series(&self.build.version)
     }
 
-    /// No package of `other` is older, and at least one is newer.
+    /// Whether `other` is an update: none of its packages is older, and at least one is newer.
     pub fn is_replaced_by(&self, other: &Build) -> bool {
-        let own = self.build;
-        if (&other.name, &other.arch, &other.extensions) != (&own.name, &own.arch, &own.extensions)
+        let current = self.build;
+        if (&other.name, &other.arch, &other.extensions)
+            != (&current.name, &current.arch, &current.extensions)
             || !self.is_patch(&other.version)
         {
             return false;
         }
-        let theirs = releases(other);
+        let other_packages = releases(other);
         let is_newer = |new: &Release<'_>| {
-            self.packages.get(new.name).is_some_and(|own| new.order(own) == Some(Ordering::Greater))
+            self.packages
+                .get(new.name)
+                .is_some_and(|current| new.order(current) == Some(Ordering::Greater))
         };
-        theirs.values().all(|release| self.admits(release)) && theirs.values().any(is_newer)
+        other_packages.values().all(|release| self.admits(release))
+            && other_packages.values().any(is_newer)
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// `path` may have a folder.
+    /// Parses a file name, which may be preceded by a folder.
     pub fn parse(path: &'a str) -> Option<Release<'a>> {
         let file = path.rsplit_once('/').map_or(path, |(_, file)| file).strip_suffix(".conda")?;
         let (rest, build) = file.rsplit_once('-')?;
@@ -25,7 +25,7 @@ impl<'a> Release<'a> {
         self.version.split('.').next().unwrap_or_default()
     }
 
-    /// By version, and then by the number of the rebuild. `None` if a version is invalid.
+    /// Compares by version, and then by build number. Returns `None` if a version is invalid.
     pub fn order(&self, other: &Release<'_>) -> Option<Ordering> {
         let versions = match self.version == other.version {
             true => Ordering::Equal,
@@ -36,12 +36,12 @@ impl<'a> Release<'a> {
         Some(versions.then(self.build_number().cmp(&other.build_number())))
     }
 
-    /// It is in the build string: `h7cc23a3_1`, `20_gnu`.
+    /// Reads the number from a build string such as `h7cc23a3_1` or `20_gnu`.
     fn build_number(&self) -> u64 {
         self.build.rsplit('_').find_map(|part| part.parse().ok()).unwrap_or(0)
     }
 
-    /// A letter at the end does not make one: time zones have the version `2026c`.
+    /// A trailing letter does not mark a prerelease: time zones have the version `2026c`.
     pub fn is_prerelease(&self) -> bool {
         let version = self.version.to_ascii_lowercase();
         let has_word = ["alpha", "beta", "dev", "pre", "rc", "snapshot"]

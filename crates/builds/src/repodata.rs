@@ -1,5 +1,5 @@
-//! The channel's index. It has hundreds of megabytes, so it stays compressed in files without a
-//! name, and each reading parses only the records whose file names are wanted.
+//! The channel's index. It has hundreds of megabytes, so it stays compressed in temporary files,
+//! and each scan parses only the records whose file names are wanted.
 
 use crate::{
     download::{Source, failed},
@@ -25,16 +25,16 @@ const SPACE_STEP: u64 = 16 << 20;
 const CHUNK: usize = 4 << 20;
 const MAX_RECORD: usize = 256 << 10;
 const MAX_FILE_NAME: usize = 512;
-/// How many records one reading may keep.
+/// The limit of records that one scan may return.
 pub(crate) const MAX_RECORDS: usize = 50_000;
-/// How the key of a record ends, and that of the section [`V3_SECTION`]. Quotes inside of JSON
-/// strings are escaped, so this is always the end of a string.
+/// The end of a record's key, and of the key [`V3_SECTION`]. Quotes inside JSON strings are
+/// escaped, so this is always the end of a string.
 const KEY_END: &str = "conda\"";
 /// The key of the object in `v3` that has the `.conda` packages, by their file names without that
 /// ending (CEP 48). No other object of an index has this key.
 const V3_SECTION: &str = "conda";
 
-/// Says which packages a reading keeps.
+/// Selects the packages that a scan returns.
 pub(crate) type Filter<'a> = &'a dyn Fn(&Release<'_>) -> bool;
 
 /// The folders of the channel, each with its index.
@@ -73,7 +73,7 @@ impl Repodata {
             file.rewind()?;
             let json = zstd::Decoder::new(file)?;
             scan(json, is_wanted, &mut |name, value| {
-                let found = record(folder, name, value);
+                let found = parse_record(folder, name, value);
                 records.extend(found.filter(|found| urls.insert(found.url.clone())));
                 if records.len() > MAX_RECORDS {
                     Err(format!("more than {MAX_RECORDS} of its packages match"))
@@ -81,15 +81,15 @@ impl Repodata {
                     Ok(())
                 }
             })
-            .map_err(|why| {
-                Error::integrity(format!("the channel's index of {folder} is invalid: {why}"))
+            .map_err(|reason| {
+                Error::integrity(format!("the channel's index of {folder} is invalid: {reason}"))
             })?;
         }
         Ok(records)
     }
 }
 
-/// Some mirrors have only the plain index, which is compressed here.
+/// Downloads one folder's index. Some mirrors have only the plain index, which is compressed here.
 async fn download(
     source: &Source<'_>,
     folder: &str,
@@ -112,7 +112,7 @@ async fn download(
 async fn copy(
     source: &Source<'_>,
     mut response: reqwest::Response,
-    mut to: impl Write,
+    mut writer: impl Write,
     installs: &Installs,
 ) -> Result<()> {
     let mut size = 0;
@@ -127,7 +127,7 @@ async fn copy(
             installs.require_space("the channel's index", SPACE_STEP)?;
             checked = size + SPACE_STEP;
         }
-        to.write_all(&chunk)?;
+        writer.write_all(&chunk)?;
     }
     Ok(())
 }
@@ -139,8 +139,8 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
     let mut json = json.take(MAX_JSON_BYTES);
     let mut buffer = vec![];
     let key_ends = memmem::Finder::new(KEY_END);
-    // Keys that end before this place in the buffer were seen.
-    let mut at = 0;
+    // The keys that end before this offset in the buffer are done.
+    let mut offset = 0;
     let mut is_in_v3 = false;
     loop {
         let is_first = buffer.is_empty();
@@ -153,27 +153,28 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
             return Err("it is not a complete JSON object".into());
         }
         let end = if is_last { buffer.len() } else { buffer.len() - MAX_RECORD };
-        while at < end {
+        while offset < end {
             if is_in_v3 {
-                match take_v3_entry(&buffer[at..], is_wanted, take)? {
-                    Some(rest) => at = buffer.len() - rest.len(),
+                match take_v3_entry(&buffer[offset..], is_wanted, take)? {
+                    Some(rest) => offset = buffer.len() - rest.len(),
                     None => is_in_v3 = false,
                 }
                 continue;
             }
-            let Some(found) = key_ends.find(&buffer[at..]).filter(|found| at + found < end) else {
-                at = end;
+            let Some(found) = key_ends.find(&buffer[offset..]).filter(|found| offset + found < end)
+            else {
+                offset = end;
                 break;
             };
-            at += found + KEY_END.len();
-            let (before, after) = buffer.split_at(at);
+            offset += found + KEY_END.len();
+            let (before, after) = buffer.split_at(offset);
             // The list of removed packages has names without a record.
             let Some(value) = after.trim_ascii_start().strip_prefix(b":") else { continue };
             let Some(key) = last_string(before) else { continue };
             if key != V3_SECTION {
                 take_if_wanted(key, value, is_wanted, take)?;
             } else if let Some(entries) = value.trim_ascii_start().strip_prefix(b"{") {
-                at = buffer.len() - entries.len();
+                offset = buffer.len() - entries.len();
                 is_in_v3 = true;
             }
         }
@@ -182,7 +183,7 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
         }
         let scanned = end - MAX_FILE_NAME;
         buffer.drain(..scanned);
-        at -= scanned;
+        offset -= scanned;
     }
 }
 
@@ -206,7 +207,7 @@ fn take_v3_entry<'a>(
     Ok(Some(rest))
 }
 
-/// `json` begins with the record of `file`.
+/// Passes the record at the start of `json` to `take`, if `file` is wanted.
 fn take_if_wanted(
     file: &str,
     json: &[u8],
@@ -235,8 +236,8 @@ fn last_string(json: &[u8]) -> Option<&str> {
     std::str::from_utf8(&open[memchr::memrchr(b'"', open)? + 1..]).ok()
 }
 
-/// An unusable record among the channel's thousands must not prevent all updates.
-fn record(folder: &str, file: &str, value: Value) -> Option<RepoDataRecord> {
+/// Parses a record. An unusable one is skipped, so that it cannot prevent all updates.
+fn parse_record(folder: &str, file: &str, value: Value) -> Option<RepoDataRecord> {
     let release = Release::parse(file)?;
     let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-+!".contains(&b));
     let is_usable = |record: &PackageRecord| {

@@ -20,29 +20,32 @@ use rattler_solve::{SolverImpl, SolverTask, resolvo::Solver};
 use std::{collections::BTreeSet, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Each reading of the index follows new dependencies one level further.
-const MAX_READINGS: usize = 20;
+/// Each scan of the index follows new dependencies one level further.
+const MAX_SCANS: usize = 20;
 const OLDEST_KERNEL: &str = "4.18";
 const MAX_REASON_CHARS: usize = 400;
 
-/// The newest patch release that has a solution, with the newest libraries. The sentence is about a
-/// newer one that has none.
+/// Finds the newest patch release that can be solved, with the newest libraries. The second value
+/// explains why a newer release was held back.
 pub(crate) fn newest(
     base: &Base<'_>,
     repodata: &Repodata,
 ) -> Result<(SearchOutcome, Option<String>)> {
     let records = reachable(base, repodata)?;
-    let own = records
+    let entries = records
         .iter()
         .map(|record| &record.package_record)
-        .filter(|own| own.name.as_normalized() == base.recipe.package());
-    let mut versions: Vec<String> = own.map(|own| own.version.as_str().into_owned()).collect();
+        .filter(|entry| entry.name.as_normalized() == base.recipe.package());
+    let mut versions: Vec<String> =
+        entries.map(|entry| entry.version.as_str().into_owned()).collect();
     versions.sort_by(|a, b| compare_versions(b, a));
     versions.dedup();
     let mut held_back = None;
     for version in versions {
         match solve(base, &records, &version) {
-            Ok(build) if base.is_replaced_by(&build) => return Ok((found(base, build), held_back)),
+            Ok(build) if base.is_replaced_by(&build) => {
+                return Ok((found_outcome(base, build), held_back));
+            }
             Ok(_) => return Ok((SearchOutcome::Current, held_back)),
             Err(e) => {
                 held_back
@@ -59,10 +62,10 @@ pub(crate) fn newest(
     Ok((SearchOutcome::Failed { why: held_back.unwrap_or_else(missing) }, None))
 }
 
-fn found(base: &Base<'_>, build: Build) -> SearchOutcome {
+fn found_outcome(base: &Base<'_>, build: Build) -> SearchOutcome {
     let change = |new: &Release<'_>| match base.packages.get(new.name) {
-        Some(own) if own == new => None,
-        Some(own) if own.version == new.version => {
+        Some(current) if current == new => None,
+        Some(current) if current.version == new.version => {
             Some(format!("a rebuild of {} {}", new.name, new.version))
         }
         _ => Some(format!("{} {}", new.name, new.version)),
@@ -71,14 +74,14 @@ fn found(base: &Base<'_>, build: Build) -> SearchOutcome {
     SearchOutcome::Found { build: Box::new(build), changes }
 }
 
-/// The records that a successor of the build may have. Beginning with all of its own packages saves
-/// most readings.
+/// Returns the records that a successor of the build may have. Starting with all packages of the
+/// build saves most scans.
 fn reachable(base: &Base<'_>, repodata: &Repodata) -> Result<Vec<RepoDataRecord>> {
     let mut next: BTreeSet<String> =
         base.packages.keys().copied().chain(base.recipe.names()).map(String::from).collect();
     let mut seen = next.clone();
     let mut records = vec![];
-    for _ in 0..MAX_READINGS {
+    for _ in 0..MAX_SCANS {
         let is_patch = |release: &Release<'_>| {
             release.name != base.recipe.package() || base.is_patch(release.version)
         };
@@ -106,7 +109,7 @@ fn reachable(base: &Base<'_>, repodata: &Repodata) -> Result<Vec<RepoDataRecord>
     )))
 }
 
-/// Without packages that Python has to install, and without dependencies on unused ones.
+/// Drops the packages that Python has to install, and the dependencies on unused packages.
 fn usable(base: &Base<'_>, mut records: Vec<RepoDataRecord>) -> Vec<RepoDataRecord> {
     records.retain(|record| !record.package_record.noarch.is_python());
     for record in &mut records {
@@ -128,13 +131,13 @@ pub(crate) fn may_list(base: &Base<'_>, paths: &[String]) -> bool {
         && listed.iter().all(|release| base.admits(release))
 }
 
-/// The build of exactly these packages. They are not solved again, because the channel edits the
-/// dependencies of published packages. Each must have a name that `base` has, or be needed by such
-/// a package, so that a backup cannot add other software.
+/// Returns the build of exactly these packages. They are not solved again, because the channel
+/// edits the dependencies of published packages. Each must have a name that `base` has, or be
+/// needed by such a package, so that a backup cannot add other software.
 pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> Result<Build> {
     let wanted: Vec<Release<'_>> = paths.iter().filter_map(|path| Release::parse(path)).collect();
     let mut records =
-        usable(base, repodata.records(&|release| wanted.iter().any(|one| one == release))?);
+        usable(base, repodata.records(&|release| wanted.iter().any(|other| other == release))?);
     records.retain(|record| paths.contains(&path_of(record)));
     if let Some(path) =
         paths.iter().find(|path| records.iter().all(|record| path_of(record) != **path))
@@ -162,18 +165,18 @@ fn needed_names(base: &Base<'_>, records: &[RepoDataRecord]) -> BTreeSet<String>
     let mut next: Vec<&str> = base.packages.keys().copied().chain(base.recipe.names()).collect();
     while let Some(name) = next.pop() {
         if needed.insert(name.to_string()) {
-            let own = records
+            let entries = records
                 .iter()
                 .map(|record| &record.package_record)
-                .filter(|own| own.name.as_normalized() == name);
-            next.extend(own.flat_map(|own| &own.depends).map(|spec| name_in(spec)));
+                .filter(|entry| entry.name.as_normalized() == name);
+            next.extend(entries.flat_map(|entry| &entry.depends).map(|spec| name_in(spec)));
         }
     }
     needed
 }
 
-pub(crate) fn refusal(sentence: impl Into<String>) -> Error {
-    Error::conflict(ErrorCode::BuildUnsupported, sentence)
+pub(crate) fn refusal(message: impl Into<String>) -> Error {
+    Error::conflict(ErrorCode::BuildUnsupported, message)
 }
 
 fn path_of(record: &RepoDataRecord) -> String {
@@ -218,7 +221,8 @@ fn virtual_package((name, version): (&str, &str)) -> Result<GenericVirtualPackag
     })
 }
 
-/// The files have the order of `scripts/catalogue.py`, so that the same packages give the same ID.
+/// Assembles the build. Its files are sorted as in `scripts/catalogue.py`, so that the same
+/// packages give the same ID.
 fn build_of(base: &Base<'_>, mut records: Vec<RepoDataRecord>, version: &str) -> Result<Build> {
     records.sort_by_cached_key(|record| record.identifier.to_file_name());
     let package = |record: &RepoDataRecord| Package {
@@ -227,20 +231,20 @@ fn build_of(base: &Base<'_>, mut records: Vec<RepoDataRecord>, version: &str) ->
         sha256: record.package_record.sha256.as_ref().map(hex::encode).unwrap_or_default(),
     };
     let files: Vec<Package> = records.iter().map(package).collect();
-    let own = records
+    let entry = records
         .iter()
         .map(|record| &record.package_record)
-        .find(|own| own.name.as_normalized() == base.recipe.package());
+        .find(|entry| entry.name.as_normalized() == base.recipe.package());
     // The index does not have the size of unpacked files.
     let bytes = |files: &[Package]| files.iter().map(|file| file.size as f64).sum::<f64>().max(1.0);
-    catalogue::checked(Build {
+    catalogue::validate(Build {
         id: String::new(),
         name: base.recipe.name.clone(),
         title: base.recipe.title.clone(),
         version: version.into(),
         arch: base.build.arch.clone(),
         extensions: base.recipe.extensions.clone(),
-        license: own.and_then(|own| own.license.as_deref()).map(sanitize).unwrap_or_default(),
+        license: entry.and_then(|entry| entry.license.as_deref()).map(sanitize).unwrap_or_default(),
         disk_bytes: (base.build.disk_bytes as f64 * bytes(&files) / bytes(&base.build.files))
             as u64,
         check: base.recipe.check.clone(),

@@ -22,7 +22,7 @@ pub(crate) struct Tree<'a> {
     progress: &'a Progress,
 }
 
-/// Where an entry goes below the directory; `None` leaves it out.
+/// Maps an entry to its destination below the directory, or to `None` to skip it.
 pub(crate) type Place<'a> = &'a dyn Fn(&Path) -> Result<Option<PathBuf>>;
 
 impl<'a> Tree<'a> {
@@ -39,19 +39,19 @@ impl<'a> Tree<'a> {
                 return Err(Error::conflict(ErrorCode::Cancelled, "the install was cancelled"));
             }
             let mut entry = entry.map_err(unreadable)?;
-            let name = inside(&entry.path().map_err(unreadable)?)?;
+            let name = relative_path(&entry.path().map_err(unreadable)?)?;
             if !name.as_os_str().is_empty()
                 && entry.header().entry_type() != EntryType::XGlobalHeader
                 && let Some(path) = place(&name)?
             {
-                self.entry(&mut entry, &name, &path, place)?;
+                self.unpack_entry(&mut entry, &name, &path, place)?;
             }
         }
         // A compressor's own checksum follows the end of the tar.
         io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop).map_err(unreadable)
     }
 
-    fn entry(
+    fn unpack_entry(
         &mut self,
         entry: &mut tar::Entry<'_, impl Read>,
         name: &Path,
@@ -92,7 +92,7 @@ impl<'a> Tree<'a> {
                 let is_file = |source: &PathBuf| {
                     self.dir.symlink_metadata(source).is_ok_and(|found| found.is_file())
                 };
-                let source = place(&inside(&target)?)?
+                let source = place(&relative_path(&target)?)?
                     .filter(is_file)
                     .ok_or_else(|| unsafe_entry(name, "is a hard link to no file of it"))?;
                 Ok(self.dir.hard_link(source, &self.dir, path)?)
@@ -102,24 +102,25 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// Nothing is written through a link, so every entry is where its path says.
+    /// Creates the directories of `path`, and refuses links, so that every entry is where its path
+    /// says.
     fn make_dirs(&self, path: &Path, name: &Path) -> Result<()> {
-        let mut below = PathBuf::new();
+        let mut current = PathBuf::new();
         for part in path.components() {
-            below.push(part);
-            match self.dir.symlink_metadata(&below) {
+            current.push(part);
+            match self.dir.symlink_metadata(&current) {
                 Ok(found) if found.is_dir() => {}
                 Ok(_) => return Err(unsafe_entry(name, "lies below a link or a file")),
                 Err(_) => {
-                    self.dir.create_dir(&below)?;
-                    self.dir.set_permissions(&below, Permissions::from_mode(0o755))?;
+                    self.dir.create_dir(&current)?;
+                    self.dir.set_permissions(&current, Permissions::from_mode(0o755))?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Changes the content of a file. Anything else at that path stays.
+    /// Changes the content of a regular file. Any other kind of entry is left alone.
     pub fn rewrite(
         &self,
         path: &Path,
@@ -133,19 +134,20 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// Links that each stay inside may leave it together.
+    /// Checks the links again, because a chain of links can leave the directory even if no single
+    /// one does.
     pub fn finish(self) -> Result<()> {
-        let leaves = |link: &&PathBuf| {
+        let escapes = |link: &&PathBuf| {
             self.dir.metadata(link).is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied)
         };
         self.links
             .iter()
-            .find(leaves)
+            .find(escapes)
             .map_or(Ok(()), |link| Err(unsafe_entry(link, "is a link that leaves its directory")))
     }
 }
 
-/// Marks errors of reading, to tell them from those of writing.
+/// Marks read errors, to distinguish them from write errors.
 struct ErrorMarkingReader<R>(R);
 
 impl<R: Read> Read for ErrorMarkingReader<R> {
@@ -170,8 +172,8 @@ pub(crate) fn decompressed(file: File) -> Result<Box<dyn Read>> {
     })
 }
 
-/// The path without `.`, if it is relative and has no `..`.
-pub(crate) fn inside(path: &Path) -> Result<PathBuf> {
+/// Returns the path without `.` components. Fails if it is absolute or has `..`.
+pub(crate) fn relative_path(path: &Path) -> Result<PathBuf> {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     match parts.clone().all(|part| matches!(part, Component::Normal(_))) {
         true => Ok(parts.collect()),
@@ -189,15 +191,15 @@ fn stays_inside(link: &Path, target: &Path) -> bool {
     target.components().try_fold(link.components().count().saturating_sub(1), step).is_some()
 }
 
-pub(crate) fn unsafe_entry(path: &Path, why: &str) -> Error {
+pub(crate) fn unsafe_entry(path: &Path, reason: &str) -> Error {
     Error::new(
         ErrorKind::Invalid,
         ErrorCode::UnsafeArchive,
-        format!("the archive is refused: {} {why}", sanitize(&path.to_string_lossy())),
+        format!("the archive is refused: {} {reason}", sanitize(&path.to_string_lossy())),
     )
 }
 
 pub(crate) fn unreadable(e: impl std::fmt::Display) -> Error {
-    let why: String = e.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
-    Error::invalid("from", format!("the archive is damaged or incomplete ({why}); get it again"))
+    let reason: String = e.to_string().chars().filter(|c| !c.is_control()).take(200).collect();
+    Error::invalid("from", format!("the archive is damaged or incomplete ({reason}); get it again"))
 }

@@ -41,8 +41,9 @@ impl<'a> Channel<'a> {
         })
     }
 
-    /// One result for each of the builds, which are for one processor. With `checks_packages`, a
-    /// build counts as found only after its new packages were downloaded and checked.
+    /// Searches for an update of each build. All must be for one architecture. With
+    /// `checks_packages`, a build counts as found only after its new packages were downloaded and
+    /// checked.
     pub async fn search(
         &self,
         builds: &[Build],
@@ -58,9 +59,9 @@ impl<'a> Channel<'a> {
             self.source.refuse_cancelled()?;
             self.source.progress.start_phase(&format!("searching for updates of {}", old.label()));
             let recipes = self.catalogue.recipes.clone();
-            let same = old.clone();
+            let current = old.clone();
             let repodata = repodata.clone();
-            let solving = blocking(move || match (recipes.base(&same), repodata) {
+            let solving = blocking(move || match (recipes.base(&current), repodata) {
                 (Some(base), Some(repodata)) => solve::newest(&base, &repodata),
                 _ => Ok((SearchOutcome::NotFromChannel, None)),
             });
@@ -79,8 +80,8 @@ impl<'a> Channel<'a> {
         Ok(searches)
     }
 
-    /// The build with this ID, of the packages at `paths`. Both come from a backup and are not
-    /// trusted: checksums are those of the channel, and all else follows from a recipe.
+    /// Returns the build with this ID, made of the packages at `paths`. Both come from a backup and
+    /// are not trusted: the checksums come from the channel, and all else from a recipe.
     pub async fn resolve(&self, id: &str, paths: &[String]) -> Result<Build> {
         let recipes = self.catalogue.recipes.clone();
         let fits = |build: &&Build| {
@@ -88,7 +89,7 @@ impl<'a> Channel<'a> {
                 && paths.len() <= MAX_LISTED
                 && recipes.base(build).is_some_and(|base| solve::may_list(&base, paths))
         };
-        let Some(floor) = self
+        let Some(base_build) = self
             .catalogue
             .builds
             .iter()
@@ -103,8 +104,9 @@ impl<'a> Channel<'a> {
         let repodata = self.index(ARCH).await?;
         let paths = paths.to_vec();
         let solving = blocking(move || {
-            let base =
-                recipes.base(&floor).ok_or_else(|| Error::internal("the build has no recipe"))?;
+            let base = recipes
+                .base(&base_build)
+                .ok_or_else(|| Error::internal("the build has no recipe"))?;
             solve::listed(&base, &paths, &repodata)
         });
         match solving.await? {
@@ -122,12 +124,13 @@ impl<'a> Channel<'a> {
             Repodata::download(&self.source, arch, self.installs),
         )
         .await;
-        let late =
+        let timed_out =
             || Error::failed(ErrorCode::DownloadFailed, "the download took more than 30 minutes");
-        download.unwrap_or_else(|_| Err(late())).map_err(|e| self.unreadable(e))
+        download.unwrap_or_else(|_| Err(timed_out())).map_err(|e| self.unreadable(e))
     }
 
-    /// The error is final, so that an operation ends instead of waiting for the channel.
+    /// Makes a channel error permanent, so that an operation ends instead of waiting for the
+    /// channel.
     fn unreadable(&self, e: Error) -> Error {
         let e = match e.code {
             ErrorCode::DownloadFailed => Error::failed(ErrorCode::DownloadFailed, e.message),
@@ -143,13 +146,13 @@ impl<'a> Channel<'a> {
         for package in new.files.iter().filter(|package| !old.files.contains(package)) {
             self.installs.require_space(&package.path, package.size)?;
             let file = self.source.receive(package, &self.installs.cache).await?;
-            let wrong = || {
+            let wrong_checksum = || {
                 Error::integrity(format!(
                     "{} does not have the checksum that the channel lists",
                     package.path
                 ))
             };
-            let file = file.into_file(&package.sha256).ok_or_else(wrong)?;
+            let file = file.into_file(&package.sha256).ok_or_else(wrong_checksum)?;
             if blocking(move || conda::has_install_script(file))
                 .await
                 .map_err(|e| e.context(&package.path))?

@@ -6,9 +6,12 @@ use crate::{
     names::{self, GIB, MIB, SOLD_OUT, X86_64},
 };
 use async_trait::async_trait;
-use mainstay_drivers::provider::{
-    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
-    Provider, ProviderSpec, SpreadStrategy,
+use mainstay_drivers::{
+    provider::{
+        AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
+        Provider, ProviderSpec, SpreadStrategy,
+    },
+    wait::Wait,
 };
 use mainstay_logins::sigv4::encoded;
 use mainstay_model::{
@@ -19,13 +22,13 @@ use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// A new SSH key can stay unknown for a while. DigitalOcean's Terraform provider waits this long.
 const KEY_TIMEOUT: Duration = Duration::from_secs(120);
-const KEY_POLL: Duration = Duration::from_secs(1);
-/// The pauses before an order with a new key is repeated. The refusal of an unknown key has the
-/// same status and code as others, such as that of a limit, so there are only a few.
+const KEY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pauses before an order with a new key is repeated. There are only a few, because the refusal
+/// of an unknown key has the same status and code as others, such as that of a limit.
 const ORDER_PAUSE_SECONDS: [u64; 3] = [1, 2, 4];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
@@ -45,7 +48,7 @@ pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
 struct DigitalOcean {
     api: JsonApi,
     installation: String,
-    /// Of the installation.
+    /// The tag that marks the installation's resources.
     tag: String,
 }
 
@@ -130,7 +133,8 @@ struct OrderKey {
     is_new: bool,
 }
 
-/// DigitalOcean's refusal does not name the scope that a token lacks.
+/// Adds the required scopes, because DigitalOcean's refusal does not name the one that a token
+/// lacks.
 fn name_key_scopes(e: Error) -> Error {
     match e.code {
         ErrorCode::ProviderCredentials => {
@@ -166,8 +170,8 @@ fn contains(list: &Option<Vec<String>>, wanted: &str) -> bool {
 }
 
 impl Size {
-    /// Sizes with GPUs are left out: the list of droplets does not show such machines, so `find`
-    /// would miss them.
+    /// Describes the size as a plan. Sizes with GPUs are left out: the list of droplets does not
+    /// show such machines, so `list_machines` would miss them.
     fn plan(&self, region: &Region) -> Option<MachinePlan> {
         let lists_region = contains(&self.regions, &region.slug);
         let is_listed = contains(&region.sizes, &self.slug);
@@ -203,7 +207,7 @@ impl Image {
 }
 
 impl DigitalOcean {
-    fn found(&self, droplet: Droplet) -> FoundMachine {
+    fn to_machine(&self, droplet: Droplet) -> FoundMachine {
         let label = droplet
             .tags
             .iter()
@@ -228,8 +232,8 @@ impl DigitalOcean {
         }
     }
 
-    /// Names are not unique. A droplet gets the rules of all firewalls with its tag, so all of them
-    /// are kept up to date.
+    /// Returns the IDs of the installation's firewalls. Names are not unique, and a droplet gets
+    /// the rules of all firewalls with its tag, so all of them are kept up to date.
     async fn firewalls(&self) -> Result<Vec<String>> {
         let name = names::firewall_name(&self.installation);
         let firewalls: Vec<Firewall> = self.api.list("/v2/firewalls", "firewalls", &[]).await?;
@@ -252,14 +256,15 @@ impl DigitalOcean {
         json!({ "name": name, "tags": [self.tag], "inbound_rules": inbound, "outbound_rules": outbound })
     }
 
-    /// Those of this installation. Keys have no tags, and their names are not unique.
+    /// Returns the IDs of the installation's SSH keys. Keys have no tags, and their names are not
+    /// unique.
     async fn keys(&self) -> Result<Vec<u64>> {
         let name = names::ssh_key_name(&self.installation);
         let keys: Vec<SshKey> = self.api.list("/v2/account/keys", "ssh_keys", &[]).await?;
         Ok(keys.into_iter().filter(|key| key.name == name).map(|key| key.id).collect())
     }
 
-    /// A key that is registered already stays as it is. A new one is returned once it can be read.
+    /// Registers the SSH key unless it exists, and waits until a new one can be read.
     async fn ensure_key(&self, public_key: &str) -> Result<OrderKey> {
         if let Some(id) = self.keys().await?.pop() {
             return Ok(OrderKey { id, is_new: false });
@@ -270,16 +275,15 @@ impl DigitalOcean {
         let created = self.api.http.accept(reply)?;
         let id = self.api.read::<SshKey>(&created, "ssh_key")?.id;
         let path = format!("/v2/account/keys/{id}");
-        let deadline = Instant::now() + KEY_TIMEOUT;
+        let mut wait = Wait::new(KEY_TIMEOUT, KEY_POLL_INTERVAL);
         while self.api.get::<SshKey>(&path, "ssh_key").await?.is_none() {
-            if Instant::now() >= deadline {
+            if !wait.tick().await {
                 return Err(Error::timed_out(format!(
                     "provider {} does not show the key after {} s",
                     self.api.http.name(),
                     KEY_TIMEOUT.as_secs()
                 )));
             }
-            sleep(KEY_POLL).await;
         }
         Ok(OrderKey { id, is_new: true })
     }
@@ -352,15 +356,15 @@ impl Provider for DigitalOcean {
                 || names::machine_in_name(&self.installation, &droplet.name).is_some()
         });
         droplets.retain(|droplet| region.is_none_or(|region| droplet.region.slug == region));
-        Ok(droplets.into_iter().map(|droplet| self.found(droplet)).collect())
+        Ok(droplets.into_iter().map(|droplet| self.to_machine(droplet)).collect())
     }
 
     async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         let path = format!("/v2/droplets/{}", names::numeric_id(remote_id)?);
-        Ok(self.api.get::<Droplet>(&path, "droplet").await?.map(|droplet| self.found(droplet)))
+        Ok(self.api.get::<Droplet>(&path, "droplet").await?.map(|droplet| self.to_machine(droplet)))
     }
 
-    /// Reserved addresses have no tags.
+    /// Lists unattached volumes. Reserved addresses have no tags, so they cannot be listed.
     async fn orphaned_resources(&self) -> Result<Vec<String>> {
         let mut volumes: Vec<Volume> = self.api.list("/v2/volumes", "volumes", &[]).await?;
         volumes.retain(|volume| {

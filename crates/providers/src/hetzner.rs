@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 const ACTION_TIMEOUT: Duration = Duration::from_secs(60);
 const ACTION_POLL: Duration = Duration::from_millis(500);
 const MAX_SOURCES_PER_RULE: usize = 100;
-/// Hetzner's names, and ours.
+/// Each architecture's name at Hetzner and in Mainstay.
 const ARCHITECTURES: [(&str, &str); 2] = [("x86", X86_64), ("arm", AARCH64)];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
@@ -221,7 +221,7 @@ impl ServerType {
             storage_bytes: (self.disk * GIB as f64) as u64,
             architecture: ARCHITECTURES
                 .iter()
-                .find(|(theirs, _)| *theirs == self.architecture)?
+                .find(|(hetzner_name, _)| *hetzner_name == self.architecture)?
                 .1
                 .into(),
             price: pricing.price(&self.name, region),
@@ -237,7 +237,7 @@ impl Image {
     }
 }
 
-/// Without rules for outgoing traffic, all of it is allowed.
+/// Builds the inbound rules. A firewall without outbound rules allows all outgoing traffic.
 fn inbound_rules(rules: &[FirewallRule]) -> Vec<Value> {
     let mut all = vec![];
     for rule in rules {
@@ -253,7 +253,7 @@ impl Hetzner {
         format!("{INSTALLATION_LABEL}={}", self.installation)
     }
 
-    fn found(&self, server: Server) -> FoundMachine {
+    fn to_machine(&self, server: Server) -> FoundMachine {
         let is_ours = server.labels.get(INSTALLATION_LABEL) == Some(&self.installation);
         let label = server.labels.get(MACHINE_LABEL).map(String::as_str);
         let (machine, is_labelled) =
@@ -302,11 +302,13 @@ impl Hetzner {
                     .ok_or_else(|| http.unreadable("an action is missing"))?;
             }
             if action.status != "success" {
-                let why = http.clean(
+                let reason = http.clean(
                     &action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)),
                 );
-                let message =
-                    format!("provider {} could not apply the firewall rules ({why})", http.name());
+                let message = format!(
+                    "provider {} could not apply the firewall rules ({reason})",
+                    http.name()
+                );
                 return Err(
                     Error::failed(ErrorCode::ProviderRefused, message).with_hint("try again later")
                 );
@@ -342,13 +344,14 @@ impl Provider for Hetzner {
 
     async fn image(&self, region: &str, architecture: &str) -> Result<String> {
         let missing = || self.api.http.no_image(region, architecture);
-        let theirs =
-            ARCHITECTURES.iter().find(|(_, ours)| *ours == architecture).ok_or_else(missing)?.0;
-        let fits = |image: &Image| image.status == "available" && image.architecture == theirs;
+        let hetzner_name =
+            ARCHITECTURES.iter().find(|(_, name)| *name == architecture).ok_or_else(missing)?.0;
+        let fits =
+            |image: &Image| image.status == "available" && image.architecture == hetzner_name;
         let Some(chosen) = &self.api.http.spec.account.image else {
             let images: Vec<Image> = self
                 .api
-                .list("/images", "images", &[("type", "system"), ("architecture", theirs)])
+                .list("/images", "images", &[("type", "system"), ("architecture", hetzner_name)])
                 .await?;
             return images
                 .into_iter()
@@ -367,7 +370,7 @@ impl Provider for Hetzner {
         } else {
             let query = [
                 ("name", chosen.as_str()),
-                ("architecture", theirs),
+                ("architecture", hetzner_name),
                 ("include_deprecated", "true"),
             ];
             let images: Vec<Image> = self.api.list("/images", "images", &query).await?;
@@ -383,14 +386,14 @@ impl Provider for Hetzner {
             .await?;
         Ok(servers
             .into_iter()
-            .map(|server| self.found(server))
+            .map(|server| self.to_machine(server))
             .filter(|found| region.is_none_or(|name| found.region == name))
             .collect())
     }
 
     async fn get_machine(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         let path = format!("/servers/{}", names::numeric_id(remote_id)?);
-        Ok(self.api.get::<Server>(&path, "server").await?.map(|server| self.found(server)))
+        Ok(self.api.get::<Server>(&path, "server").await?.map(|server| self.to_machine(server)))
     }
 
     async fn orphaned_resources(&self) -> Result<Vec<String>> {

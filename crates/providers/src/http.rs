@@ -42,7 +42,7 @@ pub enum Cause {
     Quota,
     SoldOut,
     RateLimit,
-    /// Only by the provider's own code: a bare 404 may come from any server.
+    /// Only the provider's own error code means this: a bare 404 may come from any server.
     NotFound,
     Exists,
     /// Nothing was done, and the same request may work soon.
@@ -133,10 +133,10 @@ impl Http {
         &self.spec.account.name
     }
 
-    pub fn url(&self, own_base: &str, path: &str) -> Result<Url> {
+    pub fn url(&self, default_base: &str, path: &str) -> Result<Url> {
         parse_url(&format!(
             "{}{path}",
-            self.spec.account.endpoint.as_deref().unwrap_or(own_base).trim_end_matches('/')
+            self.spec.account.endpoint.as_deref().unwrap_or(default_base).trim_end_matches('/')
         ))
     }
 
@@ -200,12 +200,12 @@ impl Http {
         }
     }
 
-    /// Reaches the judged addresses or the proxy, and no others.
+    /// Builds a client that connects only to the checked addresses, or to the proxy.
     async fn client(&self, url: &Url) -> Result<Client> {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = url.port_or_known_default().unwrap_or_default();
-        let outgoing = EgressPolicy::new(self.spec.own_addresses.clone());
-        let route = outgoing
+        let egress = EgressPolicy::new(self.spec.own_addresses.clone());
+        let route = egress
             .route("endpoint", url.scheme(), host, port)
             .await
             .map_err(|e| e.context(format!("provider {}", self.name())))?;
@@ -219,8 +219,9 @@ impl Http {
             .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
         let builder = match route {
             EgressRoute::Direct(addresses) => builder.resolve_to_addrs(host, &addresses),
-            EgressRoute::Proxy(at) => builder.proxy(
-                Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?,
+            EgressRoute::Proxy(proxy_url) => builder.proxy(
+                Proxy::all(proxy_url.reveal())
+                    .map_err(|_| proxy::invalid_url_error(url.scheme()))?,
             ),
         };
         // Reading the system's certificates takes longer than a local request.
@@ -259,7 +260,7 @@ impl Http {
         reply.map_err(|refusal| self.refused(&refusal))
     }
 
-    /// `None` for a refusal with this cause.
+    /// Does the same as `accept`, but returns `None` for a refusal with this cause.
     pub fn accept_unless(&self, cause: Cause, reply: Reply) -> Result<Option<Vec<u8>>> {
         match reply {
             Err(refusal) if refusal.cause == cause => Ok(None),
@@ -267,7 +268,7 @@ impl Http {
         }
     }
 
-    /// The ID in the reply to a creating request. Nothing else of a success is passed on: it may
+    /// Returns the ID from the reply to an order. The rest of the body is dropped, because it may
     /// hold a root password.
     pub fn created(
         &self,
@@ -307,7 +308,7 @@ impl Http {
             format!("{code}: {}", refusal.message)
         });
         let name = self.name();
-        let says = |what: &str| format!("provider {name} {what} ({detail})");
+        let message = |problem: &str| format!("provider {name} {problem} ({detail})");
         let flags = if self.spec.account.access_key.is_some() {
             "--access-key ID --secret-key-file FILE"
         } else {
@@ -315,8 +316,8 @@ impl Http {
         };
         let replace =
             format!("replace the credentials with `mainstay provider set {name} {flags}`");
-        let denied = |what: &str, hint: String| {
-            let e = Error::conflict(ErrorCode::ProviderCredentials, says(what));
+        let denied = |problem: &str, hint: String| {
+            let e = Error::conflict(ErrorCode::ProviderCredentials, message(problem));
             if self.spec.is_saved { e.with_hint(hint) } else { e }
         };
         match refusal.cause {
@@ -327,32 +328,32 @@ impl Http {
             ),
             Cause::Quota => Error::conflict(
                 ErrorCode::ProviderQuota,
-                says("reports that a limit of the account is reached"),
+                message("reports that a limit of the account is reached"),
             )
             .with_hint("ask the provider to raise the limit, or delete unused resources"),
             Cause::SoldOut => {
-                Error::conflict(ErrorCode::SoldOut, says("reports that the plan is sold out"))
+                Error::conflict(ErrorCode::SoldOut, message("reports that the plan is sold out"))
             }
             Cause::RateLimit => Error::new(
                 ErrorKind::TooMany,
                 ErrorCode::ProviderRateLimit,
-                says("received too many requests"),
+                message("received too many requests"),
             ),
             Cause::Busy | Cause::Server => Error::unavailable(
                 ErrorCode::ProviderUnreachable,
-                says("is temporarily unavailable"),
+                message("is temporarily unavailable"),
             ),
             Cause::NotFound | Cause::Exists | Cause::Other => {
-                Error::failed(ErrorCode::ProviderRefused, says("refused the request"))
+                Error::failed(ErrorCode::ProviderRefused, message("refused the request"))
             }
         }
     }
 
-    pub fn unreadable(&self, why: impl Display) -> Error {
+    pub fn unreadable(&self, reason: impl Display) -> Error {
         let message = format!(
             "provider {} sent an unexpected reply ({})",
             self.name(),
-            self.clean(&why.to_string())
+            self.clean(&reason.to_string())
         );
         let e = Error::failed(ErrorCode::ProviderProtocol, message);
         if self.spec.account.endpoint.is_some() {
@@ -383,18 +384,22 @@ impl Http {
     }
 
     fn unreachable(&self, e: &reqwest::Error) -> Error {
-        let mut why: &dyn std::error::Error = e;
-        while let Some(inner) = why.source() {
-            why = inner;
+        let mut reason: &dyn std::error::Error = e;
+        while let Some(inner) = reason.source() {
+            reason = inner;
         }
         Error::unavailable(
             ErrorCode::ProviderUnreachable,
-            format!("provider {} did not answer ({})", self.name(), self.clean(&why.to_string())),
+            format!(
+                "provider {} did not answer ({})",
+                self.name(),
+                self.clean(&reason.to_string())
+            ),
         )
     }
 
-    /// Foreign text as one short line. Long runs of base64 are left out: they may be a key that is
-    /// quoted from the user data.
+    /// Turns a provider's text into one short line. Long runs of base64 are left out: they may be a
+    /// key that is quoted from the user data.
     pub fn clean(&self, text: &str) -> String {
         let is_key = |word: &str| {
             word.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=_-".contains(c))
@@ -425,7 +430,8 @@ fn may_exist(e: Error) -> Error {
     Error::unavailable(ErrorCode::ProviderUnreachable, e.message).with_hint("the machine may exist")
 }
 
-/// For errors of `create` after which no machine exists: a transient kind would say that it may.
+/// Marks an error of `create` after which no machine exists. A transient kind would mean that one
+/// may exist.
 pub fn not_ordered(e: Error) -> Error {
     match e.kind {
         ErrorKind::Unavailable | ErrorKind::TimedOut => Error { kind: ErrorKind::Failed, ..e }
@@ -439,8 +445,8 @@ pub struct JsonApi {
     pub http: Http,
     pub base: &'static str,
     pub per_page: u32,
-    /// From a page, the length of its list and that of all so far. `None` if the page does not
-    /// tell.
+    /// Whether more pages follow, given a page, its item count and the total so far. It returns
+    /// `None` if the page has no pagination.
     pub has_more: fn(&Value, usize, usize) -> Option<bool>,
 }
 
@@ -460,7 +466,7 @@ impl JsonApi {
             .await
     }
 
-    /// The object `key` of the reply. `None` if the provider says that there is none.
+    /// Returns the object `key` of the reply, or `None` if the provider reports it as not found.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, key: &str) -> Result<Option<T>> {
         let reply =
             self.send(Effect::Read, Method::GET, self.http.url(self.base, path)?, None).await?;
@@ -500,14 +506,15 @@ impl JsonApi {
         self.send(Effect::Write, method, self.http.url(self.base, path)?, body).await
     }
 
-    /// What is gone already is a success.
+    /// Deletes a resource. A missing one is not an error.
     pub async fn delete(&self, path: &str) -> Result<()> {
         self.http
             .accept_unless(Cause::NotFound, self.write(Method::DELETE, path, None).await?)
             .map(drop)
     }
 
-    /// Returns the ID of the object `key` of the reply, and those of Hetzner's actions.
+    /// Orders a machine. Returns the ID of the object `key` of the reply, and the IDs of Hetzner's
+    /// actions.
     pub async fn create_machine(
         &self,
         path: &str,

@@ -13,7 +13,7 @@ pub const X86_64: &str = "x86_64";
 pub const AARCH64: &str = "aarch64";
 pub const SOLD_OUT: &str = "sold out";
 
-/// Of one label of a host name.
+/// The maximum length of one label of a host name.
 const MAX_NAME: usize = 63;
 
 pub fn machine_name(installation: &str, new: &NewMachine) -> String {
@@ -27,7 +27,7 @@ pub fn machine_in_name(installation: &str, name: &str) -> Option<MachineId> {
     MachineId::parse(&id.replace('-', "_"))
 }
 
-/// `machine` and `is_labelled` of a `FoundMachine`.
+/// Returns the fields `machine` and `is_labelled` of a `FoundMachine`.
 pub fn identify(
     installation: &str,
     name: &str,
@@ -44,7 +44,7 @@ pub fn firewall_name(installation: &str) -> String {
     format!("mainstay-{installation}")
 }
 
-/// Of the one key that all orders of an installation name.
+/// The name of the one SSH key that all orders of an installation use.
 pub fn ssh_key_name(installation: &str) -> String {
     format!("mainstay-{installation}")
 }
@@ -57,7 +57,7 @@ pub fn port_range(ports: &RangeInclusive<u16>) -> String {
     }
 }
 
-/// Without host bits: Hetzner refuses them, and EC2 removes them, so that the rule would never
+/// Clears the host bits. Hetzner refuses them, and EC2 removes them, so that the rule would never
 /// compare equal.
 pub fn canonical_network(network: &str) -> String {
     let read = || {
@@ -83,7 +83,8 @@ pub fn canonical_networks(networks: &[String]) -> Vec<String> {
     all
 }
 
-/// An ID is part of a URL, where anything but a number could name another resource.
+/// Parses a provider's ID. It becomes part of a URL, where anything but a number could name another
+/// resource.
 pub fn numeric_id(id: &str) -> Result<u64> {
     id.parse().map_err(|_| {
         Error::internal(format!("the provider's ID \"{}\" is not a number", sanitize(id)))

@@ -5,19 +5,19 @@ use crate::{
     names,
 };
 use jiff::Timestamp;
+use mainstay_drivers::wait::Wait;
 use mainstay_logins::sigv4::{CanonicalRequest, Signer, encoded};
 use mainstay_model::Result;
 use reqwest::{Method, Url};
 use roxmltree::{Document, Node};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 const VERSION: &str = "2016-11-15";
 const UNKNOWN_GROUP: &str = "InvalidGroup.NotFound";
 /// How long a new security group may stay unknown to other calls.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(60);
-const GROUP_POLL: Duration = Duration::from_secs(1);
+const GROUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Query {
@@ -79,7 +79,7 @@ impl Api {
             service,
         };
         let payload = hex::encode(Sha256::digest(&body));
-        let what = CanonicalRequest {
+        let canonical = CanonicalRequest {
             method: "POST",
             host: &host,
             path: url.path(),
@@ -87,9 +87,9 @@ impl Api {
             headers,
             payload: &payload,
         };
-        let mut all = signer.headers(&what, Timestamp::now());
-        all.extend_from_slice(headers);
-        Request { effect, method: Method::POST, url, headers: all, body: Some(body) }
+        let mut all_headers = signer.headers(&canonical, Timestamp::now());
+        all_headers.extend_from_slice(headers);
+        Request { effect, method: Method::POST, url, headers: all_headers, body: Some(body) }
     }
 
     pub async fn send(&self, effect: Effect, region: &str, query: Query) -> Result<Reply> {
@@ -105,28 +105,26 @@ impl Api {
         self.http.send(&self.signed(effect, "ec2", region, url, &headers, query.form)).await
     }
 
-    /// For a query that names a security group. EC2 has done nothing while it does not know the
-    /// group, so an order may be repeated too.
+    /// Sends a query that names a security group, and retries while EC2 does not know the group.
+    /// EC2 has done nothing then, so even an order is safe to repeat.
     pub async fn send_with_group(
         &self,
         effect: Effect,
         region: &str,
         query: Query,
     ) -> Result<Reply> {
-        let deadline = Instant::now() + GROUP_TIMEOUT;
+        let mut wait = Wait::new(GROUP_TIMEOUT, GROUP_POLL_INTERVAL);
         loop {
             let reply = self.send(effect, region, query.clone()).await?;
-            if Instant::now() >= deadline
-                || !reply.as_ref().is_err_and(|refusal| refusal.code == UNKNOWN_GROUP)
-            {
+            let is_group_unknown =
+                reply.as_ref().is_err_and(|refusal| refusal.code == UNKNOWN_GROUP);
+            if !is_group_unknown || !wait.tick().await {
                 return Ok(reply);
             }
-            sleep(GROUP_POLL).await;
         }
     }
 
-    /// The items of `set` on all pages, as `read` reads them. An item that it cannot read is an
-    /// error.
+    /// Returns the items of `set` from all pages. An item that `read` cannot parse is an error.
     pub async fn list<T>(
         &self,
         region: &str,
@@ -146,7 +144,8 @@ impl Api {
         Err(self.http.endless_list())
     }
 
-    /// The same for a query that names one ID. The list is empty if EC2 does not know the ID.
+    /// Lists the items for a query that names one ID. The list is empty if EC2 does not know the
+    /// ID.
     pub async fn by_id<T>(
         &self,
         region: &str,
@@ -189,13 +188,13 @@ pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> Option<T>) -> Option<T> 
     read(document.root_element())
 }
 
-/// `path` is names with `/` between them. Namespaces are ignored.
+/// Finds the element at `path`, whose names are separated by `/`. Namespaces are ignored.
 pub fn child<'a, 'input>(node: Node<'a, 'input>, path: &str) -> Option<Node<'a, 'input>> {
     path.split('/')
         .try_fold(node, |node, name| node.children().find(|child| child.tag_name().name() == name))
 }
 
-/// `None` also for an empty element.
+/// Returns the text at `path`, or `None` if the element is missing or empty.
 pub fn text(node: Node, path: &str) -> Option<String> {
     child(node, path)?.text().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
 }

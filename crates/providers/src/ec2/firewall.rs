@@ -16,15 +16,16 @@ use std::{
     time::Duration,
 };
 
-/// Their pauses add up to about a minute, which a new group may need to be listed.
+/// The pauses between these attempts add up to about a minute, which a new group may need to be
+/// listed.
 const ATTEMPTS: u32 = 12;
-/// Of inbound rules in a group, for IPv4 and for IPv6 each, unless the account has a higher quota.
+/// The default limit of inbound rules in a group, for IPv4 and for IPv6 each.
 const DEFAULT_QUOTA: usize = 60;
 const GROUP_FULL: &str = "RulesPerSecurityGroupLimitExceeded";
-const MAKE_ROOM: &str = "shorten the clusters' allow-lists, or raise \"Inbound or outbound rules per security group\" in the Service Quotas of Amazon VPC";
+const QUOTA_HINT: &str = "shorten the clusters' allow-lists, or raise \"Inbound or outbound rules per security group\" in the Service Quotas of Amazon VPC";
 const IPV4: &str = "IpRanges.1.CidrIp";
 const IPV6: &str = "Ipv6Ranges.1.CidrIpv6";
-/// The list and its field in a reply, and the parameter in a request.
+/// For each kind of peer: its list and its field in a reply, and its parameter in a request.
 const PEERS: [(&str, &str, &str); 4] = [
     ("ipRanges", "cidrIp", IPV4),
     ("ipv6Ranges", "cidrIpv6", IPV6),
@@ -57,11 +58,11 @@ fn all_outbound() -> BTreeSet<Permission> {
 }
 
 fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
-    let mut all = BTreeSet::new();
+    let mut permissions = BTreeSet::new();
     for rule in rules {
         for peer in names::canonical_networks(&rule.sources) {
             let ports = Some((rule.ports.start().to_string(), rule.ports.end().to_string()));
-            all.insert(Permission {
+            permissions.insert(Permission {
                 protocol: "tcp".into(),
                 ports,
                 parameter: if peer.contains(':') { IPV6 } else { IPV4 },
@@ -69,33 +70,34 @@ fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
             });
         }
     }
-    all
+    permissions
 }
 
-/// How many rules count against the quota, with so many more for IPv4.
-fn needed_rules(wanted: &BTreeSet<Permission>, more: usize) -> usize {
+/// Returns how many rules count against the quota, with `extra_ipv4` more IPv4 rules.
+fn needed_rules(wanted: &BTreeSet<Permission>, extra_ipv4: usize) -> usize {
     let ipv6 = wanted.iter().filter(|permission| permission.parameter == IPV6).count();
-    ipv6.max(wanted.len() - ipv6 + more)
+    ipv6.max(wanted.len() - ipv6 + extra_ipv4)
 }
 
-/// It is no error, because Mainstay has no permission to read the account's quota.
+/// Warns if the rules exceed the default quota. This is not an error, because Mainstay may not read
+/// the account's actual quota.
 pub(super) fn quota_warning(rules: &[FirewallRule], machines: usize) -> Option<String> {
     let needed = needed_rules(&wanted_permissions(rules), machines);
     (needed > DEFAULT_QUOTA).then(|| {
         format!(
-            "the security group needs {needed} inbound rules, and the order fails with EC2's default quota of {DEFAULT_QUOTA}; {MAKE_ROOM}"
+            "the security group needs {needed} inbound rules, and the order fails with EC2's default quota of {DEFAULT_QUOTA}; {QUOTA_HINT}"
         )
     })
 }
 
 fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
-    let mut all = BTreeSet::new();
+    let mut permissions = BTreeSet::new();
     for rule in items(group, set) {
         let protocol = text(rule, "ipProtocol")?;
         let ports = text(rule, "fromPort").zip(text(rule, "toPort"));
         for (list, field, parameter) in PEERS {
             for peer in items(rule, list) {
-                all.insert(Permission {
+                permissions.insert(Permission {
                     protocol: protocol.clone(),
                     ports: ports.clone(),
                     parameter,
@@ -104,7 +106,7 @@ fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
             }
         }
     }
-    Some(all)
+    Some(permissions)
 }
 
 fn read_group(group: Node) -> Option<Group> {
@@ -113,7 +115,8 @@ fn read_group(group: Node) -> Option<Group> {
     Some(Group { id: text(group, "groupId")?, inbound, outbound })
 }
 
-/// Rules are added first, so that traffic which stays allowed is never interrupted.
+/// Returns the queries that give the group the wanted rules. Rules are added first, so that traffic
+/// which stays allowed is never interrupted.
 fn changes(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
     let outbound = all_outbound();
     let mut queries = vec![];
@@ -167,7 +170,7 @@ impl Ec2 {
         Err(Error::unavailable(ErrorCode::ProviderRefused, message).with_hint("try again later"))
     }
 
-    /// `None` if what EC2 listed was out of date.
+    /// Creates or updates the group. Returns `None` if EC2's listing was out of date.
     async fn try_set_group(
         &self,
         region: &str,
@@ -184,8 +187,8 @@ impl Ec2 {
         while let Some(query) = queries.pop_front() {
             match self.api.send_with_group(Effect::Write, region, query.clone()).await? {
                 Ok(_) => {}
-                // The old rules go first then. They must not stay open, also if the new ones never
-                // fit.
+                // Revoke the old rules first, then retry. They must not stay open, even if the new
+                // ones never fit.
                 Err(refusal) if refusal.code == GROUP_FULL && !was_full => {
                     was_full = true;
                     queries.push_back(query);
@@ -215,7 +218,7 @@ impl Ec2 {
             needed_rules(wanted, 0),
             refusal.code
         );
-        Error::conflict(ErrorCode::ProviderQuota, message).with_hint(MAKE_ROOM)
+        Error::conflict(ErrorCode::ProviderQuota, message).with_hint(QUOTA_HINT)
     }
 
     async fn default_vpc(&self, region: &str) -> Result<Option<String>> {
@@ -230,7 +233,7 @@ impl Ec2 {
         Ok(self.api.list(region, query, "securityGroupInfo", read_group).await?.pop())
     }
 
-    /// `None` if it exists.
+    /// Returns `None` if the group exists already.
     async fn create_group(&self, region: &str, vpc: &str) -> Result<Option<Group>> {
         let query = Query::new("CreateSecurityGroup")
             .with("GroupName", &names::firewall_name(&self.installation))

@@ -29,11 +29,11 @@ use std::{
     sync::Arc,
 };
 
-/// Is enabled in every account, and has the Price List API.
+/// This region is enabled in every account, and has the Price List API.
 const GLOBAL_REGION: &str = "us-east-1";
 const DEBIAN_OWNER: &str = "136693071363";
-const REGIONS_AT_ONCE: usize = 6;
-/// EC2's names, ours, and Debian's.
+const REGION_CONCURRENCY: usize = 6;
+/// Each architecture's name in EC2, in Mainstay and in Debian.
 const ARCHITECTURES: [(&str, &str, &str); 2] =
     [("x86_64", X86_64, "amd64"), ("arm64", AARCH64, "arm64")];
 const ACCELERATORS: [&str; 5] =
@@ -71,13 +71,13 @@ fn disk_gib(cpus: u64) -> u64 {
     cpus.saturating_mul(20).max(40)
 }
 
-/// The families T2, T3, T4g and so on, but not Trn1. Other plans refuse an order that mentions CPU
-/// credits.
+/// Whether the plan is burstable: T2, T3, T4g and so on, but not Trn1. Other plans refuse an order
+/// that mentions CPU credits.
 fn has_cpu_credits(plan: &str) -> bool {
     plan.strip_prefix('t').is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
-/// `Some(None)` for a region that is not enabled.
+/// Returns `Some(None)` for a region that is not enabled.
 fn read_region(region: Node) -> Option<Option<ProviderRegion>> {
     let name = text(region, "regionName")?;
     let title = text(region, "geographySet/item/name").unwrap_or_else(|| name.clone());
@@ -87,7 +87,7 @@ fn read_region(region: Node) -> Option<Option<ProviderRegion>> {
     )
 }
 
-/// `Some(None)` for a type that Mainstay does not offer.
+/// Returns `Some(None)` for a type that Mainstay does not offer.
 fn read_plan(info: Node) -> Option<Option<MachinePlan>> {
     let name = text(info, "instanceType")?;
     let lists =
@@ -97,7 +97,7 @@ fn read_plan(info: Node) -> Option<Option<MachinePlan>> {
     let is_offered = !is_special && lists("supportedUsageClasses", "on-demand");
     let architecture = ARCHITECTURES
         .iter()
-        .find(|(theirs, ..)| lists("processorInfo/supportedArchitectures", theirs));
+        .find(|(ec2_name, ..)| lists("processorInfo/supportedArchitectures", ec2_name));
     let Some(&(_, architecture, _)) = architecture.filter(|_| is_offered) else {
         return Some(None);
     };
@@ -144,8 +144,8 @@ fn read_reservation(reservation: Node) -> Option<Vec<Instance>> {
     items(reservation, "instancesSet").into_iter().map(read_instance).collect()
 }
 
-/// Release, day and build of a name such as `debian-13-amd64-20260105-2345`. Names of other images
-/// have more words.
+/// Parses release, day and build from a name such as `debian-13-amd64-20260105-2345`. The names of
+/// other images have more parts.
 fn debian_release(name: &str, architecture: &str) -> Option<(u32, u32, u32)> {
     match name.split('-').collect::<Vec<_>>()[..] {
         ["debian", release, found, day, build] if found == architecture => {
@@ -160,8 +160,9 @@ impl Ec2 {
         Query::new(action).filter(&format!("tag:{INSTALLATION_LABEL}"), &self.installation)
     }
 
-    /// Terminated instances stay in EC2's lists for a while.
-    fn found(&self, region: &str, instance: Instance) -> Option<FoundMachine> {
+    /// Describes an instance. Returns `None` for a terminated one, which EC2 still lists for a
+    /// while.
+    fn to_machine(&self, region: &str, instance: Instance) -> Option<FoundMachine> {
         let Instance { id, plan, state, address, tags } = instance;
         let name = tags.get("Name").unwrap_or(&id).clone();
         let is_ours = tags.get(INSTALLATION_LABEL) == Some(&self.installation);
@@ -184,17 +185,17 @@ impl Ec2 {
         (found.state != "terminated").then_some(found)
     }
 
-    async fn find_in(&self, region: &str) -> Result<Vec<FoundMachine>> {
+    async fn machines_in(&self, region: &str) -> Result<Vec<FoundMachine>> {
         let query = self.labelled("DescribeInstances").with("MaxResults", "1000");
         let reservations = self.api.list(region, query, "reservationSet", read_reservation).await?;
         Ok(reservations
             .into_iter()
             .flatten()
-            .filter_map(|instance| self.found(region, instance))
+            .filter_map(|instance| self.to_machine(region, instance))
             .collect())
     }
 
-    async fn leftovers_in(&self, region: &str) -> Result<Vec<String>> {
+    async fn orphans_in(&self, region: &str) -> Result<Vec<String>> {
         let query = self
             .labelled("DescribeVolumes")
             .filter("status", "available")
@@ -218,10 +219,11 @@ impl Ec2 {
 
     async fn find_image(&self, region: &str, architecture: &str) -> Result<Image> {
         let missing = || self.api.http.no_image(region, architecture);
-        let &(theirs, _, debian) =
-            ARCHITECTURES.iter().find(|(_, ours, _)| *ours == architecture).ok_or_else(missing)?;
+        let &(ec2_name, _, debian) =
+            ARCHITECTURES.iter().find(|(_, name, _)| *name == architecture).ok_or_else(missing)?;
         let fits = |image: &Image| {
-            image.is_available && image.architecture.as_deref().is_none_or(|found| found == theirs)
+            image.is_available
+                && image.architecture.as_deref().is_none_or(|found| found == ec2_name)
         };
         let query = Query::new("DescribeImages");
         if let Some(chosen) = &self.api.http.spec.account.image {
@@ -298,12 +300,12 @@ impl Provider for Ec2 {
 
     async fn list_machines(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         if let Some(region) = region {
-            return self.find_in(region).await;
+            return self.machines_in(region).await;
         }
         let regions = self.regions().await?;
         let mut all = vec![];
-        for some in regions.chunks(REGIONS_AT_ONCE) {
-            let calls: Vec<_> = some.iter().map(|region| self.find_in(&region.name)).collect();
+        for batch in regions.chunks(REGION_CONCURRENCY) {
+            let calls: Vec<_> = batch.iter().map(|region| self.machines_in(&region.name)).collect();
             all.extend(try_join_all(calls).await?.into_iter().flatten());
         }
         Ok(all)
@@ -324,15 +326,15 @@ impl Provider for Ec2 {
             Some(instance) if instance.id != remote_id => {
                 Err(self.api.http.unreadable("the reply is about another instance"))
             }
-            instance => Ok(instance.and_then(|instance| self.found(region, instance))),
+            instance => Ok(instance.and_then(|instance| self.to_machine(region, instance))),
         }
     }
 
     async fn orphaned_resources(&self) -> Result<Vec<String>> {
         let regions = self.regions().await?;
         let mut all = vec![];
-        for some in regions.chunks(REGIONS_AT_ONCE) {
-            let calls: Vec<_> = some.iter().map(|region| self.leftovers_in(&region.name)).collect();
+        for batch in regions.chunks(REGION_CONCURRENCY) {
+            let calls: Vec<_> = batch.iter().map(|region| self.orphans_in(&region.name)).collect();
             all.extend(try_join_all(calls).await?.into_iter().flatten());
         }
         Ok(all)

@@ -18,7 +18,7 @@ const LINUX_ON_DEMAND: [(&str, &str); 5] = [
     ("capacitystatus", "Used"),
 ];
 
-/// In USD.
+/// The prices of one region, in USD.
 pub struct Prices {
     instances_per_hour: HashMap<String, f64>,
     address_per_hour: f64,
@@ -28,13 +28,13 @@ pub struct Prices {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Page {
-    /// Each is a JSON document.
+    /// Each entry is a JSON document.
     price_list: Vec<String>,
     next_token: Option<String>,
 }
 
 struct Product {
-    /// Begins with a code of the region, such as `EUC1-BoxUsage:t3.small`.
+    /// The usage type, which begins with a code of the region: `EUC1-BoxUsage:t3.small`.
     usage: String,
     usd: f64,
 }

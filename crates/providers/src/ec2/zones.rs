@@ -1,5 +1,5 @@
-//! The availability zones of a region. An instance gets into a zone by that zone's subnet in the
-//! default VPC.
+//! The availability zones of a region. An instance is placed in a zone through that zone's subnet
+//! in the default VPC.
 
 use super::{
     Ec2,
@@ -18,7 +18,7 @@ fn read_subnet(subnet: Node) -> Option<Subnet> {
 }
 
 impl Ec2 {
-    /// Those that have a default subnet and offer the plan, sorted by name.
+    /// Returns the zones that have a default subnet and offer the plan, sorted by name.
     pub(super) async fn zones(&self, region: &str, plan: &str) -> Result<Vec<String>> {
         let query = Query::new("DescribeInstanceTypeOfferings")
             .with("LocationType", "availability-zone")

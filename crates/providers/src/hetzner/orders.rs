@@ -25,7 +25,7 @@ struct Group {
 }
 
 impl Hetzner {
-    /// Returns the name of the key. A key that is registered already stays as it is.
+    /// Registers the SSH key unless it exists, and returns its name.
     pub(super) async fn ensure_key(&self, public_key: &str) -> Result<String> {
         let name = names::ssh_key_name(&self.installation);
         let registered = self.ensure("ssh_key", &name, json!({ "public_key": public_key })).await;
@@ -40,7 +40,7 @@ impl Hetzner {
         created.map_err(|e| e.context("the placement group for new machines could not be created"))
     }
 
-    /// The ID of the object of this kind and name. If there is none, it is created with the fields
+    /// Returns the ID of the object of this kind and name. A missing one is created with the fields
     /// of `body`.
     async fn ensure(&self, kind: &str, name: &str, mut body: Value) -> Result<u64> {
         let plural = format!("{kind}s");
@@ -82,8 +82,8 @@ impl Hetzner {
         Ok(())
     }
 
-    /// An action that Hetzner no longer knows counts as ended; the boot shows whether the server
-    /// runs.
+    /// Whether all these actions have succeeded. One that Hetzner no longer knows counts as ended;
+    /// the boot shows whether the server runs.
     pub(super) async fn have_succeeded(&self, actions: &[String]) -> Result<bool> {
         let http = &self.api.http;
         for id in actions {
@@ -93,11 +93,11 @@ impl Hetzner {
                 return Ok(false);
             }
             if action.status != "success" {
-                let why = http.clean(
+                let reason = http.clean(
                     &action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)),
                 );
                 let message = format!(
-                    "provider {} accepted the order, but could not create or start the machine ({why})",
+                    "provider {} accepted the order, but could not create or start the machine ({reason})",
                     http.name()
                 );
                 return Err(Error::failed(ErrorCode::MachineSilent, message)

@@ -1,4 +1,4 @@
-//! Signs in to machines.
+//! Connects to machines over SSH.
 
 mod remote;
 
@@ -16,7 +16,7 @@ use std::{net::SocketAddr, time::Duration};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// By this user's `~/.ssh/known_hosts`.
+/// Returns the host's fingerprint from this user's `~/.ssh/known_hosts`.
 pub fn known_fingerprint(login: &SshLogin) -> Option<String> {
     known_hosts::known_host_keys(&login.host, login.port)
         .ok()?
@@ -45,66 +45,70 @@ impl SshClient for OpenSsh {
 
     async fn connect(
         &self,
-        to: &SshLogin,
-        with: &SshCredential,
-        own: Vec<SocketAddr>,
+        login: &SshLogin,
+        credential: &SshCredential,
+        own_addresses: Vec<SocketAddr>,
     ) -> Result<Box<dyn RemoteMachine>> {
-        let addresses = EgressPolicy::new(own).resolve("ssh", &to.host, to.port).await?;
-        let silent =
-            |_| unreachable(to, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
-        tokio::time::timeout(CONNECT_TIMEOUT, sign_in(to, with, addresses)).await.map_err(silent)?
+        let addresses =
+            EgressPolicy::new(own_addresses).resolve("ssh", &login.host, login.port).await?;
+        let timed_out =
+            |_| unreachable(login, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
+        tokio::time::timeout(CONNECT_TIMEOUT, sign_in(login, credential, addresses))
+            .await
+            .map_err(timed_out)?
     }
 }
 
 async fn sign_in(
-    to: &SshLogin,
-    with: &SshCredential,
+    login: &SshLogin,
+    credential: &SshCredential,
     addresses: Vec<SocketAddr>,
 ) -> Result<Box<dyn RemoteMachine>> {
-    // Hosts talk IPv4 to each other where they can.
+    // Prefer IPv4, which hosts use between each other where they can.
     let peer = addresses
         .into_iter()
         .min_by_key(SocketAddr::is_ipv6)
-        .ok_or_else(|| unreachable(to, "it has no address"))?;
+        .ok_or_else(|| unreachable(login, "it has no address"))?;
     let (mut connection, _) =
-        ssh::connect(&[peer], to.fingerprint.as_deref(), None, Some(KEEPALIVE)).await.map_err(
+        ssh::connect(&[peer], login.fingerprint.as_deref(), None, Some(KEEPALIVE)).await.map_err(
             |e| match e {
-                NotConnected::OtherKeys(shown) => other_key(to, shown),
-                NotConnected::Failed(e) => unreachable(to, e),
+                NotConnected::OtherKeys(shown) => host_key_mismatch(login, shown),
+                NotConnected::Failed(e) => unreachable(login, e),
             },
         )?;
-    let (fits, what) = match with {
-        SshCredential::Key(key) => {
-            (ssh::key_fits(&mut connection, &to.user, ssh::private_key(key.reveal())?).await, "key")
-        }
+    let (is_accepted, credential_kind) = match credential {
+        SshCredential::Key(key) => (
+            ssh::key_fits(&mut connection, &login.user, ssh::private_key(key.reveal())?).await,
+            "key",
+        ),
         SshCredential::Password(password) => {
-            (ssh::password_fits(&mut connection, &to.user, password.reveal()).await, "password")
+            (ssh::password_fits(&mut connection, &login.user, password.reveal()).await, "password")
         }
     };
-    if !fits.map_err(|e| unreachable(to, e))? {
+    if !is_accepted.map_err(|e| unreachable(login, e))? {
         return Err(Error::conflict(
             ErrorCode::SshRefused,
-            format!("{to} does not accept the {what}"),
+            format!("{login} does not accept the {credential_kind}"),
         ));
     }
-    Ok(Box::new(remote::Machine::new(connection, to.clone(), peer)?))
+    Ok(Box::new(remote::Machine::new(connection, login.clone(), peer)?))
 }
 
-fn other_key(to: &SshLogin, mut shown: Vec<String>) -> Error {
+fn host_key_mismatch(login: &SshLogin, mut shown: Vec<String>) -> Error {
     shown.truncate(1);
-    let host = &to.host;
-    let has = shown.first().map_or("of an unknown type", String::as_str);
+    let host = &login.host;
+    let actual = shown.first().map_or("of an unknown type", String::as_str);
     let compare =
         "compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on that machine";
-    let refusal = match &to.fingerprint {
+    let refusal = match &login.fingerprint {
         None => Error::conflict(
             ErrorCode::HostKeyUnknown,
-            format!("the host key of {host} is {has}; {compare}"),
+            format!("the host key of {host} is {actual}; {compare}"),
         ),
         Some(wanted) => Error::conflict(
             ErrorCode::HostKeyChanged,
             format!(
-                "the host key of {host} is {has}, not {wanted}. This may be a man-in-the-middle attack; {compare}"
+                "the host key of {host} is {actual}, not {wanted}. This may be a man-in-the-middle attack; {compare}"
             ),
         ),
     };

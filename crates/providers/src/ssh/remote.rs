@@ -27,9 +27,9 @@ const UNIT: &str = include_str!("../../../../packaging/mainstay.service");
 const SHUTDOWN_UNIT: &str = include_str!("../../../../packaging/mainstay-shutdown.service");
 const OPTIONS: &str = include_str!("../../../../packaging/mainstay.default");
 const UPLOAD: &str = "dd of=/usr/local/bin/mainstay.new bs=64k status=none";
-/// Also after an upgrade has replaced its file.
+/// This path works even after an upgrade has replaced the program's file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// How long the machine may take no input, or not end a command after its input.
+/// How long a command may accept no input, or keep running after the end of its input.
 const TIMEOUT: Duration = Duration::from_secs(180);
 const MAX_OUTPUT: usize = 64 << 10;
 
@@ -39,12 +39,12 @@ pub(super) struct Machine {
     addresses: (IpAddr, IpAddr),
 }
 
-pub(super) fn unreachable(to: &SshLogin, why: impl std::fmt::Display) -> Error {
+pub(super) fn unreachable(login: &SshLogin, reason: impl std::fmt::Display) -> Error {
     let hint =
         "check the address, that sshd runs there, and that no firewall blocks the first host";
     Error::unavailable(
         ErrorCode::SshUnreachable,
-        format!("no SSH connection to {to}: {why}; {hint}"),
+        format!("no SSH connection to {login}: {reason}; {hint}"),
     )
 }
 
@@ -54,7 +54,7 @@ impl Machine {
         login: SshLogin,
         peer: SocketAddr,
     ) -> Result<Machine> {
-        // The socket only asks for the route; nothing is sent.
+        // Connecting a UDP socket only looks up the route; nothing is sent.
         let socket = UdpSocket::bind((
             if peer.is_ipv4() {
                 IpAddr::from(Ipv4Addr::UNSPECIFIED)
@@ -76,7 +76,7 @@ impl Machine {
             .await
     }
 
-    /// Its output. An error has the end of that.
+    /// Runs a command and returns its output. An error contains the last lines of the output.
     async fn run(
         &self,
         command: &str,
@@ -84,34 +84,34 @@ impl Machine {
         progress: &Progress,
     ) -> Result<String> {
         let lost = |e: russh::Error| unreachable(&self.login, e);
-        let silent =
+        let timed_out =
             |_| unreachable(&self.login, format!("no progress for {} s", TIMEOUT.as_secs()));
-        let (mut from, to) = timeout(TIMEOUT, self.connection.channel_open_session())
+        let (mut reader, writer) = timeout(TIMEOUT, self.connection.channel_open_session())
             .await
-            .map_err(silent)?
+            .map_err(timed_out)?
             .map_err(lost)?
             .split();
-        to.exec(true, command).await.map_err(lost)?;
+        writer.exec(true, command).await.map_err(lost)?;
         let send = async {
-            let mut part = vec![0; 256 << 10];
-            while let read @ 1.. = input.read(&mut part).await? {
-                // A command that has ended says why.
-                if timeout(TIMEOUT, to.data_bytes(part[..read].to_vec()))
+            let mut buffer = vec![0; 256 << 10];
+            while let read @ 1.. = input.read(&mut buffer).await? {
+                // If the command has exited, its output explains why.
+                if timeout(TIMEOUT, writer.data_bytes(buffer[..read].to_vec()))
                     .await
-                    .map_err(silent)?
+                    .map_err(timed_out)?
                     .is_err()
                 {
                     break;
                 }
                 progress.add(read as u64);
             }
-            let _ = to.eof().await;
-            timeout(TIMEOUT, std::future::pending::<Error>()).await.map_err(silent)
+            let _ = writer.eof().await;
+            timeout(TIMEOUT, std::future::pending::<Error>()).await.map_err(timed_out)
         };
         let receive = async {
             let mut output = vec![];
             let mut status = None;
-            while let Some(message) = from.wait().await {
+            while let Some(message) = reader.wait().await {
                 match message {
                     ChannelMsg::Data { data } | ChannelMsg::ExtendedData { data, .. }
                         if output.len() < MAX_OUTPUT =>
@@ -172,21 +172,21 @@ async fn own_sha256() -> Result<&'static str> {
     .map(String::as_str)
 }
 
-/// The user's shell may print other lines too.
-fn facts(output: &str, own: &str, now: i64) -> Option<MachineInspection> {
-    let said: HashMap<&str, &str> =
+/// Parses the output of the function `parse_facts`. The user's shell may print other lines too.
+fn parse_facts(output: &str, own_hash: &str, now: i64) -> Option<MachineInspection> {
+    let values: HashMap<&str, &str> =
         output.lines().filter_map(|line| line.trim().split_once('=')).collect();
-    let has = |name: &str| said.get(name).copied().filter(|value| !value.is_empty());
+    let fact = |name: &str| values.get(name).copied().filter(|value| !value.is_empty());
     Some(MachineInspection {
-        architecture: has("architecture")?.into(),
-        glibc: has("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
-        clock_skew_seconds: has("time")?.parse::<i64>().ok()?.saturating_sub(now),
-        has_systemd: has("systemd").is_some(),
-        is_packaged: has("packaged").is_some(),
-        has_same_binary: has("installed") == Some(own),
-        runs_program: has("running") == Some(own),
-        has_nodes: has("nodes").is_some(),
-        host: has("host").and_then(HostId::parse),
+        architecture: fact("architecture")?.into(),
+        glibc: fact("libc").and_then(|libc| libc.strip_prefix("glibc ")).map(String::from),
+        clock_skew_seconds: fact("time")?.parse::<i64>().ok()?.saturating_sub(now),
+        has_systemd: fact("systemd").is_some(),
+        is_packaged: fact("packaged").is_some(),
+        has_same_binary: fact("installed") == Some(own_hash),
+        runs_program: fact("running") == Some(own_hash),
+        has_nodes: fact("nodes").is_some(),
+        host: fact("host").and_then(HostId::parse),
     })
 }
 
@@ -197,7 +197,7 @@ impl RemoteMachine for Machine {
     }
 
     async fn inspect(&self) -> Result<MachineInspection> {
-        let own = own_sha256().await?;
+        let own_hash = own_sha256().await?;
         let login = &self.login;
         let output = self.call("facts", &[]).await.map_err(|e| match e.code {
             ErrorCode::SshFailed => Error::conflict(ErrorCode::MachineUnfit, e.message)
@@ -205,13 +205,13 @@ impl RemoteMachine for Machine {
                 .with_hint("sign in as root, or as a user who may use sudo without a password"),
             _ => e,
         })?;
-        let unread = || {
+        let unreadable = || {
             Error::conflict(
                 ErrorCode::MachineUnfit,
                 format!("{login} does not run commands: {}", last_lines(&output, 0)),
             )
         };
-        facts(&output, own, jiff::Timestamp::now().as_second()).ok_or_else(unread)
+        parse_facts(&output, own_hash, jiff::Timestamp::now().as_second()).ok_or_else(unreadable)
     }
 
     async fn inspect_etcd(&self) -> Result<MachineEtcd> {
@@ -306,7 +306,7 @@ mod tests {
     #[test]
     fn facts_are_found_among_other_output() {
         let found =
-            facts("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
+            parse_facts("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
         let expected = MachineInspection {
             architecture: "x86_64".into(),
             glibc: Some("2.36".into()),
@@ -314,6 +314,6 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(found, MachineInspection { has_same_binary: true, ..expected });
-        assert_eq!(facts("Please login as the user \"admin\"", "ab", 0), None);
+        assert_eq!(parse_facts("Please login as the user \"admin\"", "ab", 0), None);
     }
 }
