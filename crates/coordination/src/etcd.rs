@@ -1,5 +1,5 @@
-//! The two calls of etcd that failover needs: read what has changed, and replace a key if it has
-//! not. Its leases are not used, as a new etcd leader gives each of them its whole time again.
+//! The two etcd calls that failover needs: read the keys that have changed, and compare-and-swap a
+//! key. etcd's leases are not used, because a new etcd leader restarts the full time of each.
 //!
 //! The messages are those of etcd's `rpc.proto`, with only the fields that are used.
 
@@ -19,14 +19,14 @@ const TIMEOUT_MS: u64 = 700;
 
 pub struct Etcd {
     members: Vec<Channel>,
-    /// Of all keys, without its last slash. Each life has its own, as an etcd of the user cannot be
-    /// emptied.
-    folder: String,
-    /// The one that answered last.
-    turn: AtomicUsize,
-    /// The highest revision that it has had.
-    highest: AtomicI64,
-    /// After this the next call goes to another member.
+    /// The prefix of all keys, without its last slash. It contains `life`, because a user's own
+    /// etcd cannot be emptied.
+    prefix: String,
+    /// Selects the member that answered last. A failed call advances it.
+    member_index: AtomicUsize,
+    /// The highest revision that etcd has reported.
+    highest_revision: AtomicI64,
+    /// After this timeout, the next call goes to another member.
     timeout: Duration,
 }
 
@@ -36,30 +36,30 @@ impl Etcd {
             Duration::from_millis(TIMEOUT_MS * lease_ms / mainstay_model::leader::DEFAULT_LEASE_MS);
         Etcd {
             members,
-            folder: format!("/mainstay/{life}/primary"),
-            turn: AtomicUsize::new(0),
-            highest: AtomicI64::new(0),
+            prefix: format!("/mainstay/{life}/primary"),
+            member_index: AtomicUsize::new(0),
+            highest_revision: AtomicI64::new(0),
             timeout,
         }
     }
 
-    /// The keys that were written after this revision, and the revision now. An etcd that is behind
-    /// it was set back to a copy, and counts as one that does not answer.
+    /// Returns the current revision, and the keys that were written after `revision`. An etcd with
+    /// a lower revision was restored from a copy, and counts as unreachable.
     pub async fn since(&self, revision: i64) -> Result<(i64, Vec<(ClusterId, VersionedRecord)>)> {
-        // `0` follows `/`.
-        let [key, range_end] = ["/", "0"].map(|end| format!("{}{end}", self.folder).into());
+        // In ASCII, `0` follows `/`, so this range covers the whole prefix.
+        let [key, range_end] = ["/", "0"].map(|end| format!("{}{end}", self.prefix).into());
         let range = Range { key, range_end, min_mod_revision: revision + 1 };
         let found: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
-        let now = found.header.map_or(0, |header| header.revision);
-        if now < self.highest.fetch_max(now, Ordering::Relaxed).max(revision) {
-            return Err(set_back());
+        let current = found.header.map_or(0, |header| header.revision);
+        if current < self.highest_revision.fetch_max(current, Ordering::Relaxed).max(revision) {
+            return Err(rolled_back());
         }
-        Ok((now, found.pairs.into_iter().filter_map(read).collect()))
+        Ok((current, found.pairs.into_iter().filter_map(parse_pair).collect()))
     }
 
     pub async fn get(&self, cluster: &ClusterId) -> Result<Option<VersionedRecord>> {
         let found: RangeResponse = self
-            .call("/etcdserverpb.KV/Range", Range { key: self.name(cluster), ..Range::default() })
+            .call("/etcdserverpb.KV/Range", Range { key: self.key_of(cluster), ..Range::default() })
             .await?;
         let unreadable =
             || Error::integrity(format!("the key of {cluster} in etcd is not readable"));
@@ -67,12 +67,13 @@ impl Etcd {
             .pairs
             .into_iter()
             .next()
-            .map(|pair| Ok(read(pair).ok_or_else(unreadable)?.1))
+            .map(|pair| Ok(parse_pair(pair).ok_or_else(unreadable)?.1))
             .transpose()
     }
 
-    /// The new revision, or `None` if the key has another than `revision`, which is 0 for one that
-    /// is absent. After an error it is unknown whether the key was replaced, or will be.
+    /// Replaces the key if it still has `revision` (0 for an absent key). Returns the new revision,
+    /// or `None` if the key has changed. After an error it is unknown whether the key was replaced,
+    /// or will be.
     pub async fn replace(
         &self,
         cluster: &ClusterId,
@@ -81,109 +82,118 @@ impl Etcd {
     ) -> Result<Option<i64>> {
         let compare = vec![Compare {
             target: MOD_REVISION,
-            key: self.name(cluster),
+            key: self.key_of(cluster),
             mod_revision: Some(revision),
         }];
         let put = Put {
-            key: self.name(cluster),
+            key: self.key_of(cluster),
             value: serde_json::to_vec(key).map_err(Error::internal)?,
         };
-        let done: TxnResponse = self
+        let response: TxnResponse = self
             .call("/etcdserverpb.KV/Txn", Txn { compare, success: vec![Op { put: Some(put) }] })
             .await?;
-        Ok(done.header.filter(|_| done.succeeded).map(|header| header.revision))
+        Ok(response.header.filter(|_| response.succeeded).map(|header| header.revision))
     }
 
-    /// An error unless this member answers, is part of a majority, and was not set back.
+    /// Fails unless this member answers, is part of a majority, and has not lost revisions.
     pub async fn health(&self, member: usize) -> Result<()> {
-        let had = self.highest.load(Ordering::Relaxed);
-        let range = Range { key: self.folder.clone().into(), ..Range::default() };
-        let found: RangeResponse = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
-        if found.header.is_some_and(|header| header.revision >= had) {
+        let highest = self.highest_revision.load(Ordering::Relaxed);
+        let range = Range { key: self.prefix.clone().into(), ..Range::default() };
+        let found: RangeResponse =
+            self.call_member(member, "/etcdserverpb.KV/Range", range).await?;
+        if found.header.is_some_and(|header| header.revision >= highest) {
             Ok(())
         } else {
-            Err(set_back())
+            Err(rolled_back())
         }
     }
 
-    /// Why this member, which answers, cannot be relied on.
+    /// Returns why this member cannot be relied on although it answers.
     pub async fn doubt(&self, member: usize) -> Option<String> {
-        let status: Status = self.ask(member, "/etcdserverpb.Maintenance/Status", ()).await.ok()?;
+        let status: Status =
+            self.call_member(member, "/etcdserverpb.Maintenance/Status", ()).await.ok()?;
         let list: MemberList =
-            self.ask(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
-        alarm(&status.errors).or_else(|| doubt(&status.version, list.members.len()))
+            self.call_member(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
+        alarm(&status.errors).or_else(|| setup_problem(&status.version, list.members.len()))
     }
 
-    fn name(&self, cluster: &ClusterId) -> Vec<u8> {
-        format!("{}/{cluster}", self.folder).into()
+    fn key_of(&self, cluster: &ClusterId) -> Vec<u8> {
+        format!("{}/{cluster}", self.prefix).into()
     }
 
-    async fn call<Q: prost::Message + 'static, A: prost::Message + Default + 'static>(
+    async fn call<Req: prost::Message + 'static, Resp: prost::Message + Default + 'static>(
         &self,
         path: &'static str,
-        request: Q,
-    ) -> Result<A> {
-        let turn = self.turn.load(Ordering::Relaxed);
-        self.ask(turn % self.members.len().max(1), path, request)
+        request: Req,
+    ) -> Result<Resp> {
+        let member_index = self.member_index.load(Ordering::Relaxed);
+        self.call_member(member_index % self.members.len().max(1), path, request)
             .await
-            .inspect_err(|_| self.turn.store(turn + 1, Ordering::Relaxed))
+            .inspect_err(|_| self.member_index.store(member_index + 1, Ordering::Relaxed))
     }
 
-    async fn ask<Q, A>(&self, member: usize, path: &'static str, request: Q) -> Result<A>
+    async fn call_member<Req, Resp>(
+        &self,
+        member: usize,
+        path: &'static str,
+        request: Req,
+    ) -> Result<Resp>
     where
-        Q: prost::Message + 'static,
-        A: prost::Message + Default + 'static,
+        Req: prost::Message + 'static,
+        Resp: prost::Message + Default + 'static,
     {
-        let mut grpc =
-            Grpc::new(self.members.get(member).ok_or_else(|| silent("it has no members"))?.clone());
+        let mut grpc = Grpc::new(
+            self.members.get(member).ok_or_else(|| unavailable("it has no members"))?.clone(),
+        );
         let answer = async {
-            grpc.ready().await.map_err(silent)?;
+            grpc.ready().await.map_err(unavailable)?;
             let answer = grpc
                 .unary(
                     tonic::Request::new(request),
                     PathAndQuery::from_static(path),
-                    ProstCodec::<Q, A>::default(),
+                    ProstCodec::<Req, Resp>::default(),
                 )
                 .await;
             answer.map(tonic::Response::into_inner).map_err(failure)
         };
         tokio::time::timeout(self.timeout, answer)
             .await
-            .unwrap_or_else(|_| Err(silent("no answer in time")))
+            .unwrap_or_else(|_| Err(unavailable("no answer in time")))
     }
 }
 
-fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), innermost)
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
-fn set_back() -> Error {
-    silent("it has older data than it had").with_code(ErrorCode::EtcdSetBack)
+fn rolled_back() -> Error {
+    unavailable("it has older data than it had").with_code(ErrorCode::EtcdSetBack)
 }
 
-fn silent(why: impl std::fmt::Display) -> Error {
-    let sentence =
+fn unavailable(reason: impl std::fmt::Display) -> Error {
+    let message =
         "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
-    Error::unavailable(ErrorCode::EtcdUnreachable, sentence).with_internal_detail(why)
+    Error::unavailable(ErrorCode::EtcdUnreachable, message).with_internal_detail(reason)
 }
 
 fn failure(status: tonic::Status) -> Error {
     use tonic::Code::{DataLoss, PermissionDenied, ResourceExhausted, Unauthenticated};
-    let why = std::error::Error::source(&status).map_or(status.message().into(), innermost);
+    let reason = std::error::Error::source(&status).map_or(status.message().into(), root_cause);
     match status.code() {
         ResourceExhausted | PermissionDenied | Unauthenticated | DataLoss => {
-            let sentence = format!(
-                "etcd refuses the request ({why}), so the primary cannot be changed; see `mainstay coordination show`"
+            let message = format!(
+                "etcd refuses the request ({reason}), so the primary cannot be changed; see `mainstay coordination show`"
             );
-            Error { message: sentence, ..silent(why) }
+            Error { message, ..unavailable(reason) }
         }
-        _ => silent(why),
+        _ => unavailable(reason),
     }
 }
 
-/// With an alarm, etcd still answers reads. `errors` has it as `memberID:1 alarm:NOSPACE`.
+/// Explains an alarm, during which etcd still answers reads. `errors` has it as `memberID:1
+/// alarm:NOSPACE`.
 fn alarm(errors: &[String]) -> Option<String> {
-    let what = match errors
+    let state = match errors
         .iter()
         .flat_map(|error| error.split_whitespace())
         .find_map(|word| word.strip_prefix("alarm:"))?
@@ -193,12 +203,12 @@ fn alarm(errors: &[String]) -> Option<String> {
         _ => "has raised an alarm",
     };
     Some(format!(
-        "etcd {what} and refuses writes, so no replica can take over; run `mainstay coordination rebuild`. In an etcd of your own, \
+        "etcd {state} and refuses writes, so no replica can take over; run `mainstay coordination rebuild`. In an etcd of your own, \
          first remove the cause and run `etcdctl alarm disarm`"
     ))
 }
 
-fn doubt(version: &str, members: usize) -> Option<String> {
+fn setup_problem(version: &str, members: usize) -> Option<String> {
     let too_few = || {
         format!(
             "etcd has only {members} of the three members that it needs to survive the loss of one"
@@ -207,7 +217,7 @@ fn doubt(version: &str, members: usize) -> Option<String> {
     etcd_version_problem(version).or_else(|| (members < 3).then(too_few))
 }
 
-fn read(pair: Pair) -> Option<(ClusterId, VersionedRecord)> {
+fn parse_pair(pair: Pair) -> Option<(ClusterId, VersionedRecord)> {
     let cluster = ClusterId::parse(str::from_utf8(&pair.key).ok()?.rsplit('/').next()?)?;
     Some((
         cluster,
@@ -268,7 +278,7 @@ struct MemberList {
     members: Vec<Vec<u8>>,
 }
 
-/// For equality.
+/// A test for equality, which is the default of the omitted field `result`.
 #[derive(prost::Message)]
 struct Compare {
     #[prost(int32, tag = "2")]
@@ -321,7 +331,7 @@ mod tests {
             ("3.5.3", 2, "only 2"),
         ];
         for (version, members, part) in rows {
-            let doubt = super::doubt(version, members).unwrap_or_default();
+            let doubt = super::setup_problem(version, members).unwrap_or_default();
             assert!(doubt.contains(part), "{version}: {doubt}");
             assert!(doubt.is_empty() == part.is_empty(), "{version}: {doubt}");
         }

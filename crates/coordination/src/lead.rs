@@ -20,15 +20,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// Clients reach the primary for so long after it *sent* a renewal that was confirmed.
+    /// Clients reach the primary for this long after it *sent* a renewal that was confirmed.
     pub lease: u64,
-    /// A key that has not changed for so long since it was *seen* may be claimed. Longer than the
-    /// lease by more than clocks differ.
+    /// A key may be claimed when it has not changed for this long since it was *seen*. This exceeds
+    /// the lease by more than clocks can drift.
     pub stale: u64,
     pub renew: u64,
-    /// Without a confirmed renewal for so long, the candidates are asked to promise instead.
+    /// After this long without a confirmed renewal, the primary asks the candidates for a promise
+    /// instead.
     pub failsafe: u64,
-    /// A crashed primary has so long to start again where it is.
+    /// A crashed primary has this long to restart in place.
     pub restart: u64,
 }
 
@@ -50,29 +51,30 @@ impl Default for Timing {
     }
 }
 
-/// Between two rounds of questions to other nodes, and before failed work is tried again.
-const AGAIN: u64 = 500;
-/// etcd is taken to answer for so long after it did.
-const FRESH: u64 = 1500;
-/// When etcd answers again, the primary has so long to renew the key before that counts as stale:
-/// it may have been cut off too.
-const AFTER_OUTAGE: u64 = 2500;
+/// The delay between two rounds of requests to other nodes, and before failed work is retried.
+const RETRY_MS: u64 = 500;
+/// etcd counts as reachable for this long after its last answer.
+const ETCD_FRESH_MS: u64 = 1500;
+/// After an etcd outage, the primary has this long to renew the key before it counts as stale,
+/// because the primary may have been cut off too.
+const AFTER_OUTAGE_MS: u64 = 2500;
 
-/// An agent that did nothing for so long was paused, as all others may have been.
-const PAUSED: u64 = 2000;
+/// An agent that did not run for this long was paused, as all others may have been.
+const MIN_PAUSE_MS: u64 = 2000;
 
-/// What must survive a restart of the agent.
+/// The state that must survive a restart of the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurableState {
-    /// The epoch in which this node took the role. Set until the node is fenced, or the control
-    /// plane decides again.
+    /// The epoch in which this node became the primary. It is set until the node is fenced, or the
+    /// control plane decides the roles again.
     pub led: Option<u64>,
     pub gave_up: bool,
-    /// Every node that may be a candidate of this primary, by a write of unknown outcome too.
+    /// Every node that may be a candidate of this primary, including through a write whose outcome
+    /// is unknown.
     #[serde(rename = "heirs")]
     pub candidates: BTreeSet<NodeId>,
-    /// The highest epoch that this node was sealed for, and the primaries that it is cut off from:
-    /// one whose clock is broken may still run.
+    /// The highest epoch that this node was sealed for. `cut_off_from` has the old primaries that
+    /// it must not reach: one whose clock is broken may still run.
     pub sealed: u64,
     pub cut_off_from: BTreeSet<NodeId>,
     /// Whether the engine may have been told to wait for replicas.
@@ -95,7 +97,8 @@ pub enum Engine {
 pub struct EngineObservation {
     pub engine: Engine,
     pub position: Option<WalPosition>,
-    /// Connected to a primary, with how much each has on its disk where that is known.
+    /// The replicas that are connected to this primary, each with its flushed position if that is
+    /// known.
     pub replicas: BTreeMap<NodeId, Option<u64>>,
 }
 
@@ -104,76 +107,83 @@ pub struct EngineObservation {
 pub enum OwnGate {
     Open,
     Until(u64),
-    /// As before the agent started.
+    /// The gate stays as it was before the agent started.
     Unchanged,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Answered by [`FailoverMachine::wrote`]. One at a time.
+    /// Writes the leader key. Report the result to [`FailoverMachine::wrote`]. Only one write runs
+    /// at a time.
     Write { revision: i64, key: LeaderRecord },
-    /// A yes is passed to [`FailoverMachine::promised`].
+    /// Asks a candidate for a promise. Report a yes to [`FailoverMachine::promised`].
     Promise { to: NodeId, epoch: u64, round: u64 },
-    /// An answer is passed to [`FailoverMachine::answered`].
+    /// Asks a node to seal itself for an election. Report the answer to
+    /// [`FailoverMachine::answered`].
     Seal { to: NodeId, epoch: u64, primary: NodeId },
-    /// Without `has_lost`, it is unknown whether another node has taken over.
+    /// Kills the engine. If `has_lost` is false, it is unknown whether another node has taken over.
     Kill { has_lost: bool },
-    /// Answered by [`FailoverMachine::worked`]. One at a time.
+    /// Changes the engine. Report the result to [`FailoverMachine::worked`]. Only one runs at a
+    /// time.
     Work(EngineAction),
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum EngineAction {
-    /// Unless it was stopped on purpose.
+    /// Starts the engine, unless it was stopped on purpose.
     Start,
     Promote,
     Follow(NodeId),
-    /// For good.
+    /// Fences the node permanently.
     Fence,
-    /// Writes are acknowledged when one of these has them, or with none at once. Tells the position
-    /// from which that holds.
+    /// Makes the engine acknowledge a write only when one of these replicas has it, or at once if
+    /// the set is empty. The result is the position from which that holds.
     WaitFor(BTreeSet<NodeId>),
 }
 
-/// Tells an engine that hangs from one that answers slowly, or at once with an error.
+/// Distinguishes an engine that hangs from one that answers slowly, or at once with an error.
 #[derive(Debug, Default)]
 pub struct HangDetector {
     since: Option<u64>,
 }
 
-/// What is known of an engine that a look got no answer from.
+/// The sign of life of an engine that did not answer a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sign {
     Nothing,
-    /// It uses the processor.
+    /// The engine uses the processor.
     Busy,
-    /// It answers, though too late for a look.
+    /// The engine answers, but too late for a probe.
     Alive,
 }
 
 impl HangDetector {
-    /// A look that took so long without a result got no answer.
-    const UNANSWERED: u64 = 2_000;
-    const BUSY_HANGS_AFTER: u64 = 60_000;
+    /// A probe that took this long without a result counts as unanswered.
+    const UNANSWERED_MS: u64 = 2_000;
+    const BUSY_HANGS_AFTER_MS: u64 = 60_000;
 
-    /// An engine that hangs counts as one that is starting: it has the time of a restart to answer
-    /// again.
+    /// Returns the observation, with an engine that hangs marked as starting. It then has the time
+    /// of a restart to answer again.
     pub fn judge(
         &mut self,
-        look: EngineObservation,
+        observation: EngineObservation,
         sign: Sign,
         timing: Timing,
         (asked_at, now): (u64, u64),
     ) -> EngineObservation {
-        let is_silent = look.engine == Engine::Unknown
+        let is_silent = observation.engine == Engine::Unknown
             && sign != Sign::Alive
-            && now >= asked_at + Self::UNANSWERED;
-        // Not from `asked_at`: one look that spans a pause of the whole machine says nothing of the
-        // engine.
-        self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED));
-        let limit = if sign == Sign::Busy { Self::BUSY_HANGS_AFTER } else { timing.restart };
+            && now >= asked_at + Self::UNANSWERED_MS;
+        // Do not count from `asked_at`: one probe that spans a pause of the whole machine says
+        // nothing about the engine.
+        self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED_MS));
+        let limit = if sign == Sign::Busy { Self::BUSY_HANGS_AFTER_MS } else { timing.restart };
         let hangs = self.since.is_some_and(|since| now >= since + limit);
-        if hangs { EngineObservation { engine: Engine::Starting, ..look } } else { look }
+        if hangs {
+            EngineObservation { engine: Engine::Starting, ..observation }
+        } else {
+            observation
+        }
     }
 }
 
@@ -182,22 +192,22 @@ pub struct FailoverMachine {
     timing: Timing,
     pub kept: DurableState,
     started: u64,
-    /// When it last ran, and when it went on after its last pause.
+    /// When the state machine last ran. `resumed_at` is the end of its last pause.
     ran_at: u64,
     resumed_at: Option<u64>,
     seen: Option<VersionedRecord>,
     seen_at: u64,
     etcd_at: Option<u64>,
-    /// Since when it has answered without a break.
+    /// Since when etcd has answered without a break.
     etcd_since: u64,
-    look: EngineObservation,
-    /// The write under way, and when it was sent.
+    observation: EngineObservation,
+    /// The pending write, and when it was sent.
     writing: Option<(LeaderRecord, u64)>,
     working: Option<EngineAction>,
-    /// No work before then.
-    rest_until: u64,
-    /// No question to others, and no kill, before then.
-    quiet_until: u64,
+    /// No engine action starts before this time.
+    next_work_at: u64,
+    /// No kill is requested before this time.
+    next_kill_at: u64,
     primary: primary::State,
     takeover: takeover::State,
 }
@@ -215,13 +225,13 @@ impl FailoverMachine {
             seen_at: now,
             etcd_at: None,
             etcd_since: now,
-            look: EngineObservation::default(),
+            observation: EngineObservation::default(),
             writing: None,
             working: None,
-            rest_until: 0,
-            quiet_until: 0,
+            next_work_at: 0,
+            next_kill_at: 0,
             primary: primary::State::default(),
-            // It may have promised just before it was restarted.
+            // The node may have made a promise just before the agent restarted.
             takeover: takeover::State::promised_until(now + timing.stale),
         }
     }
@@ -230,12 +240,13 @@ impl FailoverMachine {
         self.seen.as_ref().map(|seen| &seen.record)
     }
 
-    /// In any order, and from anywhere.
+    /// Takes a value of the leader key. Values may come in any order, and from any source.
     pub fn saw(&mut self, value: &VersionedRecord, now: u64) {
         if self.seen.as_ref().is_some_and(|seen| seen.revision >= value.revision) {
             return;
         }
-        (self.seen, self.seen_at) = (Some(value.clone()), now);
+        self.seen = Some(value.clone());
+        self.seen_at = now;
         let key = &value.record;
         self.takeover.claimed = false;
         if key.epoch >= self.kept.sealed && (key.paused || key.has_leader()) {
@@ -249,7 +260,8 @@ impl FailoverMachine {
         }
         let is_new_epoch = key.has_leader() && self.kept.led != Some(key.epoch);
         if is_new_epoch {
-            (self.kept.led, self.kept.gave_up) = (Some(key.epoch), false);
+            self.kept.led = Some(key.epoch);
+            self.kept.gave_up = false;
             self.primary.reset();
         }
         if is_new_epoch || key.has_leader() && self.primary.has_written() {
@@ -263,7 +275,7 @@ impl FailoverMachine {
         }
     }
 
-    /// The node is not started again with the data that it has.
+    /// Notes that the node was fenced, and will not start again with its current data.
     pub fn fenced(&mut self) {
         if !self.key().is_some_and(|key| key.has_leader() && key.last_primary == self.me) {
             self.release();
@@ -279,30 +291,30 @@ impl FailoverMachine {
         self.primary.reset();
     }
 
-    /// etcd has answered a read.
+    /// Notes that etcd has answered a read.
     pub fn heard_etcd(&mut self, now: u64) {
-        if self.etcd_at.replace(now).is_none_or(|at| now >= at + FRESH) {
+        if self.etcd_at.replace(now).is_none_or(|at| now >= at + ETCD_FRESH_MS) {
             self.etcd_since = now;
         }
     }
 
-    pub fn looked(&mut self, look: EngineObservation, now: u64) {
+    pub fn looked(&mut self, observation: EngineObservation, now: u64) {
         self.note_time(now);
-        self.note_look(&look, now);
-        self.look = look;
+        self.note_observation(&observation, now);
+        self.observation = observation;
     }
 
-    /// The time of its own pause is held against no other node.
+    /// Detects a pause of this agent, so that its duration does not count against other nodes.
     fn note_time(&mut self, now: u64) {
         let pause = now.saturating_sub(self.ran_at);
-        if pause >= PAUSED {
+        if pause >= MIN_PAUSE_MS {
             self.resumed_at = Some(now);
-            self.primary.in_step.postpone(pause);
+            self.primary.caught_up.postpone(pause);
         }
         self.ran_at = now;
     }
 
-    /// With the new revision, if the write is known to have succeeded.
+    /// Reports the end of a write, with the new revision if it is known to have succeeded.
     pub fn wrote(&mut self, revision: Option<i64>, now: u64) {
         let (Some((record, sent)), Some(revision)) = (self.writing.take(), revision) else {
             return;
@@ -317,7 +329,7 @@ impl FailoverMachine {
     /// Reports the end of an action. `outcome` is the position from [`EngineAction::WaitFor`], 0
     /// for other actions, or `None` if it failed.
     pub fn worked(&mut self, outcome: Option<u64>, now: u64) {
-        self.rest_until = if outcome.is_some() { now } else { now + AGAIN };
+        self.next_work_at = if outcome.is_some() { now } else { now + RETRY_MS };
         match (self.working.take(), outcome) {
             (Some(EngineAction::Promote), Some(_)) => {
                 self.primary.is_promoted = self.primary.is_promoting
@@ -326,10 +338,10 @@ impl FailoverMachine {
             (Some(EngineAction::WaitFor(nodes)), Some(position)) => {
                 self.kept.waits = !nodes.is_empty();
                 self.primary.waits_for =
-                    Some((nodes, position)).filter(|_| self.primary.is_telling);
+                    Some((nodes, position)).filter(|_| self.primary.is_configuring);
             }
             (Some(EngineAction::Start | EngineAction::Follow(_)), _) => {
-                self.rest_until = now + 2 * AGAIN
+                self.next_work_at = now + 2 * RETRY_MS
             }
             _ => {}
         }
@@ -339,17 +351,17 @@ impl FailoverMachine {
         let mut actions = vec![];
         self.note_time(now);
         match self.kept.led {
-            Some(epoch) => self.as_primary(epoch, members, now, &mut actions),
-            None => self.as_other(members, now, &mut actions),
+            Some(epoch) => self.step_as_primary(epoch, members, now, &mut actions),
+            None => self.step_without_lead(members, now, &mut actions),
         }
         self.take_over(members, now, &mut actions);
         actions
     }
 
-    fn as_other(&mut self, members: &ClusterMembers, now: u64, actions: &mut Vec<Action>) {
+    fn step_without_lead(&mut self, members: &ClusterMembers, now: u64, actions: &mut Vec<Action>) {
         let key = self.key().filter(|key| !key.paused);
-        let work = match (self.look.engine, key) {
-            (Engine::Primary, _) => return self.keep_mode(members, now, actions),
+        let work = match (self.observation.engine, key) {
+            (Engine::Primary, _) => return self.enforce_mode(members, now, actions),
             (Engine::Replica { .. }, _) if self.kept.waits => return self.kept.waits = false,
             (Engine::Down, Some(_)) => EngineAction::Start,
             (Engine::Replica { is_connected: false }, Some(key))
@@ -359,12 +371,13 @@ impl FailoverMachine {
             }
             _ => return,
         };
-        self.work(work, now, actions);
+        self.start_work(work, now, actions);
     }
 
-    /// Whether it was begun.
-    fn work(&mut self, work: EngineAction, now: u64, actions: &mut Vec<Action>) -> bool {
-        let is_free = self.working.is_none() && now >= self.rest_until;
+    /// Requests an engine action unless one is running or the delay has not passed. Returns whether
+    /// it did.
+    fn start_work(&mut self, work: EngineAction, now: u64, actions: &mut Vec<Action>) -> bool {
+        let is_free = self.working.is_none() && now >= self.next_work_at;
         if is_free {
             actions.push(Action::Work(self.working.insert(work).clone()));
         }
@@ -378,7 +391,8 @@ impl FailoverMachine {
         }
     }
 
-    /// What a node that was sealed answers without looking at its engine.
+    /// Returns the answer of a sealed node that was the primary, which needs no probe of its
+    /// engine.
     pub fn as_sealed_primary(&self) -> Option<ElectionReply> {
         self.kept.led.map(|_| ElectionReply::Primary)
     }
@@ -406,11 +420,11 @@ mod tests {
             (&[(Unknown, 3_000); 200], Sign::Alive, Unknown),
         ];
         for (looks, sign, judged) in rows {
-            let mut silence = HangDetector::default();
+            let mut detector = HangDetector::default();
             let mut now = 0;
             let mut last = Unknown;
             for (engine, took) in looks {
-                last = silence
+                last = detector
                     .judge(
                         EngineObservation { engine: *engine, ..EngineObservation::default() },
                         sign,

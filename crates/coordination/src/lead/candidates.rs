@@ -13,42 +13,44 @@ use mainstay_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A candidate stays one for so long after it was last in step.
-const LOST: u64 = 10_000;
-/// In `sync` mode the primary goes on alone after so long without any replica in step.
-pub(super) const ALONE: u64 = 3_000;
+/// A replica stays a candidate for this long after it was last caught up.
+const CANDIDATE_GRACE_MS: u64 = 10_000;
+/// In `sync` mode, the primary continues alone after this long without a caught-up replica.
+pub(super) const SYNC_GRACE_MS: u64 = 3_000;
 
 #[derive(Default)]
-pub(super) struct InStep {
-    now: BTreeSet<NodeId>,
+pub(super) struct CaughtUp {
+    current: BTreeSet<NodeId>,
     last: BTreeMap<NodeId, u64>,
 }
 
-impl InStep {
-    /// A replica is in step if it has what the primary had at the look before. For a candidate it
-    /// is enough to be getting on.
+impl CaughtUp {
+    /// Records which replicas are caught up: those that have what the primary had at the previous
+    /// probe. A candidate only needs to make progress.
     pub fn note(
         &mut self,
         before: &EngineObservation,
-        look: &EngineObservation,
+        observation: &EngineObservation,
         candidates: &BTreeSet<NodeId>,
         serves: bool,
         now: u64,
     ) {
         let wanted = before.position.as_ref().map(|position| position.bytes);
-        let is_in_step = |node: &NodeId, has: Option<u64>| {
-            let gets_on =
-                candidates.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
-            has.is_none() || gets_on || wanted.is_some_and(|wanted| has >= Some(wanted))
+        let is_caught_up = |node: &NodeId, flushed: Option<u64>| {
+            let is_progressing = candidates.contains(node)
+                && before.replicas.get(node).is_none_or(|previous| flushed > *previous);
+            flushed.is_none()
+                || is_progressing
+                || wanted.is_some_and(|wanted| flushed >= Some(wanted))
         };
-        self.now = look
+        self.current = observation
             .replicas
             .iter()
-            .filter(|(node, has)| is_in_step(node, **has))
+            .filter(|(node, flushed)| is_caught_up(node, **flushed))
             .map(|(node, _)| node.clone())
             .collect();
-        // Nobody falls behind a primary that does not serve.
-        let counted = if serves { &self.now } else { candidates };
+        // No replica can fall behind a primary that does not serve.
+        let counted = if serves { &self.current } else { candidates };
         self.last.extend(counted.iter().map(|node| (node.clone(), now)));
     }
 
@@ -63,7 +65,7 @@ impl InStep {
 
 impl FailoverMachine {
     /// The nodes on other hosts.
-    pub(super) fn elsewhere(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
+    pub(super) fn remote_nodes(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
         let own = members.nodes.get(&self.me);
         members
             .nodes
@@ -74,26 +76,28 @@ impl FailoverMachine {
     }
 
     /// The nodes on other hosts that are not shutting down.
-    pub(super) fn staying(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
-        &self.elsewhere(members) - &members.leaving
+    pub(super) fn eligible_nodes(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
+        &self.remote_nodes(members) - &members.leaving
     }
 
-    /// Never empty: no replica has this node's name.
-    pub(super) fn whoever_comes(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
-        Some(self.elsewhere(members))
+    /// Returns all nodes on other hosts, to wait for whichever connects. If there are none, it
+    /// returns this node, whose name no replica has, so that writes still wait.
+    pub(super) fn any_replica(&self, members: &ClusterMembers) -> BTreeSet<NodeId> {
+        Some(self.remote_nodes(members))
             .filter(|others| !others.is_empty())
             .unwrap_or_else(|| [self.me.clone()].into())
     }
 
-    pub(super) fn tell_engine(
+    pub(super) fn set_sync_replicas(
         &mut self,
         waited_for: BTreeSet<NodeId>,
         now: u64,
         actions: &mut Vec<Action>,
     ) {
         self.kept.waits = true;
-        if self.work(EngineAction::WaitFor(waited_for), now, actions) {
-            (self.primary.waits_for, self.primary.is_telling) = (None, true);
+        if self.start_work(EngineAction::WaitFor(waited_for), now, actions) {
+            self.primary.waits_for = None;
+            self.primary.is_configuring = true;
         }
     }
 
@@ -103,16 +107,16 @@ impl FailoverMachine {
         members: &ClusterMembers,
         now: u64,
     ) -> BTreeSet<NodeId> {
-        let elsewhere = self.staying(members);
-        let is_elsewhere = |node: &NodeId| elsewhere.contains(node);
-        let in_step = &mut self.primary.in_step;
+        let remote_nodes = self.eligible_nodes(members);
+        let is_remote = |node: &NodeId| remote_nodes.contains(node);
+        let caught_up = &mut self.primary.caught_up;
         let mut wanted: BTreeSet<NodeId> =
-            in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
+            caught_up.current.iter().filter(|node| is_remote(node)).cloned().collect();
         let is_alone = wanted.is_empty()
             && !key
                 .candidates
                 .difference(&members.leaving)
-                .any(|candidate| in_step.within(candidate, ALONE, now));
+                .any(|candidate| caught_up.within(candidate, SYNC_GRACE_MS, now));
         match key.replication {
             ReplicationMode::Sync if is_alone => return wanted,
             ReplicationMode::Strict if wanted.is_empty() => return key.candidates.clone(),
@@ -121,14 +125,15 @@ impl FailoverMachine {
         wanted.extend(
             key.candidates
                 .iter()
-                .filter(|candidate| is_elsewhere(candidate) && in_step.within(candidate, LOST, now))
+                .filter(|candidate| {
+                    is_remote(candidate) && caught_up.within(candidate, CANDIDATE_GRACE_MS, now)
+                })
                 .cloned(),
         );
         wanted
     }
 
-    /// The next step towards the candidates that are wanted: a change of `key`, or work for the
-    /// engine.
+    /// Takes the next step towards the desired candidates: a change of `key`, or an engine action.
     pub(super) fn update_candidates(
         &mut self,
         key: &mut LeaderRecord,
@@ -137,39 +142,45 @@ impl FailoverMachine {
         actions: &mut Vec<Action>,
     ) {
         let candidates = self.desired_candidates(key, members, now);
-        // With its first candidate the gate begins to close, so the lease has to be there.
+        // With its first candidate, the primary depends on a lease, so it must have one first.
         let is_leased = self.lease_end().is_some_and(|end| now + self.timing.renew < end);
         if !is_leased && !candidates.is_subset(&key.candidates) {
             return;
         }
         let waited_for = match key.replication {
             ReplicationMode::Async => BTreeSet::new(),
-            // With nobody to wait for yet, it waits for whoever comes.
-            ReplicationMode::Strict if candidates.is_empty() => self.whoever_comes(members),
+            // Without candidates, wait for whichever replica connects.
+            ReplicationMode::Strict if candidates.is_empty() => self.any_replica(members),
             _ => candidates.clone(),
         };
-        let told = self.primary.waits_for.clone().filter(|(told, _)| *told == waited_for);
+        let configured =
+            self.primary.waits_for.clone().filter(|(configured, _)| *configured == waited_for);
         if candidates.is_empty() && !key.candidates.is_empty()
             || key.replication == ReplicationMode::Async && key.candidates != candidates
         {
-            (key.candidates, key.candidate_has_all_writes) = (candidates, false);
+            key.candidates = candidates;
+            key.candidate_has_all_writes = false;
         } else if key.candidate_has_all_writes && !candidates.is_subset(&key.candidates) {
             key.candidates.extend(candidates);
-        } else if let Some((_, from)) = told {
+        } else if let Some((_, from)) = configured {
             if key.replication != ReplicationMode::Async
                 && candidates.iter().any(|candidate| {
-                    self.look.replicas.get(candidate).is_some_and(|has| *has >= Some(from))
+                    self.observation
+                        .replicas
+                        .get(candidate)
+                        .is_some_and(|flushed| *flushed >= Some(from))
                 })
             {
-                (key.candidates, key.candidate_has_all_writes) = (candidates, true);
+                key.candidates = candidates;
+                key.candidate_has_all_writes = true;
             }
         } else if self.is_settled() && (self.kept.waits || !waited_for.is_empty()) {
-            self.tell_engine(waited_for, now, actions);
+            self.set_sync_replicas(waited_for, now, actions);
         }
     }
 
-    /// Whether the key is as it was seen: a write of unknown outcome could still make it promise
-    /// more than the engine will keep.
+    /// Whether the key is known to be as it was seen. A write of unknown outcome could still make
+    /// it guarantee more than the engine does.
     fn is_settled(&self) -> bool {
         self.writing.is_none() && self.primary.is_confirmed()
     }

@@ -2,8 +2,8 @@
 //! other node can have taken over.
 
 use super::{
-    AGAIN, Action, Engine, EngineAction, EngineObservation, FailoverMachine, OwnGate,
-    candidates::InStep,
+    Action, Engine, EngineAction, EngineObservation, FailoverMachine, OwnGate, RETRY_MS,
+    candidates::CaughtUp,
 };
 use mainstay_model::{
     NodeId,
@@ -11,31 +11,31 @@ use mainstay_model::{
 };
 use std::collections::BTreeSet;
 
-/// How long a primary without a lease lives if it cannot acknowledge a write anyway, as it waits
-/// for replicas that it does not reach.
-const UNKNOWN_TIMEOUT: u64 = 30_000;
+/// How long a primary without a lease keeps running if it cannot acknowledge writes anyway, because
+/// it waits for replicas that it does not reach.
+const BLOCKED_PRIMARY_TIMEOUT_MS: u64 = 30_000;
 
-/// Of one epoch.
+/// The primary's state during one epoch.
 #[derive(Default)]
 pub(super) struct State {
-    /// When the last renewal that was confirmed was sent.
+    /// When the last confirmed renewal was sent.
     confirmed: Option<u64>,
-    /// When the last round was begun in which all candidates promised.
+    /// The start of the last round in which all candidates promised.
     promised: Option<u64>,
-    /// Its beginning, and who has yet to promise.
+    /// The start of the current round of promises, and the candidates that have not promised yet.
     round: Option<(u64, BTreeSet<NodeId>)>,
     renewed_at: Option<u64>,
-    ill_since: Option<u64>,
+    down_since: Option<u64>,
     held_since: Option<u64>,
-    /// When it was first seen that the gate is closed.
+    /// When the gate was first seen closed.
     closed_since: Option<u64>,
-    /// Work that ends after another epoch has begun does not count for that one.
+    /// These flags are reset with each epoch, so that an action from an earlier one does not count.
     pub is_promoting: bool,
     pub is_promoted: bool,
-    pub is_telling: bool,
-    /// Whom the engine waits for, and from which position on. `None` if that is unknown.
+    pub is_configuring: bool,
+    /// The replicas that the engine waits for, and from which position on. `None` means unknown.
     pub waits_for: Option<(BTreeSet<NodeId>, u64)>,
-    pub in_step: InStep,
+    pub caught_up: CaughtUp,
 }
 
 impl State {
@@ -53,37 +53,41 @@ impl State {
         self.confirmed.is_some() && self.confirmed >= self.renewed_at
     }
 
-    /// Replicas stay in step when the key takes the decision or gives it back.
+    /// Resets the state, except which replicas are caught up: that does not change when the leader
+    /// key takes or returns control.
     pub fn reset(&mut self) {
-        *self = State { in_step: std::mem::take(&mut self.in_step), ..State::default() };
+        *self = State { caught_up: std::mem::take(&mut self.caught_up), ..State::default() };
     }
 }
 
 impl FailoverMachine {
-    pub(super) fn note_look(&mut self, look: &EngineObservation, now: u64) {
-        let serves = look.engine == Engine::Primary && self.may_run(now);
+    pub(super) fn note_observation(&mut self, observation: &EngineObservation, now: u64) {
+        let serves = observation.engine == Engine::Primary && self.may_run(now);
         let state = &mut self.primary;
-        state.ill_since = matches!(look.engine, Engine::Down | Engine::Starting)
-            .then(|| state.ill_since.unwrap_or(now));
-        if self.kept.led.is_none() && !matches!(look.engine, Engine::Primary | Engine::Unknown) {
-            // It may come back with other data, or as the primary of other replicas.
-            (state.in_step, state.waits_for) = (InStep::default(), None);
+        state.down_since = matches!(observation.engine, Engine::Down | Engine::Starting)
+            .then(|| state.down_since.unwrap_or(now));
+        if self.kept.led.is_none()
+            && !matches!(observation.engine, Engine::Primary | Engine::Unknown)
+        {
+            // The node may come back with other data, or as the primary of other replicas.
+            state.caught_up = CaughtUp::default();
+            state.waits_for = None;
         }
         let waited_for =
             state.waits_for.as_ref().filter(|_| self.kept.led.is_none()).map(|(nodes, _)| nodes);
-        state.in_step.note(
-            &self.look,
-            look,
+        state.caught_up.note(
+            &self.observation,
+            observation,
             waited_for.unwrap_or(&self.kept.candidates),
             serves,
             now,
         );
     }
 
-    /// The gate has closed already, so this is for who connects to the node's own address. While
-    /// the lease may yet be renewed, the engine lives as long as that cannot make it a second
-    /// primary.
-    fn must_die(&mut self, epoch: u64, now: u64) -> bool {
+    /// Whether the engine must be killed. The gate has closed already, so this protects clients of
+    /// the node's own address. While the lease may still be renewed, the engine keeps running as
+    /// long as it cannot become a second primary.
+    fn must_kill(&mut self, epoch: u64, now: u64) -> bool {
         let may_be_leased =
             self.own_gate() == OwnGate::Unchanged && now < self.started + self.timing.lease;
         let is_closed = !self.may_run(now) && !may_be_leased;
@@ -92,9 +96,9 @@ impl FailoverMachine {
         let waits = self.primary.waits_for.as_ref().is_some_and(|(nodes, _)| !nodes.is_empty());
         let deadline = match self.resumed_at {
             _ if waits && self.key().is_some_and(|key| key.candidate_has_all_writes) => {
-                closed + UNKNOWN_TIMEOUT
+                closed + BLOCKED_PRIMARY_TIMEOUT_MS
             }
-            // Candidates that were paused too restart their wait, and that is longer.
+            // Candidates that were paused too restart their wait, which is longer than the lease.
             Some(resumed) => resumed.min(closed) + self.timing.lease,
             None => closed,
         };
@@ -111,7 +115,8 @@ impl FailoverMachine {
             || self.key().is_some_and(|key| key.epoch > epoch)
     }
 
-    /// Without candidates nobody can take over, so the primary needs no lease.
+    /// Returns the state of this node's gate. Without candidates no node can take over, so the
+    /// primary needs no lease.
     pub fn own_gate(&self) -> OwnGate {
         match self.kept.led {
             Some(epoch) if self.has_lost(epoch) => OwnGate::Until(0),
@@ -132,49 +137,51 @@ impl FailoverMachine {
     }
 
     pub fn promised(&mut self, by: &NodeId, round: u64) {
-        let Some((began, missing)) =
-            self.primary.round.as_mut().filter(|(began, _)| *began == round)
+        let Some((started_at, missing)) =
+            self.primary.round.as_mut().filter(|(started_at, _)| *started_at == round)
         else {
             return;
         };
         missing.remove(by);
         if missing.is_empty() {
-            self.primary.promised = Some(*began);
+            self.primary.promised = Some(*started_at);
         }
     }
 
-    pub(super) fn as_primary(
+    pub(super) fn step_as_primary(
         &mut self,
         epoch: u64,
         members: &ClusterMembers,
         now: u64,
         actions: &mut Vec<Action>,
     ) {
-        if self.must_die(epoch, now) && self.look.engine != Engine::Down && now >= self.quiet_until
+        if self.must_kill(epoch, now)
+            && self.observation.engine != Engine::Down
+            && now >= self.next_kill_at
         {
-            self.quiet_until = now + AGAIN;
+            self.next_kill_at = now + RETRY_MS;
             actions.push(Action::Kill { has_lost: self.has_lost(epoch) });
         }
         if !self.may_run(now) && !self.kept.gave_up {
-            // The time in which it must not run is not held against it: it has writes that its
-            // candidates may lack.
-            self.primary.ill_since = None;
+            // The time in which the engine must not run does not count as a failure, because it has
+            // writes that its candidates may lack.
+            self.primary.down_since = None;
         }
         let key = self.key().cloned();
         if key.as_ref().is_some_and(|key| key.last_primary != self.me && key.epoch > epoch) {
-            self.work(EngineAction::Fence, now, actions);
+            self.start_work(EngineAction::Fence, now, actions);
             return;
         }
         if !self.has_lost(epoch) {
-            self.ask_candidates(epoch, now, actions);
-            if self.look.engine == Engine::Down && self.may_run(now) {
-                self.work(EngineAction::Start, now, actions);
+            self.request_promises(epoch, now, actions);
+            if self.observation.engine == Engine::Down && self.may_run(now) {
+                self.start_work(EngineAction::Start, now, actions);
             }
         }
         match key.filter(|key| key.has_leader() && key.epoch == epoch) {
             Some(key) if self.kept.gave_up => {
                 let timings = Some(FailoverTimings::new(
-                    self.primary.ill_since.map_or(self.timing.restart, |since| now - since),
+                    self.primary.down_since.map_or(self.timing.restart, |since| now - since),
                 ));
                 self.write(
                     LeaderRecord { phase: LeaderPhase::Vacant, timings, ..key },
@@ -187,14 +194,16 @@ impl FailoverMachine {
         }
     }
 
-    /// All of them, not a majority: etcd's majority may be with the one that is missing.
-    fn ask_candidates(&mut self, epoch: u64, now: u64, actions: &mut Vec<Action>) {
+    /// Asks for promises when renewals fail. All candidates must promise, not a majority: etcd's
+    /// majority may be on the side of a missing one.
+    fn request_promises(&mut self, epoch: u64, now: u64, actions: &mut Vec<Action>) {
         let is_late = now
             >= self
                 .primary
                 .confirmed
-                .map_or(self.started + AGAIN, |sent| sent + self.timing.failsafe);
-        let is_due = self.primary.round.as_ref().is_none_or(|(began, _)| now >= began + AGAIN);
+                .map_or(self.started + RETRY_MS, |sent| sent + self.timing.failsafe);
+        let is_due =
+            self.primary.round.as_ref().is_none_or(|(started_at, _)| now >= started_at + RETRY_MS);
         if is_late && is_due && !self.kept.candidates.is_empty() {
             self.primary.round = Some((now, self.kept.candidates.clone()));
             actions.extend(self.kept.candidates.iter().map(|candidate| Action::Promise {
@@ -225,35 +234,35 @@ impl FailoverMachine {
                 next.timings = key
                     .timings
                     .map(|timeline| FailoverTimings { promoted_ms: Some(held_for), ..timeline });
-            } else if matches!(self.look.engine, Engine::Primary | Engine::Replica { .. }) {
-                self.primary.is_promoting |= self.work(EngineAction::Promote, now, actions);
+            } else if matches!(self.observation.engine, Engine::Primary | Engine::Replica { .. }) {
+                self.primary.is_promoting |= self.start_work(EngineAction::Promote, now, actions);
             }
         } else if key.allows_takeover()
-            && self.primary.ill_since.is_some_and(|since| now >= since + self.timing.restart)
+            && self.primary.down_since.is_some_and(|since| now >= since + self.timing.restart)
         {
             self.kept.gave_up = true;
             return;
-        } else if self.look.engine == Engine::Primary {
+        } else if self.observation.engine == Engine::Primary {
             self.update_candidates(&mut next, members, now, actions);
         }
-        // One that has not been confirmed is sent again soon.
+        // An unconfirmed renewal is sent again soon.
         let is_confirmed = self.primary.is_confirmed();
         let pause = if is_confirmed && next == key {
             self.timing.renew
         } else if is_confirmed {
             0
         } else {
-            AGAIN / 5
+            RETRY_MS / 5
         };
         if self.writing.is_none() && self.primary.renewed_at.is_none_or(|at| now >= at + pause) {
             next.position = self
-                .look
+                .observation
                 .position
                 .clone()
-                .filter(|_| self.look.engine == Engine::Primary)
+                .filter(|_| self.observation.engine == Engine::Primary)
                 .or(key.position);
             if !next.candidates.is_subset(&self.kept.candidates) {
-                // Those who were asked are not all any more.
+                // The current round of promises does not include the new candidates.
                 self.primary.round = None;
                 self.kept.candidates.extend(next.candidates.iter().cloned());
             }

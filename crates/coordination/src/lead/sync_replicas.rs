@@ -2,7 +2,7 @@
 //! etcd, with failover off, and during operations. No node takes over by itself then, so the engine
 //! is configured directly.
 
-use super::{Action, Engine, FailoverMachine, candidates::ALONE};
+use super::{Action, Engine, FailoverMachine, candidates::SYNC_GRACE_MS};
 use mainstay_model::{
     NodeId,
     leader::{ClusterMembers, ReplicationMode},
@@ -11,33 +11,39 @@ use std::collections::BTreeSet;
 
 impl FailoverMachine {
     fn required(&mut self, members: &ClusterMembers, now: u64) -> BTreeSet<NodeId> {
-        let elsewhere = self.staying(members);
+        let remote_nodes = self.eligible_nodes(members);
         match members.replication {
-            ReplicationMode::Strict => self.whoever_comes(members),
+            ReplicationMode::Strict => self.any_replica(members),
             ReplicationMode::Sync
-                if elsewhere.iter().any(|node| self.primary.in_step.within(node, ALONE, now)) =>
+                if remote_nodes
+                    .iter()
+                    .any(|node| self.primary.caught_up.within(node, SYNC_GRACE_MS, now)) =>
             {
-                elsewhere
+                remote_nodes
             }
             ReplicationMode::Sync | ReplicationMode::Async => BTreeSet::new(),
         }
     }
 
-    /// Whether the engine was last seen as a primary that keeps the mode of `members`, or the key
-    /// decides about that.
+    /// Whether the engine was last seen as a primary in the replication mode of `members`. This is
+    /// always true while the leader key controls the mode.
     pub fn keeps_mode(&mut self, members: &ClusterMembers, now: u64) -> bool {
         if self.kept.led.is_some() {
             return true;
         }
         let required = self.required(members, now);
-        let is_told = match required.is_empty() {
+        let is_configured = match required.is_empty() {
             true => !self.kept.waits,
-            false => self.primary.waits_for.as_ref().is_some_and(|(told, _)| *told == required),
+            false => self
+                .primary
+                .waits_for
+                .as_ref()
+                .is_some_and(|(configured, _)| *configured == required),
         };
-        self.look.engine == Engine::Primary && is_told
+        self.observation.engine == Engine::Primary && is_configured
     }
 
-    pub(super) fn keep_mode(
+    pub(super) fn enforce_mode(
         &mut self,
         members: &ClusterMembers,
         now: u64,
@@ -45,7 +51,7 @@ impl FailoverMachine {
     ) {
         if !self.keeps_mode(members, now) {
             let required = self.required(members, now);
-            self.tell_engine(required, now, actions);
+            self.set_sync_replicas(required, now, actions);
         }
     }
 }

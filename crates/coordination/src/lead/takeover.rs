@@ -1,7 +1,7 @@
 //! A takeover: claim the leader key, cut all nodes off from the old primary, and give the role to
 //! the candidate with the most data.
 
-use super::{AFTER_OUTAGE, AGAIN, Action, Engine, FRESH, FailoverMachine};
+use super::{AFTER_OUTAGE_MS, Action, ETCD_FRESH_MS, Engine, FailoverMachine, RETRY_MS};
 use mainstay_model::{
     NodeId,
     leader::{
@@ -12,22 +12,22 @@ use mainstay_model::{
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
-/// The old primary gets the role again if the candidates have not answered after so long.
+/// The old primary gets the role back if the candidates have not answered after this long.
 const CANDIDATES_TIMEOUT_MS: u64 = 2_000;
-/// In `async` mode no replica takes over that lacks more.
-const MOST_LOST_BYTES: u64 = 64 << 20;
+/// In `async` mode, a replica that lacks more than this does not take over.
+const MAX_LOST_BYTES: u64 = 64 << 20;
 
 #[derive(Default)]
 pub(super) struct State {
     promised_until: u64,
     /// A claim was sent, and may yet succeed.
     pub claimed: bool,
-    choice: Option<Election>,
+    election: Option<Election>,
 }
 
 struct Election {
     epoch: u64,
-    began: u64,
+    started_at: u64,
     asked_at: Option<u64>,
     answers: BTreeMap<NodeId, ElectionReply>,
 }
@@ -39,18 +39,20 @@ impl State {
 }
 
 impl FailoverMachine {
-    /// Yes means that this node takes part in no takeover until a lease that begins now has ended.
+    /// Answers a primary's request for a promise. `true` means that this node joins no takeover
+    /// until a lease that begins now has ended.
     pub fn promise(&mut self, epoch: u64, now: u64) -> bool {
-        let yes = !self.takeover.claimed
+        let agrees = !self.takeover.claimed
             && self.kept.sealed <= epoch
             && self.key().is_none_or(|key| key.epoch <= epoch);
-        if yes {
+        if agrees {
             self.takeover.promised_until = now + self.timing.stale;
         }
-        yes
+        agrees
     }
 
-    /// Whether this node is sealed for that epoch now, and may answer.
+    /// Seals this node for the election of `epoch`, which cuts it off from `primary`. Returns
+    /// whether it is sealed and may answer.
     pub fn seal(&mut self, epoch: u64, primary: &NodeId, now: u64) -> bool {
         let is_over = self.key().is_some_and(|key| {
             key.epoch > epoch || key.epoch == epoch && key.phase != LeaderPhase::Electing
@@ -69,8 +71,10 @@ impl FailoverMachine {
     }
 
     pub fn answered(&mut self, from: NodeId, epoch: u64, answer: ElectionReply) {
-        if let Some(choice) = self.takeover.choice.as_mut().filter(|choice| choice.epoch == epoch) {
-            choice.answers.insert(from, answer);
+        if let Some(election) =
+            self.takeover.election.as_mut().filter(|election| election.epoch == epoch)
+        {
+            election.answers.insert(from, answer);
         }
     }
 
@@ -80,12 +84,13 @@ impl FailoverMachine {
         now: u64,
         actions: &mut Vec<Action>,
     ) {
-        let has_etcd = self.etcd_at.is_some_and(|at| now < at + FRESH) && self.writing.is_none();
+        let has_etcd =
+            self.etcd_at.is_some_and(|at| now < at + ETCD_FRESH_MS) && self.writing.is_none();
         let Some(key) = self.key().filter(|key| has_etcd && !key.paused).cloned() else { return };
         let is_mine = key.node == self.me && self.kept.sealed <= key.epoch;
         match key.phase {
-            LeaderPhase::Electing if is_mine => self.choose(key, members, now, actions),
-            LeaderPhase::Elected if is_mine => self.write(self.held(key), now, actions),
+            LeaderPhase::Electing if is_mine => self.run_election(key, members, now, actions),
+            LeaderPhase::Elected if is_mine => self.write(self.held_by_me(key), now, actions),
             _ if self.may_claim(&key, now) => {
                 self.takeover.claimed = true;
                 let before = key
@@ -112,32 +117,36 @@ impl FailoverMachine {
     fn may_claim(&self, key: &LeaderRecord, now: u64) -> bool {
         let is_stale = now
             >= (self.seen_at.max(self.resumed_at.unwrap_or(0)) + self.timing.stale)
-                .max(self.etcd_since + AFTER_OUTAGE);
+                .max(self.etcd_since + AFTER_OUTAGE_MS);
         if key.last_primary == self.me {
             return is_stale && !key.has_leader();
         }
         let is_candidate = key.allows_takeover()
             && key.candidates.contains(&self.me)
-            && matches!(self.look.engine, Engine::Replica { .. });
+            && matches!(self.observation.engine, Engine::Replica { .. });
         is_candidate
             && now >= self.takeover.promised_until
             && (is_stale || key.phase == LeaderPhase::Vacant)
     }
 
-    fn choose(
+    fn run_election(
         &mut self,
         key: LeaderRecord,
         members: &ClusterMembers,
         now: u64,
         actions: &mut Vec<Action>,
     ) {
-        let fresh =
-            Election { epoch: key.epoch, began: now, asked_at: None, answers: BTreeMap::new() };
-        let kept = self.takeover.choice.take().filter(|choice| choice.epoch == key.epoch);
-        let choice = self.takeover.choice.insert(kept.unwrap_or(fresh));
-        if choice.asked_at.is_none_or(|at| now >= at + AGAIN) {
-            choice.asked_at = Some(now);
-            let missing = members.nodes.keys().filter(|node| !choice.answers.contains_key(node));
+        let fresh = Election {
+            epoch: key.epoch,
+            started_at: now,
+            asked_at: None,
+            answers: BTreeMap::new(),
+        };
+        let current = self.takeover.election.take().filter(|election| election.epoch == key.epoch);
+        let election = self.takeover.election.insert(current.unwrap_or(fresh));
+        if election.asked_at.is_none_or(|at| now >= at + RETRY_MS) {
+            election.asked_at = Some(now);
+            let missing = members.nodes.keys().filter(|node| !election.answers.contains_key(node));
             actions.extend(missing.map(|to| Action::Seal {
                 to: to.clone(),
                 epoch: key.epoch,
@@ -145,24 +154,26 @@ impl FailoverMachine {
             }));
         }
         let Some((node, lost_bytes)) =
-            successor(&key, members, &choice.answers, now - choice.began)
+            successor(&key, members, &election.answers, now - election.started_at)
         else {
             return;
         };
-        let timings = key
-            .timings
-            .map(|timings| FailoverTimings { chosen_ms: Some(now - choice.began), ..timings });
+        let timings = key.timings.map(|timings| FailoverTimings {
+            chosen_ms: Some(now - election.started_at),
+            ..timings
+        });
         let mut next = LeaderRecord { phase: LeaderPhase::Elected, node, timings, ..key };
         next.replaced.retain(|replaced| replaced.node != next.last_primary);
         next.replaced.extend(
             (next.node != next.last_primary)
                 .then(|| ReplacedPrimary { node: next.last_primary.clone(), lost_bytes }),
         );
-        self.write(if next.node == self.me { self.held(next) } else { next }, now, actions);
+        self.write(if next.node == self.me { self.held_by_me(next) } else { next }, now, actions);
     }
 
-    /// Only once this is confirmed may the engine be promoted.
-    fn held(&self, key: LeaderRecord) -> LeaderRecord {
+    /// Returns the key with this node as the primary. The engine may be promoted only after this
+    /// write is confirmed.
+    fn held_by_me(&self, key: LeaderRecord) -> LeaderRecord {
         LeaderRecord {
             phase: LeaderPhase::Held,
             replaced: key.replaced,
@@ -172,16 +183,17 @@ impl FailoverMachine {
     }
 }
 
-/// Who gets the role, and what is lost by that. `None` while the answers are not enough.
+/// Chooses the new primary, with the bytes that are lost by that. Returns `None` while there are
+/// too few answers.
 fn successor(
     key: &LeaderRecord,
     members: &ClusterMembers,
     answers: &BTreeMap<NodeId, ElectionReply>,
     waited: u64,
 ) -> Option<(NodeId, Option<u64>)> {
-    // The part of a history that no promotion changes.
+    // The first part of a history ID does not change with a promotion.
     let origin = |position: &WalPosition| position.history.split('/').next().map(String::from);
-    let has = |candidate: &NodeId| match answers.get(candidate)? {
+    let position_of = |candidate: &NodeId| match answers.get(candidate)? {
         ElectionReply::Replica(at)
             if key.position.as_ref().is_none_or(|last| origin(last) == origin(at)) =>
         {
@@ -189,13 +201,13 @@ fn successor(
         }
         _ => None,
     };
-    let able: Vec<(NodeId, u64)> = key.candidates.iter().filter_map(has).collect();
+    let positions: Vec<(NodeId, u64)> = key.candidates.iter().filter_map(position_of).collect();
     let is_async = key.replication == ReplicationMode::Async;
-    // Any one of them may be the only one that has an acknowledged write.
+    // Any candidate may be the only one that has an acknowledged write.
     let is_enough = key.allows_takeover()
-        && (able.len() == key.candidates.len() || is_async && waited >= AGAIN);
+        && (positions.len() == key.candidates.len() || is_async && waited >= RETRY_MS);
     let region = |node: &NodeId| members.nodes.get(node).map(|member| &member.region);
-    let best = able.into_iter().min_by_key(|(node, bytes)| {
+    let best = positions.into_iter().min_by_key(|(node, bytes)| {
         let is_unverified = members.unverified.contains(node);
         (Reverse(*bytes), is_unverified, region(node) == region(&key.last_primary), node.clone())
     });
@@ -204,7 +216,7 @@ fn successor(
     };
     let candidate = best
         .map(|(node, bytes)| (node, lost(bytes)))
-        .filter(|(_, lost)| is_enough && *lost <= Some(MOST_LOST_BYTES));
+        .filter(|(_, lost)| is_enough && *lost <= Some(MAX_LOST_BYTES));
     let is_back = answers.get(&key.last_primary) == Some(&ElectionReply::Primary)
         && (waited >= CANDIDATES_TIMEOUT_MS || !key.allows_takeover());
     candidate.or_else(|| is_back.then(|| (key.last_primary.clone(), None)))
