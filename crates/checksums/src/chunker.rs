@@ -2,13 +2,13 @@
 
 use crate::rabin::{Rabin, WINDOW};
 
-/// The largest chunk of a config that is believed.
-const LARGEST: usize = 64 << 20;
+/// The largest chunk size that a repository's config may set.
+const MAX_CHUNK_BYTES: usize = 64 << 20;
 
 pub struct Chunker {
     min: usize,
     max: usize,
-    /// `None` if all chunks have the same size.
+    /// This is `None` if all chunks have the same size.
     rabin: Option<Rabin>,
 }
 
@@ -20,7 +20,11 @@ impl Chunker {
             Some(polynomial) => Some(Rabin::new(polynomial, average)?),
             None => None,
         };
-        (WINDOW <= min && min <= max && max <= LARGEST).then_some(Chunker { min, max, rabin })
+        (WINDOW <= min && min <= max && max <= MAX_CHUNK_BYTES).then_some(Chunker {
+            min,
+            max,
+            rabin,
+        })
     }
 
     pub fn max_size(&self) -> usize {
@@ -32,8 +36,8 @@ impl Chunker {
         if self.rabin.is_some() { 4 << 20 } else { self.max.max(1 << 20) }
     }
 
-    /// The length of the first chunk of `bytes`, if that is known without more of them. The first
-    /// `searched` have no cut.
+    /// Returns the length of the first chunk of `bytes`, or `None` if more bytes are needed. The
+    /// first `searched` bytes are known to have no boundary.
     pub fn cut(&self, bytes: &[u8], searched: usize) -> Option<usize> {
         let from = searched.max(self.min) - WINDOW;
         let bytes = &bytes[..bytes.len().min(self.max)];

@@ -8,7 +8,7 @@ pub mod sha256;
 
 const LANES: usize = 32;
 const PRIME: u32 = 16_777_619;
-const BEGIN: [u32; LANES] = [
+const INITIAL_SUMS: [u32; LANES] = [
     0x5B1F_36E9,
     0xB852_5960,
     0x02AB_50AA,
@@ -43,12 +43,11 @@ const BEGIN: [u32; LANES] = [
     0x959B_D756,
 ];
 
-/// PostgreSQL's checksum of a page: FNV-1a in 32 lanes that know nothing of each other, so that the
-/// compiler takes many at once. The checksum's own place counts as zero, and the page's number is
-/// mixed in last.
+/// PostgreSQL's checksum of a page: FNV-1a in 32 independent lanes, which the compiler vectorizes.
+/// The page's checksum field counts as zero, and the block number is mixed in last.
 #[inline(never)]
 pub fn page(page: &[u8], number: u32) -> u16 {
-    let mut sums = BEGIN;
+    let mut sums = INITIAL_SUMS;
     let (head, rest) = page.split_at(LANES * 4);
     let mut first = [0; LANES * 4];
     first.copy_from_slice(head);
@@ -72,7 +71,7 @@ fn mix(sums: &mut [u32; LANES], row: &[u8]) {
 /// Jones' polynomial, reflected.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// Eight bytes a step: `TABLES[n][b]` is byte `b` with `n` zero bytes behind it.
+/// Tables for eight bytes a step: `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes.
 static TABLES: [[u64; 256]; 8] = tables();
 
 const fn tables() -> [[u64; 256]; 8] {
@@ -101,7 +100,7 @@ const fn tables() -> [[u64; 256]; 8] {
     all
 }
 
-/// The checksum at the end of a Redis snapshot, over bytes that follow those of `crc`.
+/// Continues `crc` over `bytes`. This is the checksum at the end of a Redis snapshot.
 #[inline(never)]
 pub fn crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();

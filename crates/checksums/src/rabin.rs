@@ -7,7 +7,7 @@ const LANES: usize = 4;
 const STRIDE: usize = 4096;
 
 pub struct Rabin {
-    /// What a byte adds to the fingerprint when it is the oldest of the window.
+    /// Each byte's share of the fingerprint when it is the oldest in the window.
     leaving: [u64; 256],
     /// Reduces a fingerprint that has this byte above its degree.
     reducing: [u64; 256],
@@ -23,7 +23,8 @@ fn remainder(mut value: u64, polynomial: u64) -> u64 {
 }
 
 impl Rabin {
-    /// Cuts every `average` bytes on average. `None` for parameters that restic would not use.
+    /// Creates a search for chunks of `average` bytes on average. Returns `None` for parameters
+    /// that restic would not use.
     pub fn new(polynomial: u64, average: usize) -> Option<Rabin> {
         let degree = polynomial
             .checked_ilog2()
@@ -37,7 +38,7 @@ impl Rabin {
         Some(Rabin { leaving, reducing, shift: degree - 8, mask: average as u64 - 1 })
     }
 
-    /// The first cut in `bytes`, which is after [`WINDOW`] bytes at the earliest.
+    /// Returns the first boundary in `bytes`, which is after [`WINDOW`] bytes at the earliest.
     #[inline(never)]
     pub fn find(&self, bytes: &[u8]) -> Option<usize> {
         let mut from = 0;
@@ -45,36 +46,36 @@ impl Rabin {
             from += LANES * STRIDE;
         }
         let rest = &bytes[from..];
-        let mut fingerprint = self.first(rest.get(..WINDOW)?);
-        for (at, (old, new)) in rest.iter().zip(&rest[WINDOW..]).enumerate() {
+        let mut fingerprint = self.fingerprint_of(rest.get(..WINDOW)?);
+        for (offset, (old, new)) in rest.iter().zip(&rest[WINDOW..]).enumerate() {
             if fingerprint & self.mask == 0 {
-                return Some(from + at + WINDOW);
+                return Some(from + offset + WINDOW);
             }
             fingerprint = self.slide(fingerprint, *old, *new);
         }
         (fingerprint & self.mask == 0).then_some(bytes.len())
     }
 
-    /// Whether a window that begins in the strides is a cut.
+    /// Whether any window that begins in the block's strides ends at a boundary.
     fn may_cut(&self, block: &[u8; LANES * STRIDE + WINDOW]) -> bool {
         let mut fingerprints: [u64; LANES] =
-            std::array::from_fn(|lane| self.first(&block[lane * STRIDE..][..WINDOW]));
-        for at in 0..STRIDE {
+            std::array::from_fn(|lane| self.fingerprint_of(&block[lane * STRIDE..][..WINDOW]));
+        for offset in 0..STRIDE {
             for (lane, fingerprint) in fingerprints.iter_mut().enumerate() {
                 if *fingerprint & self.mask == 0 {
                     return true;
                 }
                 *fingerprint = self.slide(
                     *fingerprint,
-                    block[lane * STRIDE + at],
-                    block[lane * STRIDE + at + WINDOW],
+                    block[lane * STRIDE + offset],
+                    block[lane * STRIDE + offset + WINDOW],
                 );
             }
         }
         false
     }
 
-    fn first(&self, window: &[u8]) -> u64 {
+    fn fingerprint_of(&self, window: &[u8]) -> u64 {
         window.iter().fold(0, |fingerprint, byte| self.slide(fingerprint, 0, *byte))
     }
 

@@ -6,7 +6,7 @@ use mainstay_model::{Error, Result};
 use reqwest::Response;
 use std::pin::Pin;
 
-/// Longest event taken; an operation is a few kilobytes.
+/// The size limit of an event. An operation has a few kilobytes.
 const MAX_EVENT: usize = 1024 * 1024;
 
 pub struct Events {
@@ -19,8 +19,8 @@ impl Events {
         Events { bytes: Box::pin(response.bytes_stream()), buffer: Vec::new() }
     }
 
-    /// The next state, or `None` when the stream ended (which says nothing about the operation:
-    /// look at the last state, and watch again if it was not over).
+    /// Returns the next state, or `None` when the stream has ended. That does not mean that the
+    /// operation has ended: check the last state, and watch again if needed.
     pub async fn next(&mut self) -> Result<Option<Operation>> {
         loop {
             while let Some(event) = self.take_event() {
@@ -47,7 +47,7 @@ impl Events {
     }
 }
 
-/// Comments (keep-alives) have no data.
+/// Returns the data of an event, or `None` for a comment (a keep-alive).
 fn data_of(event: &str) -> Option<String> {
     let lines: Vec<&str> = event
         .lines()

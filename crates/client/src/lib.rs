@@ -1,7 +1,7 @@
 //! A thin client of the REST API. It sends the requests that `mainstay_api_types::routes` makes.
 //!
-//! Errors come back as the [`mainstay_model::Error`] they were on the server, so that the caller's
-//! exit code is decided in one place whichever side the error is from.
+//! An error is returned as the same [`mainstay_model::Error`] as on the server, so that one place
+//! decides the exit code for errors from either side.
 
 mod events;
 mod node_certificates;
@@ -24,19 +24,19 @@ use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-/// Where the API lies below the server's address.
+/// The path of the API on the server.
 pub const BASE: &str = "/api/v1";
 
-/// Without it, the server would answer as it does for the command line of 0.2.0.
+/// Without this header, the server would answer as it does for the command line of 0.2.0.
 const USER_AGENT: &str = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
 
-/// A sentence that goes with an answer which is not an error.
-const WARNING: &str = "x-mainstay-warning";
+/// The header that carries a warning with a successful response.
+const WARNING_HEADER: &str = "x-mainstay-warning";
 
-/// A server that says nothing for this long, not even that it is alive, is not there.
-const SILENCE: Duration = Duration::from_secs(120);
-/// It includes the TLS handshake, which takes many seconds on a busy machine.
-const CONNECT_WITHIN: Duration = Duration::from_secs(30);
+/// A server that sends nothing for this long, not even a keep-alive, counts as unreachable.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+/// This includes the TLS handshake, which takes many seconds on a busy machine.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub struct Client {
@@ -55,7 +55,7 @@ impl Client {
         Client::trusting(server, token, None)
     }
 
-    /// `ca` holds certificates to trust beside the system's, PEM.
+    /// Creates a client that trusts the PEM certificates in `ca` in addition to the system's.
     pub fn trusting(server: &str, token: Option<&str>, ca: Option<&[u8]>) -> Result<Self> {
         let url = reqwest::Url::parse(server)
             .ok()
@@ -74,22 +74,22 @@ impl Client {
         }
         let mut http = reqwest::Client::builder()
             .user_agent(USER_AGENT)
-            .connect_timeout(CONNECT_WITHIN)
-            .read_timeout(SILENCE)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT)
             .no_proxy();
         if url.scheme() == "http" {
-            // Reading the system's certificates would be two fifths of a short command.
+            // Reading the system's certificates would take two fifths of a short command's time.
             http = http.tls_certs_only([]);
         } else {
             http = node_certificates::refuse(http);
         }
         if let Some(pem) = ca {
-            let broken = |e| {
+            let invalid_pem = |e| {
                 Error::invalid("server_ca", "the file contains no PEM certificates")
                     .with_internal_detail(e)
             };
-            http =
-                http.tls_certs_merge(reqwest::Certificate::from_pem_bundle(pem).map_err(broken)?);
+            http = http
+                .tls_certs_merge(reqwest::Certificate::from_pem_bundle(pem).map_err(invalid_pem)?);
         }
         let http = http.build().map_err(Error::internal)?;
         Ok(Client {
@@ -101,7 +101,7 @@ impl Client {
         })
     }
 
-    /// Every request is about this project; without one the server chooses.
+    /// Sets the project of every request. With `None`, the server chooses.
     pub fn in_project(self, project: Option<String>) -> Self {
         Client { project, ..self }
     }
@@ -111,7 +111,7 @@ impl Client {
         Client { token: token.map(Into::into), ..self.clone() }
     }
 
-    /// What answers warned of since the last call.
+    /// Returns the warnings of the responses since the last call.
     pub fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut *self.warnings.lock())
     }
@@ -119,7 +119,7 @@ impl Client {
     fn note_warnings(&self, response: &Response) {
         let texts = response
             .headers()
-            .get_all(WARNING)
+            .get_all(WARNING_HEADER)
             .iter()
             .map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned());
         self.warnings.lock().extend(texts);
@@ -133,15 +133,15 @@ impl Client {
         self.call(request, None).await
     }
 
-    /// Every item of a list, page by page.
+    /// Fetches all pages of a list.
     pub async fn all<T: DeserializeOwned>(&self, request: &Request<List<T>>) -> Result<Vec<T>> {
         let mut items = Vec::new();
         let mut cursor: Option<String> = None;
         loop {
-            let mut for_page = RawRequest::clone(request);
-            for_page.add_query(&[("limit", "500")]);
-            for_page.query.extend(cursor.take().map(|c| ("cursor".into(), c)));
-            let page: List<T> = self.call(&for_page, None).await?;
+            let mut page_request = RawRequest::clone(request);
+            page_request.add_query(&[("limit", "500")]);
+            page_request.query.extend(cursor.take().map(|c| ("cursor".into(), c)));
+            let page: List<T> = self.call(&page_request, None).await?;
             items.extend(page.items);
             match page.next {
                 Some(next) => cursor = Some(next),
@@ -150,7 +150,7 @@ impl Client {
         }
     }
 
-    /// The operation as it changes, the current state first; ends when it is over.
+    /// Streams the states of an operation, from the current one until it ends.
     pub async fn watch(&self, id: &str) -> Result<Events> {
         let request = self.request(&routes::watch_operation(id));
         let response = problem::check(
@@ -160,7 +160,7 @@ impl Client {
         Ok(Events::new(response))
     }
 
-    /// A file as it comes, and its size where the server knows it.
+    /// Returns a file's stream, its size if the server knows it, and its `Content-Disposition`.
     pub async fn download(
         &self,
         request: &Request<request::Download>,
@@ -174,14 +174,14 @@ impl Client {
             .get("content-disposition")
             .and_then(|v| v.to_str().ok())
             .map(String::from);
-        let cut = |e| {
+        let interrupted = |e| {
             Error::unavailable(
                 ErrorCode::DownloadCut,
                 "the download was interrupted before its end",
             )
             .with_internal_detail(e)
         };
-        Ok((Box::pin(response.bytes_stream().map_err(cut)), size, name))
+        Ok((Box::pin(response.bytes_stream().map_err(interrupted)), size, name))
     }
 
     /// Sends a request whose reply the caller knows, such as the plan of a dry run.
@@ -194,10 +194,10 @@ impl Client {
     }
 
     async fn exchange(&self, raw: &RawRequest, idempotency_key: Option<String>) -> Result<Bytes> {
-        let changes = raw.method != request::Method::Get
+        let is_change = raw.method != request::Method::Get
             && !raw.query.iter().any(|(name, _)| name == "dry_run");
         let failed = |e: reqwest::Error| {
-            if changes && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) }
+            if is_change && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) }
         };
         let mut request = self.request(raw);
         if let Some(key) = idempotency_key {
@@ -211,12 +211,13 @@ impl Client {
     /// The server stores a change before it answers, so a missing answer does not mean that nothing
     /// happened.
     fn outcome_unknown(&self, e: reqwest::Error) -> Error {
-        let why = format!(
+        let message = format!(
             "no answer from {} after the request was sent, so the request may have been carried out; \
              before you repeat it, check `mainstay operation list` and `mainstay audit list`",
             self.server
         );
-        Error::unavailable(ErrorCode::ServerUnreachable, why).with_internal_detail(e.without_url())
+        Error::unavailable(ErrorCode::ServerUnreachable, message)
+            .with_internal_detail(e.without_url())
     }
 
     fn request(&self, raw: &RawRequest) -> RequestBuilder {
@@ -240,8 +241,8 @@ impl Client {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         } else {
-            // Routes without authentication need it as proof that no page of another site sends the
-            // request.
+            // Routes without authentication need this header as proof that the request is not from
+            // another site's page.
             request = request.header("X-Mainstay-CSRF", "1");
         }
         if let Some(hash) = &raw.if_match {
@@ -259,24 +260,25 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 }
 
 fn unreachable(e: reqwest::Error) -> Error {
-    let place = e.url().map(|u| format!("{}://{}", u.scheme(), u.authority())).unwrap_or_default();
-    // The cause says what a certificate lacks; the sentence of the error itself only that it
-    // failed.
+    let origin = e.url().map(|u| format!("{}://{}", u.scheme(), u.authority())).unwrap_or_default();
+    // Only the cause says what is wrong with a certificate; the error itself says just that the
+    // request failed.
     let causes = std::iter::successors(std::error::Error::source(&e), |e| e.source());
-    if let Some(why) = causes.map(ToString::to_string).find(|text| text.contains("certificate")) {
-        let why = format!(
-            "{place} is not trusted: {why}; compare the fingerprint of its CA with the one that `mainstay up` printed, then use --server-ca"
+    if let Some(cause) = causes.map(ToString::to_string).find(|text| text.contains("certificate")) {
+        let message = format!(
+            "{origin} is not trusted: {cause}; compare the fingerprint of its CA with the one that `mainstay up` printed, then use --server-ca"
         );
-        return Error::unavailable(ErrorCode::ServerNotTrusted, why);
+        return Error::unavailable(ErrorCode::ServerNotTrusted, message);
     }
-    let why = format!("no answer from {place}{}", silence(&e));
-    Error::unavailable(ErrorCode::ServerUnreachable, why).with_internal_detail(e.without_url())
+    let message = format!("no answer from {origin}{}", explain_no_answer(&e));
+    Error::unavailable(ErrorCode::ServerUnreachable, message).with_internal_detail(e.without_url())
 }
 
-/// What kind of silence it was, and what to check.
-fn silence(e: &reqwest::Error) -> String {
+/// Returns the end of the message for a server that did not answer: how it failed, and what to
+/// check.
+fn explain_no_answer(e: &reqwest::Error) -> String {
     if e.is_timeout() {
-        let waited = if e.is_connect() { CONNECT_WITHIN } else { SILENCE };
+        let waited = if e.is_connect() { CONNECT_TIMEOUT } else { READ_TIMEOUT };
         return format!(
             " within {} s; the server may be overloaded, its machine may be down, or a firewall may drop the packets",
             waited.as_secs()
@@ -286,8 +288,8 @@ fn silence(e: &reqwest::Error) -> String {
     let is_refused = causes
         .filter_map(|e| e.downcast_ref::<std::io::Error>())
         .any(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
-    let how = if is_refused { ": the connection was refused" } else { "" };
-    format!("{how}; is `mainstay up` running there?")
+    let detail = if is_refused { ": the connection was refused" } else { "" };
+    format!("{detail}; is `mainstay up` running there?")
 }
 
 #[cfg(test)]

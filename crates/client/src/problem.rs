@@ -16,12 +16,12 @@ pub async fn check(response: Response) -> Result<Response> {
 
 fn error(status: u16, body: &[u8]) -> Error {
     match serde_json::from_slice::<Problem>(body) {
-        Ok(p) => Error {
-            field: p.field,
-            operation: p.operation,
-            choices: p.choices,
-            install: p.install.map(Box::new),
-            ..Error::new(kind(status, &p.code), p.code.as_str().into(), p.detail)
+        Ok(problem) => Error {
+            field: problem.field,
+            operation: problem.operation,
+            choices: problem.choices,
+            install: problem.install.map(Box::new),
+            ..Error::new(kind(status, &problem.code), problem.code.as_str().into(), problem.detail)
         },
         Err(_) => Error::new(
             kind(status, ""),

@@ -19,15 +19,15 @@ use tokio_tungstenite::{
 };
 
 const PROTOCOL: &str = "mainstay.terminal.v1";
-/// The server says at least that it is there, every twenty seconds.
-const SILENCE: Duration = Duration::from_secs(75);
+/// The server sends a keep-alive every 20 seconds.
+const READ_TIMEOUT: Duration = Duration::from_secs(75);
 
 pub struct Terminal {
     socket: WebSocketStream<Upgraded>,
 }
 
 impl Client {
-    /// An error is what the server had against it.
+    /// Opens a console. If the server refuses, this returns its error.
     pub async fn terminal(&self, request: &Request<ConsoleSocket>) -> Result<Terminal> {
         let key = generate_key();
         let request = self.request(request).version(Version::HTTP_11);
@@ -40,14 +40,14 @@ impl Client {
         let response = request.send().await.map_err(unreachable)?;
         if response.status().as_u16() != 101 {
             problem::check(response).await?;
-            return Err(strange());
+            return Err(not_a_console());
         }
         let accepted = response
             .headers()
             .get("sec-websocket-accept")
             .is_some_and(|v| v.as_bytes() == derive_accept_key(key.as_bytes()).as_bytes());
         if !accepted {
-            return Err(strange());
+            return Err(not_a_console());
         }
         let upgraded = response.upgrade().await.map_err(unreachable)?;
         Ok(Terminal {
@@ -56,14 +56,14 @@ impl Client {
     }
 }
 
-fn strange() -> Error {
+fn not_a_console() -> Error {
     Error::unavailable(
         ErrorCode::UnexpectedAnswer,
         "the server did not open a console; is it a Mainstay server?",
     )
 }
 
-fn cut() -> Error {
+fn connection_lost() -> Error {
     Error::unavailable(
         ErrorCode::ServerUnreachable,
         "the connection to Mainstay was lost; the database keeps running, and an open transaction was rolled back",
@@ -71,23 +71,23 @@ fn cut() -> Error {
 }
 
 impl Terminal {
-    pub async fn tell(&mut self, asked: &ConsoleInput) -> Result<()> {
-        let text = serde_json::to_string(asked).map_err(Error::internal)?;
-        self.socket.send(Message::text(text)).await.map_err(|_| cut())
+    pub async fn tell(&mut self, input: &ConsoleInput) -> Result<()> {
+        let text = serde_json::to_string(input).map_err(Error::internal)?;
+        self.socket.send(Message::text(text)).await.map_err(|_| connection_lost())
     }
 
-    /// What it says next; `None` after its last word. May be dropped while it waits.
+    /// Returns the next output, or `None` when the console has closed. This is cancel safe.
     pub async fn next(&mut self) -> Result<Option<ConsoleOutput>> {
         loop {
-            match tokio::time::timeout(SILENCE, self.socket.next()).await {
+            match tokio::time::timeout(READ_TIMEOUT, self.socket.next()).await {
                 Ok(Some(Ok(Message::Text(text)))) => {
-                    let unread =
+                    let unreadable =
                         |e| Error::internal(format!("cannot read the answer of the console: {e}"));
-                    return serde_json::from_str(&text).map(Some).map_err(unread);
+                    return serde_json::from_str(&text).map(Some).map_err(unreadable);
                 }
                 Ok(Some(Ok(Message::Close(_))) | None) => return Ok(None),
                 Ok(Some(Ok(_))) => {}
-                Ok(Some(Err(_))) | Err(_) => return Err(cut()),
+                Ok(Some(Err(_))) | Err(_) => return Err(connection_lost()),
             }
         }
     }

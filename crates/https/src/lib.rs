@@ -4,7 +4,7 @@
 use reqwest::{Certificate, Client, ClientBuilder};
 use std::sync::LazyLock;
 
-/// A client cannot be built with an empty trust store.
+/// Whether the system has CA certificates. Building a client fails if it has none.
 static SYSTEM_HAS_ROOTS: LazyLock<bool> =
     LazyLock::new(|| Client::builder().no_proxy().build().is_ok());
 

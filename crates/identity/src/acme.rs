@@ -28,11 +28,11 @@ use std::{
 
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
-/// A certificate that ends sooner would be ordered again at once, without end.
+/// A certificate that expires sooner would be ordered again in an endless loop.
 const SHORTEST_LIFETIME_SECONDS: i64 = 5;
 
-/// Orders a certificate and puts it into use. A new account is put into `record`, also if the order
-/// fails. The HTTP challenge is answered at `address`, and only during this call.
+/// Orders a certificate and starts serving it. A new account is saved in `record`, even if the
+/// order fails. The HTTP challenge is answered at `address`, and only during this call.
 pub async fn order(
     record: &mut Record,
     certificates: &Certificates,
@@ -89,7 +89,7 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     /// Returns the chain and its key, as PEM.
     async fn run(&self, account: &mut Option<Secret>) -> Result<(String, Secret), Error> {
-        let mut order = self.begin(account).await?;
+        let mut order = self.create_order(account).await?;
         self.answer_challenge(&mut order).await?;
         if order.poll_ready(&POLLING).await? != OrderStatus::Ready {
             return Err(validation_error(&mut order).await?);
@@ -99,8 +99,9 @@ impl Exchange<'_> {
         Ok((chain, key))
     }
 
-    /// Creates an account if there is none, or if the CA does not know the stored one.
-    async fn begin(&self, stored: &mut Option<Secret>) -> Result<Order, Error> {
+    /// Creates an order. It first creates an account if there is none, or if the CA does not know
+    /// the stored one.
+    async fn create_order(&self, stored: &mut Option<Secret>) -> Result<Order, Error> {
         let identifiers = [Identifier::Dns(self.settings.name.clone())];
         let new_order = NewOrder::new(&identifiers);
         let credentials = stored
@@ -111,7 +112,7 @@ impl Exchange<'_> {
             let account = builder.from_credentials(credentials).await?;
             match account.new_order(&new_order).await {
                 Err(Error::Api(problem)) if failure::kind(&problem) == "accountDoesNotExist" => {}
-                begun => return begun,
+                result => return result,
             }
         }
         let mailto = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
@@ -157,7 +158,7 @@ impl Exchange<'_> {
     }
 }
 
-/// Why an order is invalid. Some CAs say that only in the challenge.
+/// Finds out why an order is invalid. Some CAs report that only in the challenge.
 async fn validation_error(order: &mut Order) -> Result<Error, Error> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

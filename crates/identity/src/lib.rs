@@ -1,4 +1,4 @@
-//! How people prove who they are, and how Mainstay proves its name to them.
+//! Authentication of users, and Mainstay's public certificate.
 
 pub mod acme;
 pub mod oidc;

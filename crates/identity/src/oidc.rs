@@ -46,13 +46,13 @@ type WholeIdToken = IdToken<
     CoreJwsSigningAlgorithm,
 >;
 
-/// The groups may be in any claim.
+/// All other claims of an ID token, because the groups may be in any of them.
 #[derive(Debug, Deserialize, Serialize)]
 struct OtherClaims(HashMap<String, Value>);
 
 impl AdditionalClaims for OtherClaims {}
 
-/// What the end of a sign-in must know of its start.
+/// The state that is kept from the start of a sign-in to its end.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Authorization {
     pub state: String,
@@ -85,10 +85,10 @@ impl IdentityProvider {
     pub async fn discover(
         settings: &SsoSettings,
         secret: &Secret,
-        outgoing: EgressPolicy,
+        egress: EgressPolicy,
     ) -> Result<Self> {
         let issuer = parse_issuer(&settings.issuer)?;
-        let http = ProviderHttp::new(outgoing, settings.ca.as_deref())?;
+        let http = ProviderHttp::new(egress, settings.ca.as_deref())?;
         let metadata = read_metadata(&issuer, &http).await?;
         let token_endpoint = metadata
             .token_endpoint()
@@ -121,8 +121,8 @@ impl IdentityProvider {
         })
     }
 
-    /// Providers refuse scopes that they do not know, so those for groups and for lasting refresh
-    /// tokens must be offered.
+    /// Returns the scopes to request. Providers refuse unknown scopes, so those for groups and
+    /// refresh tokens are included only if the provider supports them.
     pub fn default_scopes(&self) -> Vec<String> {
         let offered = ["groups", "offline_access"]
             .into_iter()
@@ -130,8 +130,8 @@ impl IdentityProvider {
         ["profile", "email"].into_iter().chain(offered).map(String::from).collect()
     }
 
-    /// The URL to send the browser to, and what to keep until the browser comes back. The
-    /// parameter `state` begins with `state_prefix`.
+    /// Starts a sign-in. Returns the URL for the browser, and the state to keep until it comes
+    /// back. The parameter `state` begins with `state_prefix`.
     pub fn authorize(
         &self,
         redirect_uri: &str,
@@ -198,8 +198,8 @@ impl IdentityProvider {
         Ok((identity, reply.refresh_token()))
     }
 
-    /// `None` if the provider has withdrawn the refresh token, because the person is disabled or
-    /// the session there has ended.
+    /// Uses a refresh token. Returns `None` if the provider has withdrawn it, because the person is
+    /// disabled or the session there has ended.
     pub async fn refresh(&self, token: &Secret) -> Result<Option<TokenReply>> {
         let token = RefreshToken::new(token.reveal().to_string());
         let request = self.client.exchange_refresh_token(&token).map_err(Error::internal)?;
@@ -210,8 +210,9 @@ impl IdentityProvider {
         }
     }
 
-    /// The person after a refresh. Its ID token is optional, and needs no nonce. `None` if the
-    /// UserInfo endpoint refuses the new access token, which is how GitLab reports a blocked user.
+    /// Returns the person after a refresh, whose ID token is optional and needs no nonce. Returns
+    /// `None` if the UserInfo endpoint refuses the new access token, which is how GitLab reports a
+    /// blocked user.
     pub async fn refreshed_identity(
         &self,
         subject: &str,
@@ -221,7 +222,7 @@ impl IdentityProvider {
         self.complete_identity(subject, claims, reply).await
     }
 
-    /// `None` if the reply has no ID token.
+    /// Verifies the ID token and returns its claims, or `None` if the reply has none.
     fn verified_claims(
         &self,
         reply: &TokenReply,
@@ -243,8 +244,8 @@ impl IdentityProvider {
         serde_json::to_value(claims).map(Some).map_err(Error::internal)
     }
 
-    /// Asks the UserInfo endpoint for what the ID token lacks. `None` if it refuses the access
-    /// token.
+    /// Adds the claims that the ID token lacks from the UserInfo endpoint. Returns `None` if that
+    /// refuses the access token.
     async fn complete_identity(
         &self,
         subject: &str,
@@ -274,7 +275,7 @@ impl IdentityProvider {
         Ok(Some(Identity { object_id, ..claims::identity(subject, &sources, groups_claim) }))
     }
 
-    /// `None` if the endpoint refuses the access token.
+    /// Returns `None` if the endpoint refuses the access token.
     async fn user_info(&self, url: &str, reply: &TokenReply) -> Result<Option<Value>> {
         let request = Request::get(url)
             .header("accept", "application/json")
@@ -363,7 +364,7 @@ fn parse_redirect_uri(text: &str) -> Result<RedirectUrl> {
     RedirectUrl::new(text.to_string()).map_err(Error::internal)
 }
 
-/// HTTP Basic is the standard's default.
+/// Chooses how the client secret is sent. HTTP Basic is the standard's default.
 fn auth_type(metadata: &CoreProviderMetadata) -> AuthType {
     let supports = |method: CoreClientAuthMethod| {
         metadata.token_endpoint_auth_methods_supported().is_some_and(|all| all.contains(&method))
@@ -376,8 +377,8 @@ fn auth_type(metadata: &CoreProviderMetadata) -> AuthType {
 fn failed_discovery(e: DiscoveryError<Error>) -> Error {
     match e {
         DiscoveryError::Request(e) => e,
-        DiscoveryError::Response(_, _, why) | DiscoveryError::Validation(why) => {
-            unexpected_reply(&why)
+        DiscoveryError::Response(_, _, reason) | DiscoveryError::Validation(reason) => {
+            unexpected_reply(&reason)
         }
         DiscoveryError::Parse(e) => {
             unexpected_reply(&format!("its configuration is not readable: {e}"))
@@ -386,7 +387,7 @@ fn failed_discovery(e: DiscoveryError<Error>) -> Error {
     }
 }
 
-/// The reply itself is never quoted, as it may hold tokens.
+/// Converts the error. The reply itself is never quoted, as it may hold tokens.
 fn failed_token_request(e: CoreRequestTokenError<Error>) -> Error {
     match e {
         RequestTokenError::Request(e) => e,
@@ -403,7 +404,7 @@ fn failed_token_request(e: CoreRequestTokenError<Error>) -> Error {
         RequestTokenError::Parse(..) => {
             unexpected_reply("the token endpoint sent no readable tokens")
         }
-        RequestTokenError::Other(why) => unexpected_reply(&why),
+        RequestTokenError::Other(reason) => unexpected_reply(&reason),
     }
 }
 
@@ -430,17 +431,17 @@ fn failed_verification(e: ClaimsVerificationError) -> Error {
         ClaimsVerificationError::SignatureVerification(
             SignatureVerificationError::NoMatchingKey,
         ) => refused_token("it is signed with a key that the provider does not publish"),
-        ClaimsVerificationError::SignatureVerification(why) => {
-            refused_token(&format!("its signature is not valid ({why})"))
+        ClaimsVerificationError::SignatureVerification(reason) => {
+            refused_token(&format!("its signature is not valid ({reason})"))
         }
         other => refused_token(&other.to_string()),
     }
 }
 
-fn refused_token(why: &str) -> Error {
+fn refused_token(reason: &str) -> Error {
     let message = format!(
         "the identity provider's ID token was refused: {}; sign in again, or tell an administrator",
-        printable(why)
+        printable(reason)
     );
     Error::new(ErrorKind::Unauthenticated, ErrorCode::SsoTokenInvalid, message)
 }

@@ -4,25 +4,25 @@ use mainstay_model::{Error, ErrorCode, Result};
 use zxcvbn::{Score, zxcvbn};
 
 /// The time for the estimate grows much faster than the length, so only this many characters count.
-const JUDGED: usize = 64;
+const MAX_CHECKED_CHARS: usize = 64;
 
 /// Fails if about a million guesses find the password. `about_user` holds the user's name and
 /// e-mail address. The estimate takes processor time: call it on a thread that may block.
 pub fn refuse_common(password: &str, about_user: &[String]) -> Result<()> {
-    let judged: String = password.chars().take(JUDGED).collect();
-    let mut known = vec!["mainstay"];
-    known.extend(about_user.iter().map(String::as_str));
-    known.extend(
+    let prefix: String = password.chars().take(MAX_CHECKED_CHARS).collect();
+    let mut user_inputs = vec!["mainstay"];
+    user_inputs.extend(about_user.iter().map(String::as_str));
+    user_inputs.extend(
         about_user
             .iter()
             .flat_map(|text| text.split(|c: char| !c.is_alphanumeric()))
             .filter(|word| !word.is_empty()),
     );
-    if zxcvbn(&judged, &known).score() >= Score::Two {
+    if zxcvbn(&prefix, &user_inputs).score() >= Score::Two {
         return Ok(());
     }
-    let why = "this password is too common, or too close to your name or address; choose another, such as several unrelated words";
-    Err(Error::invalid("password", why).with_code(ErrorCode::CommonPassword))
+    let message = "this password is too common, or too close to your name or address; choose another, such as several unrelated words";
+    Err(Error::invalid("password", message).with_code(ErrorCode::CommonPassword))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! One user's second factor: which codes it accepts, and how long guessing has to wait. Time is an
-//! argument.
+//! One user's second factor: which codes it accepts, and how guessing is throttled. The caller
+//! passes the time.
 
 use crate::totp;
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, Secret, Time};
@@ -9,21 +9,22 @@ use sha2::{Digest, Sha256};
 /// How long a new secret waits for its first code.
 const SETUP_SECONDS: i64 = 15 * 60;
 const RECOVERY_CODES: usize = 10;
-/// Without `l`, `o`, `0` and `1`. Sixteen of these are 80 bits, which need neither a slow hash nor
-/// a limit on guesses.
+/// The alphabet has no `l`, `o`, `0` and `1`. Sixteen characters are 80 bits, which need neither a
+/// slow hash nor a limit on guesses.
 const RECOVERY_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// From this many wrong codes in a row on, each starts a wait that is twice as long as the one
-/// before.
+/// After this many wrong codes in a row, each wrong code starts a wait that is twice as long as the
+/// last one.
 const WRONG_CODES_BEFORE_WAIT: u32 = 5;
 const FIRST_WAIT_SECONDS: i64 = 30;
 const LONGEST_WAIT_SECONDS: i64 = 3600;
 
-/// Every check changes it, also a refused one. The caller must store it before the next check.
+/// A user's second factor. Every check changes it, even a refused one, so the caller must store it
+/// before the next check.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SecondFactor {
     active: Option<Authenticator>,
-    /// It replaces `active` when one of its codes is confirmed.
+    /// A new authenticator. It replaces `active` when one of its codes is confirmed.
     pending: Option<PendingEnrolment>,
     wrong_codes: u32,
     wait_until: Option<Time>,
@@ -43,7 +44,7 @@ struct PendingEnrolment {
     expires_at: Time,
 }
 
-/// What the user sees once.
+/// The secrets of a new second factor, which the user sees only once.
 #[derive(Debug, Clone)]
 pub struct Setup {
     pub secret: Secret,
@@ -51,7 +52,7 @@ pub struct Setup {
     pub expires_at: Time,
 }
 
-/// What a user has entered.
+/// The kind of code that a user has entered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CodeKind {
     Code,
@@ -69,7 +70,7 @@ impl SecondFactor {
         self.active.as_ref().map_or(0, |active| active.recovery_hashes.len())
     }
 
-    /// Draws a secret and recovery codes. They count only after [`Self::confirm`].
+    /// Generates a secret and recovery codes. They are valid only after [`Self::confirm`].
     pub fn set_up(&mut self, now: Time) -> Setup {
         let secret = totp::new_secret();
         let recovery_codes: Vec<Secret> =
@@ -82,7 +83,8 @@ impl SecondFactor {
         Setup { secret, recovery_codes, expires_at }
     }
 
-    /// Enables what was set up. Only a code of the app proves that the app has the secret.
+    /// Enables the pending setup. This needs a code from the app, which proves that the app has the
+    /// secret.
     pub fn confirm(&mut self, typed: &str, now: Time) -> Result<CodeKind> {
         let expired = || {
             Error::conflict(
@@ -93,7 +95,7 @@ impl SecondFactor {
         let pending =
             self.pending.clone().filter(|pending| now < pending.expires_at).ok_or_else(expired)?;
         let last_step =
-            self.limited_step_of(&pending.authenticator.secret, &normalized(typed), now)?;
+            self.check_throttled(&pending.authenticator.secret, &normalized(typed), now)?;
         *self = SecondFactor {
             active: Some(Authenticator { last_step, ..pending.authenticator }),
             ..SecondFactor::default()
@@ -106,8 +108,8 @@ impl SecondFactor {
     pub fn check(&mut self, typed: &str, now: Time) -> Result<CodeKind> {
         let mut active = self.active.clone().ok_or_else(wrong_code)?;
         let code = normalized(typed);
-        let proof = if code.len() == totp::DIGITS {
-            let step = self.limited_step_of(&active.secret, &code, now)?;
+        let kind = if code.len() == totp::DIGITS {
+            let step = self.check_throttled(&active.secret, &code, now)?;
             if step <= active.last_step {
                 return Err(Error::new(
                     ErrorKind::Unauthenticated,
@@ -130,10 +132,10 @@ impl SecondFactor {
         self.active = Some(active);
         self.wrong_codes = 0;
         self.wait_until = None;
-        Ok(proof)
+        Ok(kind)
     }
 
-    fn limited_step_of(&mut self, secret: &Secret, code: &str, now: Time) -> Result<u64> {
+    fn check_throttled(&mut self, secret: &Secret, code: &str, now: Time) -> Result<u64> {
         if let Some(until) = self.wait_until.filter(|until| now < *until) {
             return Err(self.too_many(until.seconds_since(now).ceil() as u64));
         }
@@ -149,15 +151,16 @@ impl SecondFactor {
     }
 
     fn too_many(&self, wait: u64) -> Error {
-        let or = if self.recovery_codes_left() > 0 { ", or enter a recovery code" } else { "" };
-        let why = format!("too many wrong codes; try again in {wait} s{or}");
-        Error::new(ErrorKind::TooMany, ErrorCode::TooManyCodes, why).with_retry_after(wait)
+        let alternative =
+            if self.recovery_codes_left() > 0 { ", or enter a recovery code" } else { "" };
+        let message = format!("too many wrong codes; try again in {wait} s{alternative}");
+        Error::new(ErrorKind::TooMany, ErrorCode::TooManyCodes, message).with_retry_after(wait)
     }
 }
 
 fn wrong_code() -> Error {
-    let why = "wrong code; enter the current code of your authenticator app, and check the clock of its device";
-    Error::new(ErrorKind::Unauthenticated, ErrorCode::WrongCode, why)
+    let message = "wrong code; enter the current code of your authenticator app, and check the clock of its device";
+    Error::new(ErrorKind::Unauthenticated, ErrorCode::WrongCode, message)
 }
 
 fn wrong_recovery_code() -> Error {
@@ -176,8 +179,7 @@ fn new_recovery_code() -> Secret {
     Secret::new(groups.join("-"))
 }
 
-/// Without the spaces and hyphens that people type or paste, and with full-width digits as plain
-/// ones.
+/// Removes the spaces and hyphens that people type or paste, and converts full-width digits.
 fn normalized(typed: &str) -> String {
     let plain = |c: char| match c {
         '\u{ff10}'..='\u{ff19}' => char::from_digit(u32::from(c) - 0xff10, 10).unwrap_or(c),
@@ -195,7 +197,7 @@ mod tests {
     use super::*;
 
     const START: Time = Time::from_micros(1_800_000_000_000_000);
-    /// It has the length of a code, and is never one.
+    /// This has the length of a code, but is never valid.
     const WRONG: &str = "00000x";
 
     fn enabled() -> (SecondFactor, Setup) {

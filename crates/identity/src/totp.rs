@@ -7,12 +7,12 @@ use totp_rs::{Builder, Totp};
 
 pub const DIGITS: usize = 6;
 
-/// 160 random bits in base32.
+/// Generates 160 random bits, in base32.
 pub fn new_secret() -> Secret {
     Secret::new(totp_rs::Secret::new_stack(rand::random()).to_base32())
 }
 
-/// The time step of the code, if it is that of `now` or of the step before or after it.
+/// Returns the time step of the code, if it is the current step or next to it.
 pub fn step_of(secret: &Secret, code: &str, now: Time) -> Result<Option<u64>> {
     Ok(build(builder(secret)?)?.check(code, unix_seconds(now)))
 }
@@ -22,7 +22,8 @@ pub fn code_at(secret: &Secret, at: Time) -> Result<String> {
     Ok(build(builder(secret)?)?.generate(unix_seconds(at)).to_string())
 }
 
-/// The `otpauth://` address that sets up an app. The host tells several installations apart there.
+/// Returns the `otpauth://` URI that sets up an app. `host` distinguishes several installations in
+/// the app.
 pub fn uri(secret: &Secret, host: &str, account: &str) -> Result<Secret> {
     // A colon separates the two parts of the label.
     let issuer = format!("Mainstay {host}").replace(':', "-");

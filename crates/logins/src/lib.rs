@@ -1,4 +1,4 @@
-//! How storages and providers sign in to other servers.
+//! The protocols with which storages and providers authenticate to other servers.
 
 pub mod sigv4;
 pub mod ssh;

@@ -17,8 +17,8 @@ pub struct Signer<'a> {
     pub service: &'a str,
 }
 
-/// What is signed. `path` and `query` are encoded already, the query in order of its names;
-/// `headers` are in lower case.
+/// The parts of a request that are signed. `path` and `query` are already encoded, the query is
+/// sorted by name, and the names of `headers` are in lower case.
 pub struct CanonicalRequest<'a> {
     pub method: &'a str,
     pub host: &'a str,
@@ -29,22 +29,28 @@ pub struct CanonicalRequest<'a> {
 }
 
 impl Signer<'_> {
-    /// The headers that make the request one of ours.
-    pub fn headers(&self, what: &CanonicalRequest, now: Timestamp) -> Vec<(&'static str, String)> {
+    /// Returns the headers to add to the request, including its signature.
+    pub fn headers(
+        &self,
+        request: &CanonicalRequest,
+        now: Timestamp,
+    ) -> Vec<(&'static str, String)> {
         let now = now.to_zoned(TimeZone::UTC);
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let day = now.strftime("%Y%m%d").to_string();
-        let mut added =
-            vec![("x-amz-content-sha256", what.payload.to_owned()), ("x-amz-date", time.clone())];
-        let mut all: Vec<(&str, &str)> = vec![("host", what.host)];
-        all.extend(what.headers.iter().chain(&added).map(|(n, v)| (*n, v.trim())));
-        all.sort_unstable();
-        let names = all.iter().map(|(n, _)| *n).collect::<Vec<_>>().join(";");
-        let mut canonical = format!("{}\n{}\n{}\n", what.method, what.path, what.query);
-        for (name, value) in &all {
+        let mut added = vec![
+            ("x-amz-content-sha256", request.payload.to_owned()),
+            ("x-amz-date", time.clone()),
+        ];
+        let mut signed_headers: Vec<(&str, &str)> = vec![("host", request.host)];
+        signed_headers.extend(request.headers.iter().chain(&added).map(|(n, v)| (*n, v.trim())));
+        signed_headers.sort_unstable();
+        let names = signed_headers.iter().map(|(n, _)| *n).collect::<Vec<_>>().join(";");
+        let mut canonical = format!("{}\n{}\n{}\n", request.method, request.path, request.query);
+        for (name, value) in &signed_headers {
             let _ = writeln!(canonical, "{name}:{value}");
         }
-        let _ = write!(canonical, "\n{names}\n{}", what.payload);
+        let _ = write!(canonical, "\n{names}\n{}", request.payload);
         let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
         let text = format!(
             "AWS4-HMAC-SHA256\n{time}\n{scope}\n{}",
@@ -57,10 +63,10 @@ impl Signer<'_> {
     }
 
     fn key(&self, day: &str) -> Vec<u8> {
-        let first = format!("AWS4{}", self.secret.reveal());
+        let seed = format!("AWS4{}", self.secret.reveal());
         [day, self.region, self.service, "aws4_request"]
             .iter()
-            .fold(first.into_bytes(), |key, part| mac(&key, part))
+            .fold(seed.into_bytes(), |key, part| mac(&key, part))
     }
 }
 
@@ -68,7 +74,7 @@ fn mac(key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// Percent-encoding as the signature wants it; a path keeps its slashes.
+/// Percent-encodes text as SigV4 requires. Set `keep_slash` for a path.
 pub fn encoded(text: &str, keep_slash: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -100,7 +106,7 @@ mod tests {
             service: "s3",
         };
         let headers = [("range", "bytes=0-9".to_owned())];
-        let what = CanonicalRequest {
+        let request = CanonicalRequest {
             method: "GET",
             host: "examplebucket.s3.amazonaws.com",
             path: "/test.txt",
@@ -108,7 +114,7 @@ mod tests {
             headers: &headers,
             payload: EMPTY,
         };
-        let signed = signer.headers(&what, "2013-05-24T00:00:00Z".parse().unwrap());
+        let signed = signer.headers(&request, "2013-05-24T00:00:00Z".parse().unwrap());
         let (_, authorization) = signed.iter().find(|(n, _)| *n == "authorization").unwrap();
         assert!(
             authorization

@@ -3,7 +3,9 @@
 use mainstay_model::{Error, Result};
 use parking_lot::Mutex;
 use russh::{
-    client::{self, AuthResult, Config, Handler, KeyboardInteractiveAuthResponse as Asked},
+    client::{
+        self, AuthResult, Config, Handler, KeyboardInteractiveAuthResponse as InteractiveReply,
+    },
     keys::{
         Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate,
         decode_secret_key,
@@ -12,7 +14,7 @@ use russh::{
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 
-/// Dropped, it closes the connection.
+/// An SSH connection, which closes when it is dropped.
 pub type Connection = client::Handle<HostKeyVerifier>;
 
 pub enum NotConnected {
@@ -25,36 +27,39 @@ pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// Asks the server for one kind of host key after the other, `first` before the others, until one
-/// has the fingerprint. Without a fingerprint, it asks for one key only, and does not connect.
+/// Connects, trying one host key algorithm after the other (`first` before the rest) until a key
+/// has the `wanted` fingerprint. Without a fingerprint, it only fetches one key and fails.
 pub async fn connect(
-    to: &[SocketAddr],
+    addresses: &[SocketAddr],
     wanted: Option<&str>,
     first: Option<Algorithm>,
     keepalive_interval: Option<Duration>,
 ) -> Result<(Connection, PublicKey), NotConnected> {
-    let mut kinds = Config::default().preferred.key.to_vec();
+    let mut algorithms = Config::default().preferred.key.to_vec();
     let mut others = vec![];
-    kinds.sort_by_key(|kind| !first.as_ref().is_some_and(|first| is_kind(kind, first)));
-    while !kinds.is_empty() && (wanted.is_some() || others.is_empty()) {
+    algorithms.sort_by_key(|algorithm| {
+        !first.as_ref().is_some_and(|first| is_same_algorithm(algorithm, first))
+    });
+    while !algorithms.is_empty() && (wanted.is_some() || others.is_empty()) {
         let mut config = Config::default();
         config.keepalive_interval = keepalive_interval;
-        config.preferred.key = kinds.clone().into();
-        let stream = TcpStream::connect(to)
+        config.preferred.key = algorithms.clone().into();
+        let stream = TcpStream::connect(addresses)
             .await
             .and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-        let shown = Arc::new(Mutex::new(None));
-        let handler = HostKeyVerifier { wanted: wanted.map(String::from), shown: shown.clone() };
+        let presented = Arc::new(Mutex::new(None));
+        let handler =
+            HostKeyVerifier { wanted: wanted.map(String::from), presented: presented.clone() };
         let connected = client::connect_stream(
             Arc::new(config),
             stream.map_err(|e| NotConnected::Failed(e.into()))?,
             handler,
         )
         .await;
-        let shown = shown.lock().take();
-        match (connected, shown) {
+        let presented = presented.lock().take();
+        match (connected, presented) {
             (_, Some(key)) if wanted != Some(&fingerprint(&key)) => {
-                kinds.retain(|kind| !is_kind(kind, &key.algorithm()));
+                algorithms.retain(|algorithm| !is_same_algorithm(algorithm, &key.algorithm()));
                 others.push(fingerprint(&key));
             }
             (Ok(connection), Some(key)) => return Ok((connection, key)),
@@ -65,14 +70,14 @@ pub async fn connect(
     Err(NotConnected::OtherKeys(others))
 }
 
-fn is_kind(kind: &Algorithm, other: &Algorithm) -> bool {
-    kind == other || [kind, other].iter().all(|k| matches!(k, Algorithm::Rsa { .. }))
+fn is_same_algorithm(algorithm: &Algorithm, other: &Algorithm) -> bool {
+    algorithm == other || [algorithm, other].iter().all(|k| matches!(k, Algorithm::Rsa { .. }))
 }
 
-/// Lets one key pass, and tells which one was shown.
+/// Accepts only the wanted host key, and records the key that the server presented.
 pub struct HostKeyVerifier {
     wanted: Option<String>,
-    shown: Arc<Mutex<Option<PublicKey>>>,
+    presented: Arc<Mutex<Option<PublicKey>>>,
 }
 
 impl Handler for HostKeyVerifier {
@@ -80,10 +85,10 @@ impl Handler for HostKeyVerifier {
 
     async fn check_server_key(
         &mut self,
-        shown: &PublicKeyOrCertificate,
+        presented: &PublicKeyOrCertificate,
     ) -> Result<bool, russh::Error> {
-        let PublicKeyOrCertificate::PublicKey { key, .. } = shown else { return Ok(false) };
-        *self.shown.lock() = Some(key.clone());
+        let PublicKeyOrCertificate::PublicKey { key, .. } = presented else { return Ok(false) };
+        *self.presented.lock() = Some(key.clone());
         Ok(self.wanted == Some(fingerprint(key)))
     }
 }
@@ -116,7 +121,8 @@ pub async fn key_fits(
     ))
 }
 
-/// Some servers ask for the password as a question to the keyboard, and only so.
+/// Whether the server accepts the password. Some servers take it only by keyboard-interactive
+/// authentication.
 pub async fn password_fits(
     ssh: &mut Connection,
     user: &str,
@@ -128,9 +134,9 @@ pub async fn password_fits(
     let mut answer = ssh.authenticate_keyboard_interactive_start(user, None).await?;
     for _ in 0..3 {
         answer = match answer {
-            Asked::Success => return Ok(true),
-            Asked::Failure { .. } => return Ok(false),
-            Asked::InfoRequest { prompts, .. } => {
+            InteractiveReply::Success => return Ok(true),
+            InteractiveReply::Failure { .. } => return Ok(false),
+            InteractiveReply::InfoRequest { prompts, .. } => {
                 ssh.authenticate_keyboard_interactive_respond(
                     prompts.iter().map(|_| password.to_owned()).collect(),
                 )

@@ -6,10 +6,10 @@ use mainstay_model::{Time, notification::Notification, text::reformat_times};
 use reqwest::Url;
 use serde_json::{Value, json};
 
-const OPEN: &str = "Open in Mainstay";
-const READ: &str = "Read the manual";
+const OPEN_LABEL: &str = "Open in Mainstay";
+const MANUAL_LABEL: &str = "Read the manual";
 
-/// `topic` is for ntfy.
+/// Builds the JSON body for a chat service. Only ntfy uses `topic`.
 pub(crate) fn payload(chat: ChatService, notice: &Notification, topic: &str) -> Value {
     let text = reformat_times(&notice.text, Time::format_utc);
     let text = if text.trim().is_empty() { &notice.title } else { &text };
@@ -23,21 +23,21 @@ pub(crate) fn payload(chat: ChatService, notice: &Notification, topic: &str) -> 
 
 /// The label and the URL of each link.
 fn links(notice: &Notification) -> impl Iterator<Item = (&'static str, &str)> {
-    [(OPEN, &notice.link), (READ, &notice.manual_link)]
+    [(OPEN_LABEL, &notice.link), (MANUAL_LABEL, &notice.manual_link)]
         .into_iter()
         .filter_map(|(label, url)| Some((label, url.as_deref()?)))
 }
 
-/// At most `most` bytes, and so as many characters, after each character was replaced by `escape`.
-fn fit(text: &str, most: usize, escape: fn(char) -> String) -> String {
-    let mut fitted = String::new();
+/// Escapes each character, and truncates the result to `max_bytes`.
+fn truncate(text: &str, max_bytes: usize, escape: fn(char) -> String) -> String {
+    let mut truncated = String::new();
     for piece in text.chars().map(escape) {
-        if fitted.len() + piece.len() + '…'.len_utf8() > most {
-            return fitted + "…";
+        if truncated.len() + piece.len() + '…'.len_utf8() > max_bytes {
+            return truncated + "…";
         }
-        fitted.push_str(&piece);
+        truncated.push_str(&piece);
     }
-    fitted
+    truncated
 }
 
 fn slack(notice: &Notification, text: &str) -> Value {
@@ -47,21 +47,21 @@ fn slack(notice: &Notification, text: &str) -> Value {
         '>' => "&gt;".into(),
         c => String::from(c),
     };
-    let plain = |text: &str, most| json!({ "type": "plain_text", "text": fit(text, most, escape), "emoji": false });
+    let plain = |text: &str, max_bytes| json!({ "type": "plain_text", "text": truncate(text, max_bytes, escape), "emoji": false });
     let mut blocks = vec![
         json!({ "type": "header", "text": plain(&notice.title, 150) }),
         json!({ "type": "section", "text": plain(text, 3000) }),
     ];
-    let link = |(label, url): (&str, &str)| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{label}>", fit(url, 2900, escape)) }] });
+    let link = |(label, url): (&str, &str)| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{label}>", truncate(url, 2900, escape)) }] });
     blocks.extend(links(notice).map(link));
-    json!({ "text": fit(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
+    json!({ "text": truncate(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
 }
 
 fn discord(notice: &Notification, text: &str) -> Value {
     let escape = |c: char| if "\\*_~`|<>[]#-:@".contains(c) { format!("\\{c}") } else { c.into() };
     let mut embed = json!({
-        "title": fit(&notice.title, 256, escape),
-        "description": fit(text, 4096, escape),
+        "title": truncate(&notice.title, 256, escape),
+        "description": truncate(text, 4096, escape),
         "color": if notice.needs_no_action { 0x2f_9e_44 } else { 0xe0_31_31 },
         "timestamp": notice.at,
     });
@@ -70,7 +70,7 @@ fn discord(notice: &Notification, text: &str) -> Value {
         embed["url"] = link.as_str().into();
     }
     if let Some(link) = notice.manual_link.as_ref().filter(|link| has_dotted_host(link)) {
-        embed["fields"] = json!([{ "name": "Help", "value": format!("[{READ}]({link})") }]);
+        embed["fields"] = json!([{ "name": "Help", "value": format!("[{MANUAL_LABEL}]({link})") }]);
     }
     json!({ "embeds": [embed], "allowed_mentions": { "parse": [] } })
 }
@@ -85,7 +85,7 @@ fn has_dotted_host(link: &str) -> bool {
 /// kB.
 fn teams(notice: &Notification, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
-    let title = fit(&notice.title, 300, String::from);
+    let title = truncate(&notice.title, 300, String::from);
     let color = if notice.needs_no_action { "good" } else { "attention" };
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
@@ -93,23 +93,23 @@ fn teams(notice: &Notification, text: &str) -> Value {
         "version": "1.2",
         "body": [
             block(json!({ "type": "TextRun", "text": title, "weight": "bolder", "size": "medium", "color": color })),
-            block(json!({ "type": "TextRun", "text": fit(text, 4000, String::from) })),
+            block(json!({ "type": "TextRun", "text": truncate(text, 4000, String::from) })),
         ],
         "actions": Vec::from_iter(links(notice).map(|(label, url)| json!({ "type": "Action.OpenUrl", "title": label, "url": url }))),
     });
     json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }] })
 }
 
-/// A longer message would become an attachment.
+/// The text is truncated because ntfy would turn a longer message into an attachment.
 fn ntfy(notice: &Notification, text: &str, topic: &str) -> Value {
-    let title = fit(&notice.title, 250, String::from);
-    let message = fit(text, 3500, String::from);
+    let title = truncate(&notice.title, 250, String::from);
+    let message = truncate(text, 3500, String::from);
     let mut body = json!({ "topic": topic, "title": title, "message": message, "priority": if notice.needs_no_action { 3 } else { 4 } });
     if let Some(link) = &notice.link {
         body["click"] = link.as_str().into();
     }
     if let Some(link) = &notice.manual_link {
-        body["actions"] = json!([{ "action": "view", "label": READ, "url": link }]);
+        body["actions"] = json!([{ "action": "view", "label": MANUAL_LABEL, "url": link }]);
     }
     body
 }
@@ -200,11 +200,11 @@ mod tests {
             (ChatService::Teams, "", 28_000),
             (ChatService::Ntfy, "/message", 4096),
         ];
-        for (chat, field, most) in limits {
+        for (chat, field, max_bytes) in limits {
             let body = sent(chat, &"<*ä😀".repeat(20_000));
             let found = body.pointer(field).unwrap();
             let text = found.as_str().map_or_else(|| found.to_string(), String::from);
-            assert!(text.len() <= most, "{chat:?} {field}");
+            assert!(text.len() <= max_bytes, "{chat:?} {field}");
             assert!(text.contains('…'), "{chat:?} {field}");
             assert!(body.to_string().contains(LINK), "{chat:?} {field}");
             assert!(body.to_string().contains(MANUAL), "{chat:?} {field}");

@@ -34,11 +34,11 @@ use std::{
 };
 use tokio_rustls::rustls;
 
-/// Most addresses one message goes to.
-const MAX_TO: usize = 20;
-/// Greeting, TLS, login, message: several answers, each of which may take a while.
-const CONVERSATION: Duration = Duration::from_secs(20);
-const GOODBYE: Duration = Duration::from_secs(1);
+/// The limit of recipients of one message.
+const MAX_RECIPIENTS: usize = 20;
+/// The timeout of a whole SMTP session: greeting, TLS, login and message.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 const OFTEN_BLOCKED_PORTS: [u16; 2] = [25, 465];
 
 pub(crate) struct EmailNotifier {
@@ -48,14 +48,14 @@ pub(crate) struct EmailNotifier {
     to: Vec<Mailbox>,
     login: Option<(String, Secret)>,
     certificate: Option<Certificate>,
-    outgoing: EgressPolicy,
+    egress: EgressPolicy,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 struct Server {
     host: String,
     port: u16,
-    /// TLS from the first byte.
+    /// Whether TLS starts with the first byte, rather than with STARTTLS.
     implicit: bool,
 }
 
@@ -64,13 +64,13 @@ impl EmailNotifier {
         name: &str,
         spec: &EmailChannel,
         secret: Option<Secret>,
-        outgoing: EgressPolicy,
+        egress: EgressPolicy,
     ) -> Result<Self> {
-        let server = server(&spec.smtp)?;
-        if spec.to.is_empty() || spec.to.len() > MAX_TO {
+        let server = parse_server(&spec.smtp)?;
+        if spec.to.is_empty() || spec.to.len() > MAX_RECIPIENTS {
             return Err(Error::invalid(
                 "to",
-                format!("the recipients must be 1 to {MAX_TO} addresses"),
+                format!("the recipients must be 1 to {MAX_RECIPIENTS} addresses"),
             ));
         }
         let login = match (&spec.username, secret) {
@@ -92,15 +92,15 @@ impl EmailNotifier {
         Ok(EmailNotifier {
             name: name.into(),
             server,
-            from: mailbox("from", &spec.from)?,
-            to: spec.to.iter().map(|a| mailbox("to", a)).collect::<Result<_>>()?,
+            from: parse_mailbox("from", &spec.from)?,
+            to: spec.to.iter().map(|a| parse_mailbox("to", a)).collect::<Result<_>>()?,
             login,
             certificate: spec.ca.as_ref().map(certificate).transpose()?,
-            outgoing,
+            egress,
         })
     }
 
-    /// `None` for a plain connection.
+    /// Returns the TLS settings, or `None` for a plain connection.
     fn tls(&self, address: SocketAddr) -> Result<Option<TlsParameters>> {
         if !self.server.implicit
             && self.certificate.is_none()
@@ -117,7 +117,8 @@ impl EmailNotifier {
         parameters.build().map(Some).map_err(Error::internal)
     }
 
-    /// Connects to this very address and logs in; the name is what its certificate must be for.
+    /// Connects to exactly this address, and logs in. The certificate must match the server's host
+    /// name.
     async fn connect(&self, address: SocketAddr) -> Result<AsyncSmtpConnection> {
         let tls = self.tls(address)?;
         let (implicit_tls, starttls) = if self.server.implicit { (tls, None) } else { (None, tls) };
@@ -130,13 +131,16 @@ impl EmailNotifier {
             None,
         )
         .await;
-        let mut connection = connected.map_err(|e| self.broken(e))?;
+        let mut connection = connected.map_err(|e| self.smtp_error(e))?;
         if let Some(parameters) = starttls {
-            connection.starttls(parameters, &client).await.map_err(|e| self.broken(e))?;
+            connection.starttls(parameters, &client).await.map_err(|e| self.smtp_error(e))?;
         }
         if let Some((user, password)) = &self.login {
             let credentials = Credentials::new(user.clone(), password.reveal().into());
-            connection.auth(DEFAULT_MECHANISMS, &credentials).await.map_err(|e| self.broken(e))?;
+            connection
+                .auth(DEFAULT_MECHANISMS, &credentials)
+                .await
+                .map_err(|e| self.smtp_error(e))?;
         }
         Ok(connection)
     }
@@ -148,23 +152,24 @@ impl EmailNotifier {
         connection: &mut AsyncSmtpConnection,
         notice: &Notification,
     ) -> Result<SendReceipt> {
-        self.name_sender(connection).await?;
+        self.send_mail_from(connection).await?;
         let mut accepted = vec![];
         let mut refusals: Vec<Error> = vec![];
         for to in &self.to {
-            match self.name_recipient(connection, to).await? {
+            match self.send_rcpt_to(connection, to).await? {
                 None => accepted.push(to.clone()),
                 Some(refusal) => refusals.push(refusal.context(&to.email)),
             }
         }
         if accepted.is_empty() {
-            // The message is sent again for as long as one of the refusals may pass.
+            // Prefer a transient refusal, so that the message is retried while any recipient may
+            // still accept it.
             let index = refusals.iter().position(Error::is_transient).unwrap_or(0);
             return Err(refusals.swap_remove(index));
         }
         let message = self.message(notice, &accepted)?.formatted();
-        connection.command(Data).await.map_err(|e| self.broken(e))?;
-        let response = connection.message(&message).await.map_err(|e| self.broken(e))?;
+        connection.command(Data).await.map_err(|e| self.smtp_error(e))?;
+        let response = connection.message(&message).await.map_err(|e| self.smtp_error(e))?;
         let words: Vec<&str> = response.message().collect();
         let answer =
             format!("{} {}", response.code(), sanitize(&words.join(" "))).trim_end().to_string();
@@ -174,7 +179,7 @@ impl EmailNotifier {
         })
     }
 
-    async fn name_sender(&self, connection: &mut AsyncSmtpConnection) -> Result<()> {
+    async fn send_mail_from(&self, connection: &mut AsyncSmtpConnection) -> Result<()> {
         if !is_ascii(&self.from) && !supports_utf8(connection) {
             return Err(self.lacks_utf8());
         }
@@ -189,12 +194,12 @@ impl EmailNotifier {
             .command(Mail::new(Some(self.from.email.clone()), parameters))
             .await
             .map(drop)
-            .map_err(|e| self.broken(e))
+            .map_err(|e| self.smtp_error(e))
     }
 
-    /// The refusal, if the server refuses this recipient. An error is about the connection, and so
-    /// about all recipients.
-    async fn name_recipient(
+    /// Sends `RCPT TO`, and returns the refusal if the server refuses this recipient. An error
+    /// concerns the connection, and so all recipients.
+    async fn send_rcpt_to(
         &self,
         connection: &mut AsyncSmtpConnection,
         to: &Mailbox,
@@ -204,8 +209,8 @@ impl EmailNotifier {
         }
         match connection.command(Rcpt::new(to.email.clone(), vec![])).await {
             Ok(_) => Ok(None),
-            Err(e) if e.status().is_some() => Ok(Some(self.broken(e))),
-            Err(e) => Err(self.broken(e)),
+            Err(e) if e.status().is_some() => Ok(Some(self.smtp_error(e))),
+            Err(e) => Err(self.smtp_error(e)),
         }
     }
 
@@ -216,9 +221,9 @@ impl EmailNotifier {
         )
     }
 
-    /// Of a host with several addresses, the first one that takes a connection.
-    async fn reachable(&self) -> Result<SocketAddr> {
-        let addresses = self.outgoing.resolve("smtp", &self.server.host, self.server.port).await?;
+    /// Returns the first address of the host that accepts a connection.
+    async fn reachable_address(&self) -> Result<SocketAddr> {
+        let addresses = self.egress.resolve("smtp", &self.server.host, self.server.port).await?;
         let connected = tokio::time::timeout(TIMEOUT, async {
             let mut last = None;
             for address in addresses {
@@ -231,9 +236,9 @@ impl EmailNotifier {
         });
         match connected.await {
             Ok(Ok(address)) => Ok(address),
-            Ok(Err(why)) => Err(Error::unavailable(
+            Ok(Err(reason)) => Err(Error::unavailable(
                 ErrorCode::SmtpUnreachable,
-                format!("{} cannot be reached: {why}", self.target()),
+                format!("{} cannot be reached: {reason}", self.target()),
             )),
             Err(_) => Err(self.no_connection()),
         }
@@ -242,12 +247,12 @@ impl EmailNotifier {
     fn no_connection(&self) -> Error {
         let port = self.server.port;
         if !OFTEN_BLOCKED_PORTS.contains(&port) {
-            return self.slow();
+            return self.timed_out();
         }
-        self.slow().with_hint(format!("many hosting providers block outgoing port {port}, so try STARTTLS with smtp://HOST:587"))
+        self.timed_out().with_hint(format!("many hosting providers block outgoing port {port}, so try STARTTLS with smtp://HOST:587"))
     }
 
-    fn slow(&self) -> Error {
+    fn timed_out(&self) -> Error {
         Error::timed_out(format!("{} did not answer in time", self.target()))
     }
 
@@ -255,7 +260,7 @@ impl EmailNotifier {
         let header = |name: &'static str, value: &str| {
             HeaderValue::new(HeaderName::new_from_ascii_str(name), value.into())
         };
-        // What is in a title may come from users: a line break in it would begin another header.
+        // A title may contain text from users, and a line break in it would begin another header.
         let mut builder = Message::builder()
             .from(self.from.clone())
             .subject(format!("[Mainstay] {}", one_line(&notice.title)))
@@ -269,7 +274,7 @@ impl EmailNotifier {
         for to in recipients {
             builder = builder.to(to.clone());
         }
-        let about =
+        let cluster_line =
             notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
         let text = reformat_times(&notice.text, Time::format_utc)
             .replace("\r\n", "\n")
@@ -281,8 +286,8 @@ impl EmailNotifier {
             .map(|link| format!("Manual: {link}\r\n"))
             .unwrap_or_default();
         let body = format!(
-            "{text}\r\n\r\n{link}{manual}{about}{}: {}\r\nTime: {}\r\n",
-            capital(&notice.object_kind),
+            "{text}\r\n\r\n{link}{manual}{cluster_line}{}: {}\r\nTime: {}\r\n",
+            capitalize(&notice.object_kind),
             notice.object,
             notice.at.format_utc()
         );
@@ -291,48 +296,48 @@ impl EmailNotifier {
         })
     }
 
-    async fn within<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        tokio::time::timeout(CONVERSATION, work).await.unwrap_or_else(|_| Err(self.slow()))
+    async fn with_timeout<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        tokio::time::timeout(SESSION_TIMEOUT, work).await.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
-    fn broken(&self, e: SmtpError) -> Error {
-        // Some layers repeat what is below them, others keep it: the innermost says what it was.
-        let mut why: &dyn std::error::Error = &e;
-        while let Some(inner) = why.source() {
-            why = inner;
+    fn smtp_error(&self, e: SmtpError) -> Error {
+        // Some layers repeat their cause and others hide it, so report the root cause.
+        let mut reason: &dyn std::error::Error = &e;
+        while let Some(inner) = reason.source() {
+            reason = inner;
         }
-        let why = sanitize(&why.to_string());
+        let reason = sanitize(&reason.to_string());
         let target = self.target();
         match e.status() {
             Some(code) if e.is_permanent() => Error::failed(
                 ErrorCode::MailRefused,
-                format!("{target} refused the message: {code} {why}"),
+                format!("{target} refused the message: {code} {reason}"),
             ),
             Some(code) => Error::unavailable(
                 ErrorCode::MailPutOff,
-                format!("{target} temporarily refused the message: {code} {why}"),
+                format!("{target} temporarily refused the message: {code} {reason}"),
             ),
-            None if e.is_timeout() => self.slow(),
+            None if e.is_timeout() => self.timed_out(),
             // A certificate can be renewed, so the message stays in the queue.
             None if is_bad_certificate(&e) => Error::unavailable(
                 ErrorCode::SmtpTls,
                 format!(
-                    "the certificate of {target} is not trusted: {why}; to trust another CA certificate, use --ca-file"
+                    "the certificate of {target} is not trusted: {reason}; to trust another CA certificate, use --ca-file"
                 ),
             ),
             None if e.is_tls() => Error::failed(
                 ErrorCode::SmtpTls,
                 format!(
-                    "the TLS connection to {target} failed: {why}; to trust another CA certificate, use --ca-file"
+                    "the TLS connection to {target} failed: {reason}; to trust another CA certificate, use --ca-file"
                 ),
             ),
             None if e.is_client() => Error::failed(
                 ErrorCode::SmtpRefused,
-                format!("{target} does not support a required feature: {why}"),
+                format!("{target} does not support a required feature: {reason}"),
             ),
             None => Error::unavailable(
                 ErrorCode::SmtpUnreachable,
-                format!("the connection to {target} was lost: {why}"),
+                format!("the connection to {target} was lost: {reason}"),
             ),
         }
     }
@@ -356,30 +361,30 @@ fn is_bad_certificate(e: &SmtpError) -> bool {
     false
 }
 
-/// `smtps://host[:port]` or `smtp://host[:port]`.
-fn server(text: &str) -> Result<Server> {
-    let bad = |why: &str| {
+/// Parses `smtps://host[:port]` or `smtp://host[:port]`.
+fn parse_server(text: &str) -> Result<Server> {
+    let invalid = |reason: &str| {
         Error::invalid(
             "smtp",
-            format!("expected smtps://host[:port], or smtp://host[:port] for STARTTLS: {why}"),
+            format!("expected smtps://host[:port], or smtp://host[:port] for STARTTLS: {reason}"),
         )
     };
     let (implicit, rest) = match text.split_once("://") {
         Some(("smtps", rest)) => (true, rest),
         Some(("smtp", rest)) => (false, rest),
-        _ => return Err(bad("the address must start with smtps:// or smtp://")),
+        _ => return Err(invalid("the address must start with smtps:// or smtp://")),
     };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if rest.contains('@') {
-        return Err(bad("enter the user name and password separately"));
+        return Err(invalid("enter the user name and password separately"));
     }
     let (host, port) = host_name::parse_with_port("smtp", rest)?;
     Ok(Server { host, port: port.unwrap_or(if implicit { 465 } else { 587 }), implicit })
 }
 
-fn mailbox(field: &str, text: &str) -> Result<Mailbox> {
-    let good = text.len() <= 320 && !text.chars().any(char::is_control);
-    let parsed = good.then(|| text.parse().ok()).flatten();
+fn parse_mailbox(field: &str, text: &str) -> Result<Mailbox> {
+    let is_valid = text.len() <= 320 && !text.chars().any(char::is_control);
+    let parsed = is_valid.then(|| text.parse().ok()).flatten();
     parsed.ok_or_else(|| {
         Error::invalid(field, format!("\"{}\" is not an e-mail address", sanitize(text)))
     })
@@ -397,7 +402,7 @@ fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(200).collect()
 }
 
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map(|c| c.to_uppercase().chain(chars).collect()).unwrap_or_default()
 }
@@ -415,14 +420,14 @@ impl Notifier for EmailNotifier {
     }
 
     async fn check(&self) -> Result<()> {
-        let address = self.reachable().await?;
-        let conversation = async {
+        let address = self.reachable_address().await?;
+        let session = async {
             let mut connection = self.connect(address).await?;
             let is_connected = connection.test_connected().await;
             connection.abort().await;
             Ok(is_connected)
         };
-        match self.within(conversation).await? {
+        match self.with_timeout(session).await? {
             true => Ok(()),
             false => Err(Error::unavailable(
                 ErrorCode::SmtpUnreachable,
@@ -432,15 +437,15 @@ impl Notifier for EmailNotifier {
     }
 
     async fn send(&self, notice: &Notification, _: Time) -> Result<SendReceipt> {
-        let address = self.reachable().await?;
-        let conversation = async {
+        let address = self.reachable_address().await?;
+        let session = async {
             let mut connection = self.connect(address).await?;
             let sent = self.submit(&mut connection, notice).await;
             // A server that does not answer the QUIT has the message anyway.
-            let _ = tokio::time::timeout(GOODBYE, connection.abort()).await;
+            let _ = tokio::time::timeout(QUIT_TIMEOUT, connection.abort()).await;
             sent
         };
-        self.within(conversation).await
+        self.with_timeout(session).await
     }
 }
 
@@ -467,7 +472,7 @@ mod tests {
     fn servers() {
         let is = |text: &str, host: &str, port, implicit| {
             assert_eq!(
-                server(text).unwrap(),
+                parse_server(text).unwrap(),
                 Server { host: host.into(), port, implicit },
                 "{text}"
             )
@@ -490,7 +495,7 @@ mod tests {
             "smtp://[::1",
             "smtp://0x7f.1",
         ] {
-            assert_eq!(server(bad).unwrap_err().field.as_deref(), Some("smtp"), "{bad}");
+            assert_eq!(parse_server(bad).unwrap_err().field.as_deref(), Some("smtp"), "{bad}");
         }
     }
 

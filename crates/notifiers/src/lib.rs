@@ -17,10 +17,10 @@ use mainstay_drivers::{
 use mainstay_model::Result;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-/// How long one message may take altogether.
+/// The timeout for sending one message.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longest text of an address, a URL or a name a user may give.
+/// The maximum length of an address, a URL or a name from a user.
 const MAX_TEXT: usize = 2048;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -31,17 +31,24 @@ impl NotifierFactory for OpenNotifiers {
         ["email", "webhook"].into_iter().chain(ChatService::ALL.map(ChatService::as_str)).collect()
     }
 
-    fn open(&self, spec: &NotifierSpec, own: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>> {
-        let outgoing = EgressPolicy::new(own);
+    fn open(
+        &self,
+        spec: &NotifierSpec,
+        own_addresses: Vec<SocketAddr>,
+    ) -> Result<Arc<dyn Notifier>> {
+        let egress = EgressPolicy::new(own_addresses);
         Ok(match &spec.channel {
-            NotificationChannel::Email(e) => {
-                Arc::new(email::EmailNotifier::new(&spec.name, e, spec.secret.clone(), outgoing)?)
-            }
-            NotificationChannel::Webhook(w) => Arc::new(webhook::WebhookNotifier::new(
+            NotificationChannel::Email(channel) => Arc::new(email::EmailNotifier::new(
                 &spec.name,
-                w,
+                channel,
                 spec.secret.clone(),
-                outgoing,
+                egress,
+            )?),
+            NotificationChannel::Webhook(channel) => Arc::new(webhook::WebhookNotifier::new(
+                &spec.name,
+                channel,
+                spec.secret.clone(),
+                egress,
             )?),
         })
     }

@@ -35,13 +35,13 @@ pub(crate) struct WebhookNotifier {
     certificates: Vec<Certificate>,
     chat: Option<ChatService>,
     secret: Option<Secret>,
-    outgoing: EgressPolicy,
+    egress: EgressPolicy,
 }
 
-/// What is posted. Fields only ever grow.
+/// The JSON body of a webhook. Fields are only ever added.
 #[derive(Serialize)]
 struct Body<'a> {
-    /// The same each time this message is sent.
+    /// The message's ID, which stays the same when it is sent again.
     delivery: &'a str,
     event: &'a str,
     at: Time,
@@ -52,7 +52,7 @@ struct Body<'a> {
     good: bool,
     title: &'a str,
     text: &'a str,
-    /// The page of the dashboard that shows it.
+    /// The dashboard's page for the object.
     link: Option<&'a str>,
     /// The section of the manual about a raised alert.
     manual_link: Option<&'a str>,
@@ -60,12 +60,12 @@ struct Body<'a> {
 
 /// The value of [`SIGNATURE`] for a body sent at a time.
 pub fn sign(secret: &str, at: Time, body: &[u8]) -> String {
-    let t = at.micros().div_euclid(1_000_000);
+    let seconds = at.micros().div_euclid(1_000_000);
     let mut context =
         hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
-    context.update(format!("{t}.").as_bytes());
+    context.update(format!("{seconds}.").as_bytes());
     context.update(body);
-    format!("t={t},v1={}", hex::encode(context.sign()))
+    format!("t={seconds},v1={}", hex::encode(context.sign()))
 }
 
 impl WebhookNotifier {
@@ -73,9 +73,9 @@ impl WebhookNotifier {
         name: &str,
         spec: &WebhookChannel,
         secret: Option<Secret>,
-        outgoing: EgressPolicy,
+        egress: EgressPolicy,
     ) -> Result<Self> {
-        let (url, host, port) = address(&spec.url)?;
+        let (url, host, port) = parse_url(&spec.url)?;
         if spec.chat == Some(ChatService::Teams) && is_office_connector(&host) {
             let retired = "Microsoft has retired Office 365 connectors, and their URLs drop messages without an error; \
                            create a webhook with the Workflows app in Teams, and add a channel with its URL";
@@ -97,11 +97,11 @@ impl WebhookNotifier {
             certificates,
             chat: spec.chat,
             secret,
-            outgoing,
+            egress,
         })
     }
 
-    /// A client that takes this route and no other.
+    /// Builds a client that uses only this route.
     fn client(&self, route: EgressRoute) -> Result<Client> {
         let builder: ClientBuilder = Client::builder()
             .redirect(Policy::none())
@@ -112,8 +112,9 @@ impl WebhookNotifier {
             .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
         let builder = match route {
             EgressRoute::Direct(addresses) => builder.resolve_to_addrs(&self.host, &addresses),
-            EgressRoute::Proxy(at) => builder.proxy(
-                Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(self.url.scheme()))?,
+            EgressRoute::Proxy(proxy_url) => builder.proxy(
+                Proxy::all(proxy_url.reveal())
+                    .map_err(|_| proxy::invalid_url_error(self.url.scheme()))?,
             ),
         };
         let builder = mainstay_https::trust(builder, self.certificates.iter().cloned());
@@ -121,7 +122,7 @@ impl WebhookNotifier {
     }
 
     async fn route(&self) -> Result<EgressRoute> {
-        self.outgoing.route("url", self.url.scheme(), &self.host, self.port).await
+        self.egress.route("url", self.url.scheme(), &self.host, self.port).await
     }
 
     async fn post(&self, client: &Client, notice: &Notification, now: Time) -> Result<Response> {
@@ -150,12 +151,12 @@ impl WebhookNotifier {
             .header("content-type", "application/json")
             .send()
             .await
-            .map_err(|e| broken(&self.target(), e))
+            .map_err(|e| request_error(&self.target(), e))
     }
 }
 
 fn check_login(chat: Option<ChatService>, url: &Url, secret: Option<&str>) -> Result<()> {
-    let refused = |sentence: &str| Err(Error::invalid("secret", sentence));
+    let refused = |message: &str| Err(Error::invalid("secret", message));
     match (chat, secret) {
         (None, None) => refused("a webhook needs a secret to sign its messages"),
         (None, Some(secret)) if !(16..=256).contains(&secret.len()) => {
@@ -182,36 +183,39 @@ fn is_office_connector(host: &str) -> bool {
         || ["webhook.office.com", "outlook.office.com", "outlook.office365.com"].contains(&host)
 }
 
-/// The last part of the path.
+/// Returns ntfy's topic: the last part of the path.
 fn topic(url: &Url) -> &str {
     url.path().trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
-/// The address in its parts. It is not quoted back: it may hold a secret.
-fn address(text: &str) -> Result<(Url, String, u16)> {
-    let bad =
-        |why: &str| Error::invalid("url", format!("expected http(s)://host[:port]/path: {why}"));
+/// Parses the URL, with its host and port. An error does not quote it, because it may hold a
+/// secret.
+fn parse_url(text: &str) -> Result<(Url, String, u16)> {
+    let invalid = |reason: &str| {
+        Error::invalid("url", format!("expected http(s)://host[:port]/path: {reason}"))
+    };
     if text.len() > MAX_TEXT {
-        return Err(bad("the URL is too long"));
+        return Err(invalid("the URL is too long"));
     }
-    let url: Url = text.parse().map_err(|_| bad("the URL is not valid"))?;
+    let url: Url = text.parse().map_err(|_| invalid("the URL is not valid"))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(bad("the URL must start with http:// or https://"));
+        return Err(invalid("the URL must start with http:// or https://"));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(bad(
+        return Err(invalid(
             "the URL must not contain a user name or password; messages are signed instead",
         ));
     }
     let port = url
         .port_or_known_default()
         .filter(|p| *p != 0)
-        .ok_or_else(|| bad("port 0 is not valid"))?;
+        .ok_or_else(|| invalid("port 0 is not valid"))?;
     // Brackets are the URL's way to write an IPv6 address, not a part of it.
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_string();
-    // An address has to be one as it stands: URLs make them of other numbers too.
+    // Check an IP address as it was typed, because the URL parser also turns other numbers into
+    // addresses.
     let typed = if host.parse::<IpAddr>().is_ok() { host_name::url_authority(text) } else { &host };
-    host_name::parse_with_port("url", typed).map_err(|_| bad("the host name is not valid"))?;
+    host_name::parse_with_port("url", typed).map_err(|_| invalid("the host name is not valid"))?;
     Ok((url, host, port))
 }
 
@@ -221,7 +225,7 @@ impl Notifier for WebhookNotifier {
         &self.name
     }
 
-    /// Without the path, as that may be a secret.
+    /// Leaves out the path, which may be a secret.
     fn target(&self) -> String {
         let rest = if self.url.path() == "/" && self.url.query().is_none() { "" } else { "/…" };
         format!("{}{rest}", self.url.origin().ascii_serialization())
@@ -234,7 +238,11 @@ impl Notifier for WebhookNotifier {
             // nothing is triggered.
             route @ EgressRoute::Proxy(_) => {
                 let request = self.client(route)?.head(self.url.origin().ascii_serialization());
-                return request.send().await.map(drop).map_err(|e| broken(&self.target(), e));
+                return request
+                    .send()
+                    .await
+                    .map(drop)
+                    .map_err(|e| request_error(&self.target(), e));
             }
         };
         let connect =
@@ -245,7 +253,7 @@ impl Notifier for WebhookNotifier {
                 ErrorCode::WebhookUnreachable,
                 format!("{} does not answer: {e}", self.target()),
             )),
-            Err(_) => Err(slow(&self.target())),
+            Err(_) => Err(timed_out(&self.target())),
         }
     }
 
@@ -261,7 +269,7 @@ impl Notifier for WebhookNotifier {
         // The body of the response is ignored: it could reveal internal services to the user who
         // entered the address.
         let status = response.status();
-        let answer = judged(&self.target(), status.as_u16(), &status.to_string())?;
+        let answer = check_status(&self.target(), status.as_u16(), &status.to_string())?;
         Ok(SendReceipt { response: answer, refusals: vec![] })
     }
 }
@@ -294,36 +302,43 @@ fn signed(
         .body(body))
 }
 
-fn judged(target: &str, code: u16, said: &str) -> Result<String> {
-    let refused = |why: &str| {
-        Err(Error::failed(ErrorCode::WebhookRefused, format!("{target} answered {said}{why}")))
+fn check_status(target: &str, code: u16, status_line: &str) -> Result<String> {
+    let refused = |reason: &str| {
+        Err(Error::failed(
+            ErrorCode::WebhookRefused,
+            format!("{target} answered {status_line}{reason}"),
+        ))
     };
     match code {
-        200..=299 => Ok(said.into()),
+        200..=299 => Ok(status_line.into()),
         300..=399 => refused("; redirects are not followed, so use the address of the redirect"),
-        408 | 425 | 429 | 500..=599 => {
-            Err(Error::unavailable(ErrorCode::WebhookFailed, format!("{target} answered {said}")))
-        }
+        408 | 425 | 429 | 500..=599 => Err(Error::unavailable(
+            ErrorCode::WebhookFailed,
+            format!("{target} answered {status_line}"),
+        )),
         _ => refused(""),
     }
 }
 
-fn slow(target: &str) -> Error {
+fn timed_out(target: &str) -> Error {
     Error::timed_out(format!("{target} did not answer within {} s", TIMEOUT.as_secs()))
 }
 
-fn broken(target: &str, e: reqwest::Error) -> Error {
+fn request_error(target: &str, e: reqwest::Error) -> Error {
     if e.is_timeout() {
-        return slow(target);
+        return timed_out(target);
     }
-    // The innermost reason is the one a person can do something about.
-    let mut why: &dyn std::error::Error = &e;
-    while let Some(inner) = why.source() {
-        why = inner;
+    // The root cause is the most useful one to a user.
+    let mut reason: &dyn std::error::Error = &e;
+    while let Some(inner) = reason.source() {
+        reason = inner;
     }
-    let why = why.to_string();
-    Error::unavailable(ErrorCode::WebhookUnreachable, format!("{target} cannot be reached: {why}"))
-        .with_internal_detail(e.without_url())
+    let reason = reason.to_string();
+    Error::unavailable(
+        ErrorCode::WebhookUnreachable,
+        format!("{target} cannot be reached: {reason}"),
+    )
+    .with_internal_detail(e.without_url())
 }
 
 #[cfg(test)]
@@ -396,11 +411,11 @@ mod tests {
         assert_eq!(opened("http://127.0.0.1:9000").unwrap().target(), "http://127.0.0.1:9000");
     }
 
-    /// Only judged: nothing here could connect if the judgement were wrong.
+    /// This only runs the check, so nothing connects even if the check is wrong.
     #[test]
     fn forbidden_addresses_are_refused() {
         for bad in ["http://169.254.169.254/latest", "http://[::ffff:a9fe:a9fe]/"] {
-            let (_, host, port) = address(bad).unwrap();
+            let (_, host, port) = parse_url(bad).unwrap();
             let e = EgressPolicy::default()
                 .check_address("url", std::net::SocketAddr::new(host.parse().unwrap(), port))
                 .expect_err(bad);
@@ -410,12 +425,12 @@ mod tests {
 
     #[test]
     fn what_makes_sense_to_try_again() {
-        assert_eq!(judged("x", 204, "204 No Content").as_deref(), Ok("204 No Content"));
+        assert_eq!(check_status("x", 204, "204 No Content").as_deref(), Ok("204 No Content"));
         for again in [408, 429, 500, 503] {
-            assert!(judged("x", again, "").unwrap_err().is_transient(), "{again}");
+            assert!(check_status("x", again, "").unwrap_err().is_transient(), "{again}");
         }
         for never in [301, 302, 400, 401, 403, 404, 410, 413] {
-            assert!(!judged("x", never, "").unwrap_err().is_transient(), "{never}");
+            assert!(!check_status("x", never, "").unwrap_err().is_transient(), "{never}");
         }
     }
 }

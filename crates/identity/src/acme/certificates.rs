@@ -25,7 +25,7 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug)]
 pub struct Certificates {
     name: String,
-    own: Arc<dyn ResolvesServerCert>,
+    fallback: Arc<dyn ResolvesServerCert>,
     public: Mutex<Option<AcmeKey>>,
     challenge: Mutex<Option<Arc<CertifiedKey>>>,
     clock: fn() -> Time,
@@ -40,13 +40,19 @@ pub(super) struct AcmeKey {
 impl Certificates {
     pub fn new(
         name: String,
-        own: Arc<dyn ResolvesServerCert>,
+        fallback: Arc<dyn ResolvesServerCert>,
         clock: fn() -> Time,
     ) -> Certificates {
-        Certificates { name, own, public: Mutex::default(), challenge: Mutex::default(), clock }
+        Certificates {
+            name,
+            fallback,
+            public: Mutex::default(),
+            challenge: Mutex::default(),
+            clock,
+        }
     }
 
-    /// Puts a stored certificate into use.
+    /// Starts serving a stored certificate.
     pub fn load(&self, chain: &str, key: &Secret) -> Result<(), Failure> {
         self.serve(self.read(chain, key)?);
         Ok(())
@@ -62,7 +68,7 @@ impl Certificates {
         *self.public.lock() = Some(public);
     }
 
-    /// `digest` is the SHA-256 of the key authorization.
+    /// Creates the certificate for TLS-ALPN-01. `digest` is the SHA-256 of the key authorization.
     pub(super) fn begin_challenge(&self, digest: &[u8]) -> Result<(), AnyError> {
         let mut params = CertificateParams::new(vec![self.name.clone()])?;
         params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
@@ -98,8 +104,8 @@ impl ResolvesServerCert for Certificates {
         let is_challenge = hello.alpn().is_some_and(|protocols| protocols.eq([CHALLENGE_PROTOCOL]));
         match (is_public_name, is_challenge) {
             (true, true) => self.challenge.lock().clone(),
-            (true, false) => self.valid_public().or_else(|| self.own.resolve(hello)),
-            (false, _) => self.own.resolve(hello),
+            (true, false) => self.valid_public().or_else(|| self.fallback.resolve(hello)),
+            (false, _) => self.fallback.resolve(hello),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! HTTPS to the CA. Unlike the client of `instant-acme`, it uses the proxy variables, reads a file
 //! with several certificates, and keeps the `Retry-After` of a refusal.
 
-use super::failure::{Failure, first_cause, quote};
+use super::failure::{Failure, quote, root_cause};
 use bytes::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -56,7 +56,7 @@ impl Client {
         url: &str,
         now: Time,
     ) -> Result<JsonReply<T>, String> {
-        let failed = |e: reqwest::Error| quote(&first_cause(&e.without_url()));
+        let failed = |e: reqwest::Error| quote(&root_cause(&e.without_url()));
         let agent = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
         let sent = self.http.get(url).header(USER_AGENT, agent).send().await;
         let response = sent.and_then(reqwest::Response::error_for_status).map_err(failed)?;
@@ -100,7 +100,7 @@ fn builder() -> ClientBuilder {
         .timeout(REQUEST_TIMEOUT)
 }
 
-/// The header has seconds or a date.
+/// Parses the header, which has seconds or a date.
 fn parse_retry_after(header: &str, now: Time) -> Option<Time> {
     match header.parse::<i64>() {
         Ok(seconds) => Some(now.plus_seconds(seconds)),

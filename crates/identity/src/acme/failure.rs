@@ -1,11 +1,11 @@
-//! Says why an order failed, and what to do about it.
+//! Explains why an order failed, and what to do about it.
 
 use super::settings::{Challenge, Settings};
 use instant_acme::{Error, Problem};
 use mainstay_model::Time;
 
-/// The text of a CA goes into alerts and the audit log.
-const LONGEST_QUOTE: usize = 400;
+/// A CA's text is cut to this length, because it goes into alerts and the audit log.
+const MAX_QUOTE_CHARS: usize = 400;
 
 #[derive(Debug, Clone)]
 pub struct Failure {
@@ -44,11 +44,11 @@ pub(super) fn explain(error: &Error, settings: &Settings) -> String {
         Error::Other(cause) if cause.is::<reqwest::Error>() => format!(
             "the connection to the CA at {ca} failed ({}); check the network and --acme-directory, and use --acme-directory-ca if this \
              machine does not trust the HTTPS certificate of the CA",
-            quote(&first_cause(error))
+            quote(&root_cause(error))
         ),
         Error::Timeout(_) => format!(
             "the CA at {ca} did not finish the order in time; {}",
-            check_reachable(settings)
+            reachability_advice(settings)
         ),
         Error::Unsupported(challenge) => {
             format!(
@@ -74,11 +74,11 @@ fn advice(kind: &str, settings: &Settings) -> String {
         "externalAccountRequired" => {
             "Mainstay has no external account binding, so use another CA or --tls-cert".into()
         }
-        _ => check_reachable(settings),
+        _ => reachability_advice(settings),
     }
 }
 
-fn check_reachable(settings: &Settings) -> String {
+fn reachability_advice(settings: &Settings) -> String {
     let path = match settings.challenge {
         Challenge::TlsAlpn => "port 443 leads to Mainstay without a proxy that ends TLS".into(),
         Challenge::Http(80) => "no firewall blocks port 80".into(),
@@ -87,12 +87,12 @@ fn check_reachable(settings: &Settings) -> String {
     format!("check that {} points to the address of --listen, and that {path}", settings.name)
 }
 
-pub(super) fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), first_cause)
+pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 pub(super) fn quote(text: &str) -> String {
-    text.chars().take(LONGEST_QUOTE).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    text.chars().take(MAX_QUOTE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 #[cfg(test)]

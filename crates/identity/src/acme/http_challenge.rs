@@ -15,10 +15,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-const MOST_CONNECTIONS: usize = 256;
-const LONGEST_REQUEST_BYTES: u64 = 16 << 10;
+const MAX_CONNECTIONS: usize = 256;
+const MAX_REQUEST_BYTES: u64 = 16 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     TcpListener::bind(address).await.map_err(|e| {
@@ -33,41 +33,41 @@ pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> 
     })
 }
 
-/// `answer` is the key authorization, once the CA has set the challenge.
+/// Answers requests forever. `answer` is the key authorization, once the CA has set the challenge.
 pub(super) async fn serve(listener: Option<TcpListener>, answer: &OnceLock<String>) -> Infallible {
     let Some(listener) = listener else { return std::future::pending().await };
     let mut connections = JoinSet::new();
     loop {
-        if connections.len() >= MOST_CONNECTIONS {
+        if connections.len() >= MAX_CONNECTIONS {
             connections.join_next().await;
         }
         match listener.accept().await {
             Ok((stream, _)) => {
                 connections.spawn(timeout(REQUEST_TIMEOUT, respond(stream, answer.get().cloned())));
             }
-            Err(_) => sleep(ACCEPT_AGAIN).await,
+            Err(_) => sleep(ACCEPT_BACKOFF).await,
         }
     }
 }
 
 async fn respond(mut stream: TcpStream, answer: Option<String>) -> io::Result<()> {
-    let (reading, mut writing) = stream.split();
-    let mut lines = BufReader::new(reading.take(LONGEST_REQUEST_BYTES)).lines();
+    let (reader, mut writer) = stream.split();
+    let mut lines = BufReader::new(reader.take(MAX_REQUEST_BYTES)).lines();
     let request_line = lines.next_line().await?.unwrap_or_default();
     // Closing a socket with unread headers would reset the connection.
     while lines.next_line().await?.is_some_and(|header| !header.is_empty()) {}
-    writing.write_all(response(&request_line, answer.as_deref()).as_bytes()).await?;
-    writing.shutdown().await
+    writer.write_all(response(&request_line, answer.as_deref()).as_bytes()).await?;
+    writer.shutdown().await
 }
 
 fn response(request_line: &str, answer: Option<&str>) -> String {
-    let asked = request_line
+    let requested = request_line
         .strip_prefix("GET /.well-known/acme-challenge/")
         .and_then(|rest| rest.split(' ').next());
     // A key authorization is the token, a dot, and the thumbprint of the account's key.
     let token = answer.and_then(|answer| answer.split('.').next());
     let (status, body) = match answer {
-        Some(answer) if asked == token => ("200 OK", answer),
+        Some(answer) if requested == token => ("200 OK", answer),
         _ => ("404 Not Found", ""),
     };
     format!(

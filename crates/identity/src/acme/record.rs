@@ -1,4 +1,4 @@
-//! What is stored about the public certificate, and when the next order is due.
+//! The stored state of the public certificate, and the schedule of orders.
 
 use super::{failure::Failure, settings::Settings};
 use mainstay_model::{Secret, Time};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 const PAUSE_MINUTES: [i64; 5] = [2, 8, 32, 120, 240];
 /// A restart shortens a pause to this, so that a repair need not wait for hours.
 const PAUSE_AFTER_RESTART_MINUTES: i64 = 20;
-/// Neither a CA nor a clock that was set back delays an order for longer.
+/// The longest delay of an order, whatever the CA asks for and even if the clock was set back.
 const LONGEST_PAUSE_DAYS: i64 = 1;
 /// The pause before the first check of the renewal information, and after a failed one. A CA that
 /// wants every certificate renewed at once thus gets at most one order an hour.
@@ -36,15 +36,15 @@ pub struct IssuedCertificate {
     /// The time of renewal that the CA suggested last.
     #[serde(default)]
     pub suggested_renewal: Option<Time>,
-    /// When to ask the CA for that advice again. `None` until it was asked.
+    /// When to ask the CA for advice again. This is `None` until it was first asked.
     #[serde(default)]
     pub next_check: Option<Time>,
 }
 
-/// What a CA says about the renewal of a certificate.
+/// A CA's advice on the renewal of a certificate.
 #[derive(Debug, Clone, Copy)]
 pub struct RenewalAdvice {
-    /// `None` if the CA offers no renewal information.
+    /// This is `None` if the CA offers no renewal information.
     pub renew_at: Option<Time>,
     /// When the CA wants to be asked again, if it says so.
     pub ask_again_at: Option<Time>,
@@ -59,7 +59,7 @@ struct Retry {
 }
 
 impl IssuedCertificate {
-    /// After two thirds of its lifetime, or earlier if the CA suggests that.
+    /// Returns when to renew: after two thirds of the lifetime, or earlier if the CA suggests that.
     fn renewal(&self) -> Time {
         let lifetime = self.until.micros() - self.at.micros();
         let latest = Time::from_micros(self.until.micros() - lifetime / 3);
@@ -68,8 +68,8 @@ impl IssuedCertificate {
 }
 
 impl Record {
-    /// What still holds after a start with these settings. The certificate of another CA is kept
-    /// until a new one replaces it.
+    /// Keeps the parts of the stored record that are still valid with these settings. The
+    /// certificate of another CA is kept until a new one replaces it.
     pub fn resume(stored: Option<Record>, settings: Settings, now: Time) -> Record {
         let Some(stored) = stored else {
             return Record { settings, account: None, issued: None, retry: None };
@@ -94,7 +94,7 @@ impl Record {
         retry.or(current.map(IssuedCertificate::renewal)).unwrap_or(now)
     }
 
-    /// The certificate about whose renewal the CA should be asked now.
+    /// Returns the certificate if it is time to ask the CA about its renewal.
     pub fn due_for_check(&self, now: Time) -> Option<&IssuedCertificate> {
         let issued = self.issued.as_ref()?;
         let first = issued.at.plus_seconds(SHORTEST_CHECK_PAUSE_SECONDS);
@@ -137,14 +137,14 @@ impl Record {
             }
             Err(Failure { reason, retry_at }) => {
                 let attempts = self.retry.as_ref().map_or(1, |retry| retry.attempts);
-                let asked = retry_at.unwrap_or(now).min(now.plus_days(LONGEST_PAUSE_DAYS));
-                let own = end_of_pause(attempts, now);
-                let shortened = own.min(now.plus_seconds(PAUSE_AFTER_RESTART_MINUTES * 60));
+                let requested = retry_at.unwrap_or(now).min(now.plus_days(LONGEST_PAUSE_DAYS));
+                let backoff_end = end_of_pause(attempts, now);
+                let shortened = backoff_end.min(now.plus_seconds(PAUSE_AFTER_RESTART_MINUTES * 60));
                 self.retry = Some(Retry {
                     attempts,
                     reason,
-                    at: own.max(asked),
-                    after_restart: shortened.max(asked),
+                    at: backoff_end.max(requested),
+                    after_restart: shortened.max(requested),
                 });
             }
         }

@@ -29,7 +29,7 @@ pub struct Flags<'a> {
     pub public_url: Option<&'a str>,
     pub listen: SocketAddr,
     pub directory: Option<&'a str>,
-    /// The content of the file.
+    /// The content of the file that `--acme-directory-ca` names.
     pub directory_ca: Option<&'a str>,
     pub email: Option<&'a str>,
     pub http_port: Option<u16>,
@@ -47,12 +47,11 @@ pub enum Challenge {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// In lower case.
+    /// The public DNS name, in lower case.
     pub name: String,
-    /// Its path can hold an access key, so it is never shown.
+    /// The URL of the ACME directory. Its path can hold an access key, so it is never shown.
     pub directory: String,
-    /// The certificates, as PEM, with which the HTTPS server of the CA is verified instead of the
-    /// system's.
+    /// The PEM certificates that verify the CA's HTTPS server, in place of the system's.
     pub directory_ca: Option<String>,
     pub email: Option<String>,
     pub challenge: Challenge,
@@ -82,10 +81,10 @@ impl Settings {
 }
 
 fn public_name(public_url: Option<&str>) -> Result<(String, u16)> {
-    let invalid = |why: &str| {
+    let invalid = |reason: &str| {
         Error::invalid(
             "public_url",
-            format!("--acme needs {why}, such as --public-url https://db.example.com"),
+            format!("--acme needs {reason}, such as --public-url https://db.example.com"),
         )
     };
     let url = public_url.ok_or_else(|| invalid("the name for the certificate"))?;
@@ -106,16 +105,16 @@ fn check_for_public_ca(name: &str, port: u16, listen: SocketAddr) -> Result<()> 
         .iter()
         .any(|domain| name == *domain || name.ends_with(&format!(".{domain}")));
     if is_reserved || !name.contains('.') {
-        let why = format!(
+        let reason = format!(
             "a public CA issues no certificate for {name}; use a name in the public DNS, or your own CA with --acme-directory"
         );
-        return Err(Error::invalid("public_url", why));
+        return Err(Error::invalid("public_url", reason));
     }
     if listen.ip().is_loopback() {
-        let why = format!(
+        let reason = format!(
             "a public CA cannot reach Mainstay at {listen}; add --listen with another address, such as 0.0.0.0:{port}"
         );
-        return Err(Error::invalid("listen", why));
+        return Err(Error::invalid("listen", reason));
     }
     Ok(())
 }
@@ -173,10 +172,10 @@ fn choose_challenge(
     }
     let port = http_port.unwrap_or(HTTP_PORT);
     if port == listen.port() {
-        let why = format!(
+        let reason = format!(
             "the API and the HTTP challenge cannot both use port {port}; change --listen or --acme-http-port"
         );
-        return Err(Error::invalid("acme_http_port", why));
+        return Err(Error::invalid("acme_http_port", reason));
     }
     Ok(Challenge::Http(port))
 }

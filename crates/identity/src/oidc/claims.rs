@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-const GROUPS_MAX: usize = 1000;
-/// These say nothing about the person, and `_claim_sources` can hold an access token.
+const MAX_GROUPS: usize = 1000;
+/// These claims say nothing about the person, and `_claim_sources` can hold an access token.
 const HIDDEN_CLAIMS: [&str; 4] = ["nonce", "at_hash", "c_hash", "_claim_sources"];
 
 /// A person as the provider describes them.
@@ -22,7 +22,7 @@ pub struct Identity {
     pub claims: Map<String, Value>,
 }
 
-/// Of several sources with the same claim, the first one counts.
+/// Builds the identity. If several sources have the same claim, the first one counts.
 pub(super) fn identity(subject: &str, sources: &[Value], groups_claim: &str) -> Identity {
     let text = |name: &str| sources.iter().find_map(|claims| claims[name].as_str());
     let is_verified =
@@ -49,20 +49,20 @@ fn merge(sources: &[Value]) -> Map<String, Value> {
         .collect()
 }
 
-/// `None` unless the ID token has both of Entra ID's claims.
+/// Returns Entra ID's tenant and object ID, if the ID token has both.
 pub(super) fn object_id(id_token: &Value) -> Option<String> {
     let text = |name: &str| id_token[name].as_str().filter(|text| !text.is_empty());
     Some(format!("{}/{}", text("tid")?, text("oid")?))
 }
 
-/// `None` if the claim is missing. Its name is first taken whole, as it may be a URL, and then as a
-/// path such as `realm_access.roles`.
+/// Returns the groups, or `None` if the claim is missing. `name` is first tried whole, as it may be
+/// a URL, and then as a path such as `realm_access.roles`.
 pub(super) fn groups(claims: &Value, name: &str) -> Option<Vec<String>> {
     let nested = || name.split('.').try_fold(claims, |outer, part| outer.get(part));
     match claims.get(name).or_else(nested)? {
         Value::String(group) => Some(vec![group.clone()]),
         Value::Array(groups) => Some(
-            groups.iter().filter_map(Value::as_str).take(GROUPS_MAX).map(String::from).collect(),
+            groups.iter().filter_map(Value::as_str).take(MAX_GROUPS).map(String::from).collect(),
         ),
         _ => None,
     }

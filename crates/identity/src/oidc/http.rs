@@ -12,26 +12,28 @@ use reqwest::{Certificate, Client, Proxy, Request, Url, redirect::Policy};
 use std::{collections::HashMap, net::IpAddr, pin::Pin, time::Duration};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const REPLY_MAX: usize = 1 << 20;
+const MAX_REPLY_BYTES: usize = 1 << 20;
 
 pub(super) struct ProviderHttp {
-    outgoing: EgressPolicy,
+    egress: EgressPolicy,
     certificates: Vec<Certificate>,
-    /// By origin. Each connects only to the addresses that were judged for its origin.
+    /// One client for each origin. It connects only to the addresses that were checked for that
+    /// origin.
     clients: Mutex<HashMap<String, Client>>,
 }
 
 impl ProviderHttp {
-    pub fn new(outgoing: EgressPolicy, ca: Option<&str>) -> Result<Self> {
+    pub fn new(egress: EgressPolicy, ca: Option<&str>) -> Result<Self> {
         let certificates = match ca.map(|pem| Certificate::from_pem_bundle(pem.as_bytes())) {
             None => vec![],
             Some(Ok(all)) if !all.is_empty() => all,
             Some(_) => return Err(Error::invalid("ca", "this is not a PEM certificate")),
         };
-        Ok(ProviderHttp { outgoing, certificates, clients: Mutex::default() })
+        Ok(ProviderHttp { egress, certificates, clients: Mutex::default() })
     }
 
-    /// A server error counts as a provider that is down. The caller judges every other status.
+    /// Sends the request. A 5xx status counts as a provider that is down; the caller handles every
+    /// other status.
     pub async fn send(&self, request: HttpRequest) -> Result<HttpResponse> {
         let request = Request::try_from(request).map_err(|e| Error::internal(e.without_url()))?;
         let origin = request.url().origin().ascii_serialization();
@@ -48,8 +50,10 @@ impl ProviderHttp {
         *response.status_mut() = reply.status();
         *response.headers_mut() = reply.headers().clone();
         while let Some(chunk) = reply.chunk().await.map_err(|e| failed_request(&origin, &e))? {
-            if response.body().len() + chunk.len() > REPLY_MAX {
-                return Err(unexpected_reply(&format!("it is larger than {REPLY_MAX} bytes")));
+            if response.body().len() + chunk.len() > MAX_REPLY_BYTES {
+                return Err(unexpected_reply(&format!(
+                    "it is larger than {MAX_REPLY_BYTES} bytes"
+                )));
             }
             response.body_mut().extend_from_slice(&chunk);
         }
@@ -63,7 +67,7 @@ impl ProviderHttp {
             return Ok(client);
         }
         let port = url.port_or_known_default().unwrap_or_default();
-        let route = self.outgoing.route("issuer", url.scheme(), host(url), port).await.map_err(
+        let route = self.egress.route("issuer", url.scheme(), host(url), port).await.map_err(
             |e| match e.code {
                 ErrorCode::HostUnknown => unreachable_provider(origin, &e.message),
                 _ => e,
@@ -83,8 +87,9 @@ impl ProviderHttp {
             .user_agent(agent);
         let builder = match route {
             EgressRoute::Direct(addresses) => builder.resolve_to_addrs(host(url), &addresses),
-            EgressRoute::Proxy(at) => builder.proxy(
-                Proxy::all(at.reveal()).map_err(|_| proxy::invalid_url_error(url.scheme()))?,
+            EgressRoute::Proxy(proxy_url) => builder.proxy(
+                Proxy::all(proxy_url.reveal())
+                    .map_err(|_| proxy::invalid_url_error(url.scheme()))?,
             ),
         };
         let builder = match url.scheme() {
@@ -104,12 +109,12 @@ impl<'c> AsyncHttpClient<'c> for ProviderHttp {
     }
 }
 
-/// Without the brackets of an IPv6 address.
+/// Returns the host, without the brackets of an IPv6 address.
 fn host(url: &Url) -> &str {
     url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// Plain HTTP is for a provider on this machine only.
+/// Refuses plain HTTP, except to a provider on this machine.
 pub(super) fn require_tls(url: &Url) -> Result<()> {
     let is_loopback =
         host(url) == "localhost" || host(url).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
@@ -125,9 +130,9 @@ pub(super) fn require_tls(url: &Url) -> Result<()> {
     ))
 }
 
-fn unreachable_provider(origin: &str, why: &str) -> Error {
+fn unreachable_provider(origin: &str, reason: &str) -> Error {
     let message = format!(
-        "the identity provider at {origin} cannot be reached: {why}; try again later, or tell an administrator"
+        "the identity provider at {origin} cannot be reached: {reason}; try again later, or tell an administrator"
     );
     Error::unavailable(ErrorCode::SsoUnreachable, message)
 }
@@ -139,22 +144,22 @@ fn failed_request(origin: &str, e: &reqwest::Error) -> Error {
             &format!("it did not answer within {} s", TIMEOUT.as_secs()),
         );
     }
-    // The innermost reason is the one that a person can do something about.
-    let mut why: &dyn std::error::Error = e;
-    while let Some(inner) = why.source() {
-        why = inner;
+    // The root cause is the most useful one to a user.
+    let mut reason: &dyn std::error::Error = e;
+    while let Some(inner) = reason.source() {
+        reason = inner;
     }
-    unreachable_provider(origin, &why.to_string())
+    unreachable_provider(origin, &reason.to_string())
 }
 
-pub(super) fn unexpected_reply(why: &str) -> Error {
+pub(super) fn unexpected_reply(reason: &str) -> Error {
     Error::unavailable(
         ErrorCode::SsoProtocol,
-        format!("the reply of the identity provider cannot be used: {}", printable(why)),
+        format!("the reply of the identity provider cannot be used: {}", printable(reason)),
     )
 }
 
-/// A text of the provider as it may appear in a message.
+/// Makes a provider's text safe to include in a message.
 pub(super) fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(400).collect()
 }
