@@ -1,4 +1,4 @@
-//! The agent: its parts, and how it opens its data directory.
+//! Defines the agent, and opens its data directory.
 
 use crate::{
     backup::{copies, group_barrier::Barriers, last_generation::LastGeneration},
@@ -44,14 +44,14 @@ use std::{
 #[derive(Default)]
 pub(crate) struct DirectoryCheckLock(pub(crate) Arc<tokio::sync::Mutex<()>>);
 
-/// The context of a call: who calls, and where progress and output go.
+/// The context of a call: the caller's generation, and the channels for progress and output.
 pub(crate) struct CallContext {
     pub generation: i64,
     pub progress: Progress,
-    pub out: CallStreams,
+    pub streams: CallStreams,
 }
 
-/// What an agent needs to start.
+/// The dependencies and settings of an agent.
 pub struct AgentConfig {
     pub data_dir: PathBuf,
     pub engines: Vec<Arc<dyn Engine>>,
@@ -60,17 +60,17 @@ pub struct AgentConfig {
     pub endpoint: Arc<dyn GatewayControl>,
     /// Encrypts the passwords in the agent's own files.
     pub sealer: Arc<dyn SecretCipher>,
-    /// `/run/mainstay`, or a directory below `$XDG_RUNTIME_DIR`. Must be short and is empty after a
-    /// reboot.
+    /// `/run/mainstay`, or a directory below `$XDG_RUNTIME_DIR`. The path must be short, and the
+    /// directory is empty after a reboot.
     pub sockets_root: PathBuf,
     /// Directories of unpacked packages to search for engines too.
     pub engine_dirs: Vec<PathBuf>,
     pub catalogue: Catalogue,
-    /// The OS user that runs engines, instead of their package's.
+    /// The OS user that runs all engines, in place of the user of each engine's package.
     pub engine_user: Option<String>,
     pub clock: fn() -> Time,
     pub version: String,
-    /// A starting server that makes no progress for this long hangs. The usual value is
+    /// A starting server counts as hung after this long without progress. The usual value is
     /// [`AgentConfig::STALL`].
     pub stall: std::time::Duration,
 }
@@ -81,39 +81,39 @@ impl AgentConfig {
 
 /// Performs the verbs of `mainstay_rpc`; serve it with [`mainstay_rpc::serve`].
 pub struct Agent {
-    pub(crate) parts: AgentConfig,
+    pub(crate) config: AgentConfig,
     pub(crate) installation: Installation,
     pub(crate) volumes: Volumes,
-    pub(crate) last_backup: LastGeneration,
+    pub(crate) last_backup_generation: LastGeneration,
     pub(crate) registry: Registry,
     pub(crate) markers: Markers,
     pub(crate) comparisons: Comparisons,
     pub(crate) spools: spool::Spools,
-    pub(crate) installed: InstalledEngines,
+    pub(crate) engine_cache: InstalledEngines,
     pub(crate) installs: Installs,
     /// Builds that backups list and that the channel has confirmed, until the control plane has
     /// stored them.
-    pub(crate) builds_of_backups: Mutex<Vec<Build>>,
+    pub(crate) builds_from_backups: Mutex<Vec<Build>>,
     pub(crate) locks: Locks,
     pub(crate) barriers: Barriers,
-    pub(crate) copying: copies::Slots,
+    pub(crate) storage_slots: copies::Slots,
     pub(crate) consoles: consoles::Consoles,
-    pub(crate) disks: DirectoryCheckLock,
-    pub(crate) leads: HostFailoverState,
-    pub(crate) findings: crate::node::upkeep::Findings,
+    pub(crate) directory_check_lock: DirectoryCheckLock,
+    pub(crate) failover: HostFailoverState,
+    pub(crate) maintenance: crate::node::upkeep::Findings,
     pub(crate) health: crate::node::health::HealthResults,
-    pub(crate) answers: crate::node::slow_probes::ResponseTracker,
-    pub(crate) plans: crate::node::plan_cache::PlanCache,
+    pub(crate) response_tracker: crate::node::slow_probes::ResponseTracker,
+    pub(crate) plan_cache: crate::node::plan_cache::PlanCache,
     pub(crate) samplers: Samplers,
     /// Nodes on other hosts whose addresses the gateway listens on.
-    pub(crate) far_nodes: Mutex<Vec<OutboundTunnel>>,
-    /// Locked while the firewall rules of a cluster are set.
-    pub(crate) guarded: tokio::sync::Mutex<BTreeMap<ClusterId, Guard>>,
+    pub(crate) remote_nodes: Mutex<Vec<OutboundTunnel>>,
+    /// The firewall state of each cluster. It is locked while a cluster's rules are set.
+    pub(crate) firewalls: tokio::sync::Mutex<BTreeMap<ClusterId, Guard>>,
     pub(crate) kernel_reports: Mutex<BTreeMap<NodeId, KernelReport>>,
-    pub(crate) calls: crate::host::last_contact::Calls,
+    pub(crate) last_contact: crate::host::last_contact::Calls,
     pub(crate) claims: Claims,
     pub(crate) started_at: tokio::time::Instant,
-    /// Not set on the first host itself.
+    /// The client of the first host's agent. It is not set on the first host itself.
     pub(crate) first_host: OnceLock<mainstay_rpc::AgentClient>,
 }
 
@@ -129,76 +129,78 @@ pub struct AdoptedNode {
 impl Agent {
     /// Opens the data directory: reads the records, creates the installation's identity if
     /// necessary, and removes what a crash left behind.
-    pub async fn open(parts: AgentConfig) -> Result<Arc<Agent>> {
-        let own = parts.data_dir.join("agent");
-        files::own_dir(&parts.data_dir, 0o711)?;
-        files::own_dir(&own, 0o700)?;
-        let installation = Installation::open(&own.join("installation.json"))?;
+    pub async fn open(config: AgentConfig) -> Result<Arc<Agent>> {
+        let agent_dir = config.data_dir.join("agent");
+        files::create_dir_with_mode(&config.data_dir, 0o711)?;
+        files::create_dir_with_mode(&agent_dir, 0o700)?;
+        let installation = Installation::open(&agent_dir.join("installation.json"))?;
         let volumes = Volumes::open(
-            parts.data_dir.clone(),
-            parts.sockets_root.clone(),
+            config.data_dir.clone(),
+            config.sockets_root.clone(),
             installation.id.clone(),
         )?;
         let agent = Agent {
             installation,
             volumes,
-            last_backup: LastGeneration::open(own.join("last-backup.json")).await,
-            registry: Registry::open(own.join("nodes"), parts.sealer.clone())?,
-            markers: Markers::open(own.join("beside"))?,
+            last_backup_generation: LastGeneration::open(agent_dir.join("last-backup.json")).await,
+            registry: Registry::open(agent_dir.join("nodes"), config.sealer.clone())?,
+            markers: Markers::open(agent_dir.join("beside"))?,
             comparisons: Comparisons::default(),
-            spools: spool::Spools::open(own.join("logs"))?,
-            installed: InstalledEngines::default(),
-            installs: Installs::open(parts.data_dir.join("engines")),
-            builds_of_backups: Mutex::default(),
+            spools: spool::Spools::open(agent_dir.join("logs"))?,
+            engine_cache: InstalledEngines::default(),
+            installs: Installs::open(config.data_dir.join("engines")),
+            builds_from_backups: Mutex::default(),
             locks: Locks::default(),
             barriers: Barriers::default(),
-            copying: copies::Slots::default(),
+            storage_slots: copies::Slots::default(),
             consoles: consoles::Consoles::default(),
-            disks: DirectoryCheckLock::default(),
-            leads: HostFailoverState::open(own.join("lead"))?,
-            findings: Default::default(),
+            directory_check_lock: DirectoryCheckLock::default(),
+            failover: HostFailoverState::open(agent_dir.join("lead"))?,
+            maintenance: Default::default(),
             health: Default::default(),
-            answers: Default::default(),
-            plans: Default::default(),
-            samplers: Samplers::new(own.join("queries")),
-            far_nodes: Mutex::new(firewall_inputs::saved_far_nodes(&parts.data_dir)),
-            guarded: tokio::sync::Mutex::new(firewall_inputs::saved_guards(&parts.data_dir)),
+            response_tracker: Default::default(),
+            plan_cache: Default::default(),
+            samplers: Samplers::new(agent_dir.join("queries")),
+            remote_nodes: Mutex::new(firewall_inputs::saved_far_nodes(&config.data_dir)),
+            firewalls: tokio::sync::Mutex::new(firewall_inputs::saved_guards(&config.data_dir)),
             kernel_reports: Mutex::default(),
-            calls: Default::default(),
-            claims: Claims::open(&parts.data_dir),
+            last_contact: Default::default(),
+            claims: Claims::open(&config.data_dir),
             started_at: tokio::time::Instant::now(),
             first_host: OnceLock::new(),
-            parts,
+            config,
         };
         agent.end_isolated_of(None).await?;
-        agent.sweep();
+        agent.finish_interrupted_deletions();
         let agent = Arc::new(agent);
-        agent.parts.runtime.set_restart_guard(Arc::<Agent>::downgrade(&agent));
+        agent.config.runtime.set_restart_guard(Arc::<Agent>::downgrade(&agent));
         Ok(agent)
     }
 
-    /// Makes this the agent of a host that joined. Call it before the agent is served.
-    pub fn belongs_to(&self, first_host: mainstay_rpc::AgentClient) {
+    /// Makes this the agent of a joined host, with a client of the first host. Call it before the
+    /// agent is served.
+    pub fn set_first_host(&self, first_host: mainstay_rpc::AgentClient) {
         let _ = self.first_host.set(first_host);
     }
 
     /// Reports which nodes run. Nothing is started or stopped.
     pub async fn adopt(&self) -> Result<Vec<AdoptedNode>> {
-        let mut found = vec![];
+        let mut nodes = vec![];
         for record in self.registry.all() {
-            let state = self.parts.runtime.inspect(&registry::served(&record.plan.id)).await?.state;
-            found.push(AdoptedNode {
+            let state =
+                self.config.runtime.inspect(&registry::instance_id(&record.plan.id)).await?.state;
+            nodes.push(AdoptedNode {
                 node: record.plan.id,
                 name: record.plan.name,
                 wanted: record.wanted,
                 state,
             });
         }
-        Ok(found)
+        Ok(nodes)
     }
 
     /// Finishes interrupted deletions in the background.
-    fn sweep(&self) {
+    fn finish_interrupted_deletions(&self) {
         for remnant in self.volumes.remnants() {
             tokio::task::spawn_blocking(move || {
                 if let Err(e) = volumes::remove_tree(&remnant) {

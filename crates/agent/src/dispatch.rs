@@ -16,9 +16,9 @@ use mainstay_rpc::{
 };
 use std::pin::Pin;
 
-/// The reply as it is sent.
-fn reply<V: Verb>(done: Result<V::Reply>) -> Result<String> {
-    serde_json::to_string(&done?).map_err(Error::internal)
+/// Serializes the reply of a verb.
+fn encode_reply<V: Verb>(result: Result<V::Reply>) -> Result<String> {
+    serde_json::to_string(&result?).map_err(Error::internal)
 }
 
 #[async_trait]
@@ -27,28 +27,30 @@ impl VerbHandler for Agent {
         &self,
         call: IncomingCall,
         progress: Progress,
-        out: CallStreams,
+        streams: CallStreams,
     ) -> Result<String> {
-        let act = CallContext { generation: call.generation, progress, out };
+        let context = CallContext { generation: call.generation, progress, streams };
         if self.is_from_leading_control_plane(&call) {
-            self.calls.note();
+            self.last_contact.note();
         }
-        let done = perform(self, &call, &act).await.map_err(|e| text::fit(e, &call.arguments));
-        // Limits are asked for every few seconds, and the cluster itself shows that its host cannot
-        // set them.
-        if let Err(e) = &done
+        let result = perform(self, &call, &context)
+            .await
+            .map_err(|e| text::sanitize_error(e, &call.arguments));
+        // The control plane sets limits every few seconds, and the cluster's status already shows
+        // that the host cannot set them. So that error is not logged.
+        if let Err(e) = &result
             && e.code != mainstay_model::ErrorCode::NoCgroups
         {
-            let inside = e.internal_detail.as_deref().unwrap_or_default();
+            let detail = e.internal_detail.as_deref().unwrap_or_default();
             tracing::warn!(
                 verb = call.verb,
                 operation = call.operation,
                 generation = call.generation,
-                inside,
+                inside = detail,
                 "a verb failed: {e}"
             );
         }
-        done
+        result
     }
 }
 
@@ -63,37 +65,43 @@ impl Agent {
         }
     }
 
-    /// What a host does for another one. The caller has checked who that is.
+    /// Performs a verb for another host. The caller has already authenticated that host.
     pub async fn perform_for(
         &self,
         host: &HostId,
         call: IncomingCall,
         progress: Progress,
-        out: CallStreams,
+        streams: CallStreams,
     ) -> Result<String> {
-        let act = CallContext { generation: 0, progress, out };
+        let context = CallContext { generation: 0, progress, streams };
         match call.verb.as_str() {
-            verb if verbs::peers::HOST_TO_HOST.contains(&verb) => perform(self, &call, &act).await,
+            verb if verbs::peers::HOST_TO_HOST.contains(&verb) => {
+                perform(self, &call, &context).await
+            }
             _ if self.first_host.get().is_some() => {
                 Err(Error::forbidden("other hosts are not allowed to do that"))
             }
-            UseRepository::NAME => reply::<UseRepository>(
-                Box::pin(self.use_repository(host, call.parse()?, &act)).await,
+            UseRepository::NAME => encode_reply::<UseRepository>(
+                Box::pin(self.use_repository(host, call.parse()?, &context)).await,
             ),
-            ProvideBuild::NAME => {
-                reply::<ProvideBuild>(Box::pin(self.provide_build(call.parse()?, &act)).await)
+            ProvideBuild::NAME => encode_reply::<ProvideBuild>(
+                Box::pin(self.provide_build(call.parse()?, &context)).await,
+            ),
+            SendPackage::NAME => {
+                encode_reply::<SendPackage>(self.send_package(call.parse()?, &context).await)
             }
-            SendPackage::NAME => reply::<SendPackage>(self.send_package(call.parse()?, &act).await),
-            JoinBarrier::NAME => reply::<JoinBarrier>(self.join_barrier(call.parse()?, &act).await),
+            JoinBarrier::NAME => {
+                encode_reply::<JoinBarrier>(self.join_barrier(call.parse()?, &context).await)
+            }
             _ => Err(Error::forbidden("other hosts are not allowed to do that")),
         }
     }
 }
 
-/// Boxes the work, as every call would otherwise be as large as the largest one. It has a function
-/// of its own, because an unoptimised build would reserve stack for the work of all verbs in the
-/// caller.
-fn begin<V: Verb, F: Future>(
+/// Boxes a verb's future, as every call would otherwise be as large as the largest one. This is a
+/// separate function, because an unoptimised build would reserve stack for the futures of all verbs
+/// in the caller.
+fn start_boxed<V: Verb, F: Future>(
     call: &IncomingCall,
     method: impl FnOnce(V) -> F,
 ) -> Result<Pin<Box<F>>> {
@@ -106,9 +114,9 @@ macro_rules! table {
         #[cfg(test)]
         const PERFORMED: &[&str] = &[$(verbs::$verb::NAME),*];
 
-        pub(crate) async fn perform(agent: &Agent, call: &IncomingCall, act: &CallContext) -> Result<String> {
+        pub(crate) async fn perform(agent: &Agent, call: &IncomingCall, context: &CallContext) -> Result<String> {
             match call.verb.as_str() {
-                $(verbs::$verb::NAME => reply::<verbs::$verb>(begin(call, |verb: verbs::$verb| agent.$method(verb, act))?.await),)*
+                $(verbs::$verb::NAME => encode_reply::<verbs::$verb>(start_boxed(call, |verb: verbs::$verb| agent.$method(verb, context))?.await),)*
                 other => Err(Error::malformed(format!("this agent knows no verb \"{}\"", mainstay_model::error::sanitize(other)))),
             }
         }

@@ -1,11 +1,11 @@
 //! The agent runs next to the databases. It creates, starts, promotes, backs up and restores nodes
-//! when the control plane says so. It makes no decisions about clusters, and gets engines, runtimes
-//! and storages in [`AgentConfig`].
+//! when the control plane requests it. It makes no decisions about clusters, and gets engines,
+//! runtimes and storages in [`AgentConfig`].
 //!
-//! Everything that it needs after a crash is on disk before it acts ([`registry`]). Every verb can
-//! be repeated, so a caller that lost a reply calls again. Engines outlive the agent: after a
-//! restart it finds the running ones and does not touch them. The control plane decides whether the
-//! others are started.
+//! The agent writes everything that it needs after a crash to disk before it acts ([`registry`]).
+//! Every verb can be repeated, so a caller that lost a reply calls again. Engines outlive the
+//! agent: after a restart it finds the running ones and does not touch them. The control plane
+//! decides whether the others are started.
 
 mod agent;
 mod backup;

@@ -4,7 +4,7 @@
 use mainstay_model::Error;
 use serde_json::Value;
 
-/// Longer lines are cut.
+/// Longer lines are truncated.
 const LINE_CHARS: usize = 2_000;
 
 /// Removes terminal commands, control characters and characters that change the direction of text.
@@ -12,31 +12,31 @@ pub(crate) fn clean(line: &str) -> String {
     clean_up_to(line, LINE_CHARS)
 }
 
-/// The same for a text that keeps its lines and its length.
+/// Cleans each line like [`clean`], but keeps the line breaks and truncates nothing.
 pub(crate) fn clean_lines(text: &str) -> String {
     text.lines().map(|line| clean_up_to(line, usize::MAX)).collect::<Vec<_>>().join("\n")
 }
 
-fn clean_up_to(line: &str, most: usize) -> String {
-    let mut out = String::with_capacity(line.len().min(most));
+fn clean_up_to(line: &str, max_bytes: usize) -> String {
+    let mut cleaned = String::with_capacity(line.len().min(max_bytes));
     let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match c {
-            '\x1b' => skip_command(&mut chars),
-            '\t' | '\n' => out.push(' '),
-            c if c.is_control() || reorders(c) => {}
-            c => out.push(c),
+            '\x1b' => skip_escape_sequence(&mut chars),
+            '\t' | '\n' => cleaned.push(' '),
+            c if c.is_control() || is_direction_mark(c) => {}
+            c => cleaned.push(c),
         }
-        if out.len() >= most {
-            out.push('…');
+        if cleaned.len() >= max_bytes {
+            cleaned.push('…');
             break;
         }
     }
-    out
+    cleaned
 }
 
 /// Skips the rest of an escape sequence: `[ … letter`, `] … BEL`, or one character.
-fn skip_command(chars: &mut std::str::Chars<'_>) {
+fn skip_escape_sequence(chars: &mut std::str::Chars<'_>) {
     match chars.next() {
         Some('[') => {
             chars.find(|c| ('\x40'..='\x7e').contains(c));
@@ -48,7 +48,7 @@ fn skip_command(chars: &mut std::str::Chars<'_>) {
     }
 }
 
-fn reorders(c: char) -> bool {
+fn is_direction_mark(c: char) -> bool {
     matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
@@ -57,27 +57,30 @@ const SECRET_FIELDS: [&str; 7] =
     ["password", "admin", "replication", "own", "recovery", "secret", "key"];
 
 /// Cleans an error for the reply, and removes all secrets of the call from it.
-pub(crate) fn fit(mut error: Error, arguments: &str) -> Error {
+pub(crate) fn sanitize_error(mut error: Error, arguments: &str) -> Error {
     let arguments = serde_json::from_str(arguments).unwrap_or(Value::Null);
     let mut secrets = vec![];
-    collect(&arguments, false, &mut secrets);
-    error.message = hide(&error.message, &secrets);
-    error.internal_detail = error.internal_detail.map(|inside| hide(&inside, &secrets));
+    collect_secrets(&arguments, false, &mut secrets);
+    error.message = redact(&error.message, &secrets);
+    error.internal_detail = error.internal_detail.map(|detail| redact(&detail, &secrets));
     error
 }
 
-fn hide(text: &str, secrets: &[&str]) -> String {
+fn redact(text: &str, secrets: &[&str]) -> String {
     secrets.iter().fold(clean(text), |text, secret| text.replace(secret, "•••"))
 }
 
-fn collect<'a>(value: &'a Value, secret: bool, found: &mut Vec<&'a str>) {
+fn collect_secrets<'a>(value: &'a Value, is_secret: bool, secrets: &mut Vec<&'a str>) {
     match value {
-        // Shorter ones are not generated passwords, and hiding them would make the text unreadable.
-        Value::String(s) if secret && s.len() >= 6 => found.push(s),
-        Value::Array(items) => items.iter().for_each(|v| collect(v, secret, found)),
-        Value::Object(fields) => {
-            fields.iter().for_each(|(k, v)| collect(v, SECRET_FIELDS.contains(&k.as_str()), found))
+        // A shorter string is not a generated password, and redacting it would make the text
+        // unreadable.
+        Value::String(text) if is_secret && text.len() >= 6 => secrets.push(text),
+        Value::Array(items) => {
+            items.iter().for_each(|inner| collect_secrets(inner, is_secret, secrets))
         }
+        Value::Object(fields) => fields.iter().for_each(|(key, inner)| {
+            collect_secrets(inner, SECRET_FIELDS.contains(&key.as_str()), secrets)
+        }),
         _ => {}
     }
 }
@@ -118,9 +121,10 @@ mod tests {
         let arguments =
             serde_json::json!({"plan": {"accounts": accounts}, "repository": {"keys": keys, "storage": {"secret": "storage-secret"}}})
                 .to_string();
-        let said = "user-secret admin-secret link-secret own-secret recovery-secret storage-secret";
-        let shown = fit(Error::failed("x".into(), said).with_internal_detail(said), &arguments);
-        assert!(!shown.message.contains("secret"), "{}", shown.message);
-        assert!(!shown.internal_detail.unwrap().contains("secret"), "{}", shown.message);
+        let text = "user-secret admin-secret link-secret own-secret recovery-secret storage-secret";
+        let error =
+            sanitize_error(Error::failed("x".into(), text).with_internal_detail(text), &arguments);
+        assert!(!error.message.contains("secret"), "{}", error.message);
+        assert!(!error.internal_detail.unwrap().contains("secret"), "{}", error.message);
     }
 }

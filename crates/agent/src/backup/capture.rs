@@ -11,7 +11,7 @@ use crate::{
     },
     host::files::blocking,
     host::tree::tree_bytes,
-    node::{lifecycle::refuse_past, registry::DesiredRunState, volumes::DATA},
+    node::{lifecycle::refuse_stale_read, registry::DesiredRunState, volumes::DATA},
     peers::barrier::FarMember,
     text,
 };
@@ -47,11 +47,11 @@ impl Agent {
         verb: CheckStorage,
         _: &CallContext,
     ) -> Result<StorageReport> {
-        self.parts.storages.check(&verb.storage).await
+        self.config.storages.check(&verb.storage).await
     }
 
     pub(crate) async fn limit_storage(&self, verb: LimitStorage, _: &CallContext) -> Result<Done> {
-        self.parts.storages.set_limits(&verb.storage);
+        self.config.storages.set_limits(&verb.storage);
         Ok(Done {})
     }
 
@@ -60,37 +60,44 @@ impl Agent {
     pub(crate) async fn capture_backup(
         &self,
         verb: CaptureBackup,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<Result<StoredSnapshot, Error>>> {
         if verb.shards.is_empty() && verb.cold.is_none() {
-            refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
+            refuse_stale_read(&self.registry.get(&verb.plan.id)?, context.generation)?;
         }
-        self.last_backup.raise(act.generation).await;
-        let _held = self.locks.hold(format!("backup/{}", verb.label.backup), &act.progress).await?;
+        self.last_backup_generation.raise(context.generation).await;
+        let _lock =
+            self.locks.hold(format!("backup/{}", verb.label.backup), &context.progress).await?;
         // The end of one backup's pause of writes would end that of another.
         let _alone = match verb.shards.is_empty() {
             true => None,
-            false => {
-                Some(self.locks.hold(format!("shards/{}", verb.plan.cluster), &act.progress).await?)
-            }
+            false => Some(
+                self.locks.hold(format!("shards/{}", verb.plan.cluster), &context.progress).await?,
+            ),
         };
         // The members of a group wait for each other, so none of them may wait here.
         let _slot = match verb.barrier {
-            None => Some(self.copying.take(verb.repositories.len(), &act.progress).await?),
+            None => {
+                Some(self.storage_slots.take(verb.repositories.len(), &context.progress).await?)
+            }
             Some(_) => None,
         };
-        let began = Instant::now();
-        let mut copies =
-            Copies::find(&*self.parts.storages, &verb.repositories, &verb.label, &act.progress)
-                .await;
-        tracing::debug!(target: "timings", took = ?began.elapsed(), "backup: list the storages");
-        if !copies.complete_from_a_good_one(&verb.label, &act.progress).await {
+        let started_at = Instant::now();
+        let mut copies = Copies::find(
+            &*self.config.storages,
+            &verb.repositories,
+            &verb.label,
+            &context.progress,
+        )
+        .await;
+        tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: list the storages");
+        if !copies.complete_from_a_good_one(&verb.label, &context.progress).await {
             copies.leave_out_full(&verb.expected, self.data_bytes(&verb).await?).await;
             if copies.has_open() {
-                self.read(&verb, &mut copies, act).await?;
+                self.read(&verb, &mut copies, context).await?;
             }
         }
-        tracing::debug!(target: "timings", took = ?began.elapsed(), "backup: all of the capture");
+        tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: all of the capture");
         let arguments = serde_json::to_string(&verb).map_err(Error::internal)?;
         Ok(copies
             .results()
@@ -114,7 +121,7 @@ impl Agent {
         &self,
         verb: &CaptureBackup,
         copies: &mut Copies,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<()> {
         let lists =
             self.engine(&verb.plan.engine)?.capabilities().incremental.map(|i| i.manifest_paths());
@@ -122,16 +129,16 @@ impl Agent {
             (Some(on), Some(lists)) => copies.known(on, lists).await.map(Arc::new),
             _ => None,
         };
-        let began = Instant::now();
-        let source = self.source(verb, known, act).await?;
-        tracing::debug!(target: "timings", took = ?began.elapsed(), "backup: begin in the engine");
-        self.read_once(verb, copies, source, act).await?;
+        let started_at = Instant::now();
+        let source = self.source(verb, known, context).await?;
+        tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: begin in the engine");
+        self.read_once(verb, copies, source, context).await?;
         // The barrier of a group cannot be repeated for one member.
         if copies.has_open() && verb.barrier.is_none() {
             tracing::warn!(backup = %verb.label.backup, "the previous backup is damaged, so a full backup is made");
             copies.forget_bases();
-            let source = self.source(verb, None, act).await?;
-            self.read_once(verb, copies, source, act).await?;
+            let source = self.source(verb, None, context).await?;
+            self.read_once(verb, copies, source, context).await?;
         }
         Ok(())
     }
@@ -142,22 +149,22 @@ impl Agent {
         verb: &CaptureBackup,
         copies: &mut Copies,
         source: Box<dyn SnapshotSource>,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<()> {
         let packages = self.packages_of(&verb.plan.version);
         let source =
             super::annotate::with_plan(source, &verb.plan, packages, verb.provenance.clone());
         let Some(limits) = &verb.lag_limits else {
-            return copies.read_once(&verb.label, source, &act.progress).await;
+            return copies.read_once(&verb.label, source, &context.progress).await;
         };
-        let throttle = Arc::new(LagThrottle::new(limits, &verb.plan.name, &act.progress));
+        let throttle = Arc::new(LagThrottle::new(limits, &verb.plan.name, &context.progress));
         let source = Box::new(ThrottledSource { source, throttle: throttle.clone() });
         throttle.check(self.probe_both(&verb.plan, limits).await);
         let read = tokio::select! {
-            read = copies.read_once(&verb.label, source, &act.progress) => read,
+            read = copies.read_once(&verb.label, source, &context.progress) => read,
             () = self.keep_checking(&verb.plan, limits, &throttle) => Ok(()),
         };
-        act.progress.set_note(None);
+        context.progress.set_note(None);
         match throttle.failure() {
             // Reading was stopped because of this; the error of the read itself is only a
             // consequence.
@@ -186,15 +193,15 @@ impl Agent {
     pub(crate) async fn copy_snapshot(
         &self,
         verb: CopySnapshot,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StoredSnapshot> {
-        let _held = self.locks.hold(format!("backup/{}", verb.backup), &act.progress).await?;
-        let _slot = self.copying.take(1, &act.progress).await?;
-        let from = self.opened(&verb.from).await?;
-        let to = within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.to, true)).await?;
+        let _lock = self.locks.hold(format!("backup/{}", verb.backup), &context.progress).await?;
+        let _slot = self.storage_slots.take(1, &context.progress).await?;
+        let from = self.open_repository(&verb.from).await?;
+        let to = within(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true)).await?;
         moving(
-            &act.progress,
-            snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &act.progress),
+            &context.progress,
+            snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &context.progress),
         )
         .await
     }
@@ -203,16 +210,16 @@ impl Agent {
         &self,
         verb: &CaptureBackup,
         known: Option<Arc<BaseBackup>>,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Box<dyn SnapshotSource>> {
         if !verb.shards.is_empty() {
-            return self.capture_shards(verb, act).await;
+            return self.capture_shards(verb, context).await;
         }
         if let Some(cold) = &verb.cold {
             return self.capture_cold(cold).await;
         }
         let node = self.node(&verb.plan).await?;
-        if !self.is_attached(&verb.plan) && !self.runs(&verb.plan.id).await? {
+        if !self.is_attached(&verb.plan) && !self.is_running(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
             let is_at_rest = record.initialised
                 && record.wanted == DesiredRunState::Stopped
@@ -220,20 +227,22 @@ impl Agent {
             if let Some(stopped) =
                 self.backups(&verb.plan.engine)?.cold_backups().filter(|_| is_at_rest)
             {
-                return stopped.capture(&node, &act.progress).await;
+                return stopped.capture(&node, &context.progress).await;
             }
-            let sentence = format!("{} is not running; start it to make a backup", verb.plan.name);
-            return Err(Error::unavailable(ErrorCode::NodeNotRunning, sentence));
+            let message = format!("{} is not running; start it to make a backup", verb.plan.name);
+            return Err(Error::unavailable(ErrorCode::NodeNotRunning, message));
         }
         match (
             &verb.barrier,
             known.clone().zip(self.engine(&verb.plan.engine)?.capabilities().incremental),
         ) {
-            (Some(barrier), _) => self.member_source(&node, barrier, known, act).await,
+            (Some(barrier), _) => self.member_source(&node, barrier, known, context).await,
             (None, Some((known, able))) => {
-                able.capture_incremental(&node, known, None, &act.progress).await
+                able.capture_incremental(&node, known, None, &context.progress).await
             }
-            (None, None) => self.backups(&verb.plan.engine)?.capture(&node, &act.progress).await,
+            (None, None) => {
+                self.backups(&verb.plan.engine)?.capture(&node, &context.progress).await
+            }
         }
     }
 
@@ -243,22 +252,25 @@ impl Agent {
         node: &Node,
         barrier: &GroupBarrier,
         known: Option<Arc<BaseBackup>>,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Box<dyn SnapshotSource>> {
         let engine = self.engine(&node.plan.engine)?;
         let known = known.and_then(|known| Some((engine.capabilities().incremental?, known)));
         let writers = Arc::new(NodeWriters(engine.clone(), node.clone()));
         let member: Arc<dyn BarrierMember> = match self.first_host.get() {
-            None => self.barriers.join(barrier, writers, &act.progress),
-            Some(first) => Arc::new(FarMember::join(first, barrier, writers, &act.progress).await?),
+            None => self.barriers.join(barrier, writers, &context.progress),
+            Some(first) => {
+                Arc::new(FarMember::join(first, barrier, writers, &context.progress).await?)
+            }
         };
         let source = match known {
             Some((able, known)) => {
-                able.capture_incremental(node, known, Some(member.clone()), &act.progress).await?
+                able.capture_incremental(node, known, Some(member.clone()), &context.progress)
+                    .await?
             }
             None => {
                 group_barrier::able(&**engine)?
-                    .capture_at_gate(node, member.clone(), &act.progress)
+                    .capture_at_gate(node, member.clone(), &context.progress)
                     .await?
             }
         };
@@ -268,12 +280,12 @@ impl Agent {
     pub(crate) async fn verify_snapshot(
         &self,
         verb: VerifySnapshot,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<SnapshotVerification> {
         let bytes = self
-            .opened(&verb.repository)
+            .open_repository(&verb.repository)
             .await?
-            .verify(&verb.snapshot, verb.depth, &act.progress)
+            .verify(&verb.snapshot, verb.depth, &context.progress)
             .await?;
         Ok(SnapshotVerification { bytes })
     }
@@ -284,7 +296,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<SnapshotLock> {
         let keep = Duration::from_secs(verb.keep_seconds);
-        let storage = self.opened(&verb.repository).await?;
+        let storage = self.open_repository(&verb.repository).await?;
         let until = match storage.locks() {
             Some(locks) => locks.lock(&verb.snapshot, keep).await?,
             None => None,
@@ -297,7 +309,7 @@ impl Agent {
         verb: GetBackupMetadata,
         _: &CallContext,
     ) -> Result<BackupMetadata> {
-        Ok(self.opened(&verb.repository).await?.metadata(&verb.snapshot).await?.1)
+        Ok(self.open_repository(&verb.repository).await?.metadata(&verb.snapshot).await?.1)
     }
 
     pub(crate) async fn list_snapshots(
@@ -305,7 +317,7 @@ impl Agent {
         verb: ListSnapshots,
         _: &CallContext,
     ) -> Result<Vec<mainstay_drivers::storage::Snapshot>> {
-        self.opened(&verb.repository).await?.list().await
+        self.open_repository(&verb.repository).await?.list().await
     }
 
     pub(crate) async fn delete_snapshots(
@@ -313,10 +325,11 @@ impl Agent {
         verb: DeleteSnapshots,
         _: &CallContext,
     ) -> Result<DeleteOutcome> {
-        let done = async {
-            delete(&*self.opened(&verb.repository).await?, &verb.snapshots, verb.prune).await
+        let result = async {
+            delete(&*self.open_repository(&verb.repository).await?, &verb.snapshots, verb.prune)
+                .await
         };
-        deleted(done.await)
+        deleted(result.await)
     }
 
     pub(crate) async fn remove_repository(
@@ -324,11 +337,11 @@ impl Agent {
         verb: RemoveRepository,
         _: &CallContext,
     ) -> Result<DeleteOutcome> {
-        deleted(self.parts.storages.remove(&verb.repository).await)
+        deleted(self.config.storages.remove(&verb.repository).await)
     }
 
     pub(crate) async fn ensure_keys(&self, verb: EnsureKeys, _: &CallContext) -> Result<Done> {
-        if let Some(keys) = self.opened(&verb.repository).await?.keys() {
+        if let Some(keys) = self.open_repository(&verb.repository).await?.keys() {
             keys.ensure_keys(&verb.keys).await?;
         }
         Ok(Done {})
@@ -339,7 +352,7 @@ impl Agent {
         verb: GetRepositoryUsage,
         _: &CallContext,
     ) -> Result<StorageUsage> {
-        self.opened(&verb.repository).await?.usage().await
+        self.open_repository(&verb.repository).await?.usage().await
     }
 
     pub(crate) async fn get_manual_commands(
@@ -347,7 +360,7 @@ impl Agent {
         verb: GetManualCommands,
         _: &CallContext,
     ) -> Result<Vec<String>> {
-        let storage = self.opened(&verb.repository).await?;
+        let storage = self.open_repository(&verb.repository).await?;
         let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET);
         if verb.is_sharded {
             lines.push(format!("# {TARGET} has a folder for each shard. Do the following for each, with that folder as {TARGET}."));
@@ -356,8 +369,11 @@ impl Agent {
         Ok(lines)
     }
 
-    pub(crate) async fn opened(&self, repository: &RepositoryRef) -> Result<Arc<dyn Storage>> {
-        self.parts.storages.open(repository, false).await
+    pub(crate) async fn open_repository(
+        &self,
+        repository: &RepositoryRef,
+    ) -> Result<Arc<dyn Storage>> {
+        self.config.storages.open(repository, false).await
     }
 
     pub(crate) fn backups(&self, engine: &str) -> Result<&dyn Backups> {
@@ -387,16 +403,16 @@ pub(crate) async fn delete(storage: &dyn Storage, snapshots: &[String], prune: b
 }
 
 /// A storage that refuses deletions is a normal answer, not an error.
-pub(crate) fn deleted(done: Result<()>) -> Result<DeleteOutcome> {
-    match done {
+pub(crate) fn deleted(result: Result<()>) -> Result<DeleteOutcome> {
+    match result {
         Err(e) if refuses_deletion(&e) => Ok(DeleteOutcome { refusal: Some(e.message) }),
-        done => done.map(|()| DeleteOutcome::default()),
+        result => result.map(|()| DeleteOutcome::default()),
     }
 }
 
 /// The error of one copy, cleaned for the reply. It is logged here, as the call itself succeeds.
 fn public_error(e: Error, arguments: &str) -> Error {
-    let e = text::fit(e, arguments);
+    let e = text::sanitize_error(e, arguments);
     tracing::warn!(
         inside = e.internal_detail.as_deref().unwrap_or_default(),
         "a copy of a backup failed: {e}"

@@ -5,8 +5,8 @@ use crate::{
     agent::{Agent, CallContext},
     host::{files::blocking, tree::tree_bytes},
     node::{
-        heartbeat::going_on,
-        lifecycle::refuse_past,
+        heartbeat::with_heartbeat,
+        lifecycle::refuse_stale_read,
         locks::cancelled,
         registry::DesiredRunState,
         volumes::{DATA, DirectoryState, make_dir},
@@ -57,31 +57,31 @@ impl Agent {
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         let Some(reserved) = verb.copy_after else { return Ok(bytes) };
         let needed = bytes.saturating_add(reserved).saturating_add(bytes / 10);
-        let free = self.parts.runtime.host_resources(&self.parts.data_dir).await?.disk_free_bytes;
+        let free = self.config.runtime.host_resources(&self.config.data_dir).await?.disk_free_bytes;
         if free >= needed {
             return Ok(bytes);
         }
-        let sentence = format!(
+        let message = format!(
             "the host of {} needs {} for a copy of the stopped nodes, but has only {} free; free \
              some space, or stop the cluster and back it up then",
             plan.name,
             approximate_size(needed),
             approximate_size(free)
         );
-        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
+        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message))
     }
 
     pub(crate) async fn copy_stopped_data(
         &self,
         verb: CopyStoppedData,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let plan = &verb.plan;
-        let _held = self.locks.hold(lock_key(&plan.id), &act.progress).await?;
-        refuse_past(&self.registry.get(&plan.id)?, act.generation)?;
+        let _lock = self.locks.hold(lock_key(&plan.id), &context.progress).await?;
+        refuse_stale_read(&self.registry.get(&plan.id)?, context.generation)?;
         self.require_stopped(plan).await?;
-        let root = self.volumes.own_root(plan)?;
-        let progress = act.progress.clone();
+        let root = self.volumes.verified_root(plan)?;
+        let progress = context.progress.clone();
         progress.start_phase(COPYING);
         let copying = blocking(move || {
             root.discard(COPY)?;
@@ -97,7 +97,7 @@ impl Agent {
             }
             copied.map(|()| root)
         });
-        let root = going_on(&act.progress, COPYING, copying).await?;
+        let root = with_heartbeat(&context.progress, COPYING, copying).await?;
         self.require_stopped(plan).await?;
         root.rename(UNFINISHED_COPY, COPY)?;
         Ok(Done {})
@@ -106,11 +106,11 @@ impl Agent {
     pub(crate) async fn remove_stopped_copy(
         &self,
         verb: RemoveStoppedCopy,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let key = lock_key(&verb.node);
-        self.cancel(&verb.node, &key, act)?;
-        let _held = self.locks.hold(key, &act.progress).await?;
+        self.cancel_work(&verb.node, &key, context)?;
+        let _lock = self.locks.hold(key, &context.progress).await?;
         if let Some(root) = self.volumes.root(&verb.node)? {
             blocking(move || root.discard(UNFINISHED_COPY).and_then(|()| root.discard(COPY)))
                 .await?;
@@ -153,12 +153,12 @@ impl Agent {
         plan: &NodePlan,
         is_copied: bool,
     ) -> Result<Box<dyn SnapshotSource>> {
-        let root = self.volumes.own_root(plan)?;
+        let root = self.volumes.verified_root(plan)?;
         if !is_copied {
             self.require_stopped(plan).await?;
-        } else if root.stands(COPY)? != DirectoryState::NonEmpty {
-            let sentence = format!("the copy of {} is gone; make a new backup", plan.name);
-            return Err(Error::failed(ErrorCode::CaptureIncomplete, sentence));
+        } else if root.dir_state(COPY)? != DirectoryState::NonEmpty {
+            let message = format!("the copy of {} is gone; make a new backup", plan.name);
+            return Err(Error::failed(ErrorCode::CaptureIncomplete, message));
         }
         let copy = is_copied.then(|| root.path().join(COPY));
         let node = self.node(plan).await?;
@@ -176,11 +176,11 @@ impl Agent {
 
     async fn require_stopped(&self, plan: &NodePlan) -> Result<()> {
         let is_wanted = self.registry.get(&plan.id)?.wanted == DesiredRunState::Running;
-        if !is_wanted && !self.runs(&plan.id).await? {
+        if !is_wanted && !self.is_running(&plan.id).await? {
             return Ok(());
         }
-        let sentence = format!("{} was started during its backup; try again", plan.name);
-        Err(Error::conflict(ErrorCode::StartedMeanwhile, sentence))
+        let message = format!("{} was started during its backup; try again", plan.name);
+        Err(Error::conflict(ErrorCode::StartedMeanwhile, message))
     }
 }
 

@@ -33,7 +33,7 @@ impl Agent {
     pub(crate) async fn store_control_plane(
         &self,
         verb: StoreControlPlane,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StoredControlPlane> {
         if verb.label.kind != CONTROL_PLANE_KIND {
             return Err(Error::invalid(
@@ -43,17 +43,18 @@ impl Agent {
                 ),
             ));
         }
-        let _held = self.locks.hold(verb.label.backup.to_string(), &act.progress).await?;
+        let _lock = self.locks.hold(verb.label.backup.to_string(), &context.progress).await?;
         let source = self.control_plane(&verb)?;
-        let storage = self.parts.storages.open(&verb.repository, true).await?;
+        let storage = self.config.storages.open(&verb.repository, true).await?;
         // A repository that is already open does not get a replaced key by being opened again.
         if let Some(keys) = storage.keys() {
             keys.add_keys(&verb.repository.keys).await?;
         }
-        let stored = storage.put(&verb.label, Box::new(source), &act.progress).await?;
+        let stored = storage.put(&verb.label, Box::new(source), &context.progress).await?;
         // It shares data with earlier ones, which no scrub reads. The next one stores damaged data
         // again.
-        if let Err(e) = storage.verify(&stored.snapshot, ScrubDepth::Data, &act.progress).await {
+        if let Err(e) = storage.verify(&stored.snapshot, ScrubDepth::Data, &context.progress).await
+        {
             let _ = storage.delete(&[stored.snapshot]).await;
             return Err(e);
         }
@@ -70,9 +71,9 @@ impl Agent {
     }
 
     fn control_plane(&self, verb: &StoreControlPlane) -> Result<Copy> {
-        let copy = self.parts.data_dir.join(COPIES).join(verb.label.backup.as_str());
-        let own = self.parts.data_dir.join("agent");
-        let ca = CA.map(|name| (name, self.parts.data_dir.join("tls").join(name)));
+        let copy = self.config.data_dir.join(COPIES).join(verb.label.backup.as_str());
+        let own = self.config.data_dir.join("agent");
+        let ca = CA.map(|name| (name, self.config.data_dir.join("tls").join(name)));
         let mut files = if ca.iter().all(|(_, file)| file.exists()) { ca.to_vec() } else { vec![] };
         files.extend([
             (INSTALLATION, own.join(INSTALLATION)),
@@ -86,7 +87,7 @@ impl Agent {
         })?;
         let mut facts = BackupMetadata {
             engine: "mainstay".into(),
-            engine_version: self.parts.version.clone(),
+            engine_version: self.config.version.clone(),
             provenance: Some(Box::new(verb.provenance.clone())),
             ..BackupMetadata::default()
         };

@@ -125,11 +125,11 @@ pub(crate) async fn moving<T>(
         }
     };
     tokio::select! {
-        done = work => done,
+        result = work => result,
         () = stuck => {
             let minutes = STUCK.as_secs() / 60;
-            let sentence = format!("no data was written to the storage for {minutes} minutes; check the storage and the database");
-            Err(Error::unavailable(ErrorCode::StorageStuck, sentence))
+            let message = format!("no data was written to the storage for {minutes} minutes; check the storage and the database");
+            Err(Error::unavailable(ErrorCode::StorageStuck, message))
         }
     }
 }
@@ -384,11 +384,11 @@ async fn put_alone(
         stored = moving(progress, storage.put(label, watched, progress)) => stored,
         () = left_lying(|| watchdog.idle(), storage, timeout) => {
             watchdog.close();
-            let sentence = format!(
+            let message = format!(
                 "storage {name} accepted no data for {} s and was skipped; check it with `storage check {name}`, or choose another one",
                 timeout.as_secs()
             );
-            Err(Error::failed(ErrorCode::StorageStalled, sentence))
+            Err(Error::failed(ErrorCode::StorageStalled, message))
         }
     }
 }
@@ -442,8 +442,8 @@ async fn put(
         () = left_lying(|| line.idle(), storage, timeout) => {
             // Adds what the storage is waiting for, for example another process that uses it.
             let waits = Some(own.sample().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
-            let sentence = format!("storage {name} accepted no data for {} s and was skipped{waits}", timeout.as_secs());
-            Err(Error::failed(ErrorCode::StorageStalled, sentence))
+            let message = format!("storage {name} accepted no data for {} s and was skipped{waits}", timeout.as_secs());
+            Err(Error::failed(ErrorCode::StorageStalled, message))
         }
     };
     // Another copy is shown from now on.

@@ -34,10 +34,10 @@ impl Agent {
     pub(crate) async fn download_snapshot(
         &self,
         verb: DownloadSnapshot,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let storage = self.opened(&verb.repository).await?;
-        let out = Chunks::new(act.out.clone());
+        let storage = self.open_repository(&verb.repository).await?;
+        let out = Chunks::new(context.streams.clone());
         if let Some(file) = self.backups(&verb.engine)?.download_file().filter(|_| !verb.is_sharded)
         {
             let sink = Arc::new(OneFile {
@@ -46,14 +46,14 @@ impl Agent {
                 whole: Arc::default(),
             });
             storage
-                .get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &act.progress)
+                .get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &context.progress)
                 .await?;
             return sink.finish();
         }
         let engine = Some(Arc::clone(self.engine(&verb.engine)?)).filter(|_| !verb.is_sharded);
         let archive = Arc::new(TarSink::new(engine, out)?);
         let got = storage
-            .get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn SnapshotSink>, &act.progress)
+            .get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn SnapshotSink>, &context.progress)
             .await;
         // Also dropped in that thread: an archive writes its end when it is dropped, which may
         // block.
@@ -188,9 +188,9 @@ impl SharedTar {
     /// Does one complete step with the archive.
     fn with(&self, work: impl FnOnce(&mut Tar) -> io::Result<()>) -> io::Result<()> {
         let mut tar = self.take()?;
-        let done = work(&mut tar);
-        self.put(if done.is_ok() { TarState::Free(tar) } else { TarState::Broken });
-        done
+        let result = work(&mut tar);
+        self.put(if result.is_ok() { TarState::Free(tar) } else { TarState::Broken });
+        result
     }
 }
 
@@ -216,9 +216,9 @@ impl TarSink {
         Ok(Done {})
     }
 
-    fn restored(&self, captured: &Path) -> Option<PathBuf> {
-        let path = self.engine.as_ref().map_or(Some(captured.into()), |engine| {
-            engine.capabilities().backups?.restored_path(captured)
+    fn restored(&self, snapshot_path: &Path) -> Option<PathBuf> {
+        let path = self.engine.as_ref().map_or(Some(snapshot_path.into()), |engine| {
+            engine.capabilities().backups?.restored_path(snapshot_path)
         });
         path.filter(|p| !p.as_os_str().is_empty())
     }

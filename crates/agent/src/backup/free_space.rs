@@ -19,13 +19,13 @@ pub(crate) fn needed(expected: Option<u64>, data: u64, keeps_files: bool) -> u64
 
 pub(crate) fn full(storage: &str, free: u64, needed: u64) -> Error {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    let sentence = format!(
+    let message = format!(
         "storage {storage} has {} MiB free, but at least {} MiB are needed; nothing was written. Delete backups there, enlarge it, or \
          choose another storage",
         free >> 20,
         mib(needed)
     );
-    Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence)
+    Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, message)
 }
 
 #[cfg(test)]

@@ -135,10 +135,10 @@ impl Barrier {
     }
 
     /// Makes the barrier fail, unless it has already ended.
-    fn fail(&self, why: Error) {
+    fn fail(&self, reason: Error) {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Good | Phase::Bad(_)) {
-            state.phase = Phase::Bad(why);
+            state.phase = Phase::Bad(reason);
             drop(state);
             self.changed.notify_all();
             self.finished.notify_one();
@@ -181,10 +181,10 @@ impl Barrier {
         failure.map_or(Ok(()), Err)?;
         self.open()?;
         if tokio::time::timeout(at_most, self.finished.notified()).await.is_err() {
-            let sentence = format!(
+            let message = format!(
                 "the group backup was not ready within {at_most:?}, the maximum time for which writes are paused"
             );
-            return Err(Error::unavailable(ErrorCode::HoldTooShort, sentence));
+            return Err(Error::unavailable(ErrorCode::HoldTooShort, message));
         }
         if let Phase::Bad(e) = self.state.lock().phase.clone() {
             return Err(e);
@@ -222,11 +222,11 @@ impl Member {
     /// Waits until `is` is true. An error if the barrier fails.
     fn wait(&self, is: impl Fn(&Phase) -> bool) -> Result<()> {
         let mut state = self.shared.state.lock();
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut reported = Duration::ZERO;
         loop {
-            if began.elapsed() >= reported + TELL_EVERY {
-                reported = began.elapsed();
+            if started_at.elapsed() >= reported + TELL_EVERY {
+                reported = started_at.elapsed();
                 self.report(&state, reported);
             }
             match &state.phase {
@@ -251,13 +251,13 @@ impl Member {
 
     /// Reports progress, as another member may take hours before it arrives.
     fn report(&self, state: &State, waited: Duration) {
-        let sentence = format!(
+        let message = format!(
             "waiting for members of the group: {} of {} are ready (for {} min)",
             state.came,
             self.shared.plan.members,
             waited.as_secs() / 60
         );
-        self.progress.mirror(&ProgressSample { sentence, ..self.progress.sample() });
+        self.progress.mirror(&ProgressSample { sentence: message, ..self.progress.sample() });
     }
 
     fn is_late(&self, state: &State) -> bool {
@@ -268,11 +268,11 @@ impl Member {
 
     fn incomplete(&self) -> Error {
         let GroupBarrier { members, gather_ms, .. } = &self.shared.plan;
-        let sentence = format!(
+        let message = format!(
             "not all {members} members of the group started their backup within {} s",
             gather_ms / 1000
         );
-        Error::failed(ErrorCode::GroupIncomplete, sentence)
+        Error::failed(ErrorCode::GroupIncomplete, message)
     }
 }
 
@@ -310,9 +310,9 @@ impl BarrierMember for Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        let sentence = "the backup of another member of the group failed, so the group backup failed too; see the backup of that member \
+        let message = "the backup of another member of the group failed, so the group backup failed too; see the backup of that member \
                         for the reason";
-        self.shared.fail(Error::unavailable(ErrorCode::GroupBroken, sentence));
+        self.shared.fail(Error::unavailable(ErrorCode::GroupBroken, message));
     }
 }
 

@@ -88,8 +88,8 @@ impl LagRule {
         let behind = format!("{} is {} behind its primary", self.name, self.last.words());
         match waited >= self.limits.wait_seconds {
             true => {
-                let sentence = format!("{behind}, even after the backup was paused for {waited} s");
-                ThrottleDecision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, sentence))
+                let message = format!("{behind}, even after the backup was paused for {waited} s");
+                ThrottleDecision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, message))
             }
             // Rounded to half minutes: each new message counts as progress.
             false => {
@@ -140,9 +140,9 @@ impl LagThrottle {
                 state.paused = false;
                 None
             }
-            ThrottleDecision::Pause(sentence) => {
+            ThrottleDecision::Pause(message) => {
                 state.paused = true;
-                Some(sentence)
+                Some(message)
             }
             ThrottleDecision::GiveUp(e) => {
                 state.given_up.get_or_insert(e);

@@ -177,8 +177,8 @@ impl Pipe {
             let there = reader.pipe.wait(|s| s.open || s.end.is_some())?;
             let broken = there.end.clone().and_then(Result::err).filter(|_| !there.open);
             drop(there);
-            broken.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, why)| {
-                Err(io::Error::new(kind, why))
+            broken.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, reason)| {
+                Err(io::Error::new(kind, reason))
             })
         })
     }
@@ -201,7 +201,7 @@ impl Pipe {
             return Ok(Some(chunk));
         }
         match &state.end {
-            Some(Err((kind, why))) => Err(io::Error::new(*kind, why.clone())),
+            Some(Err((kind, reason))) => Err(io::Error::new(*kind, reason.clone())),
             _ => Ok(None),
         }
     }

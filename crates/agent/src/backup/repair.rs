@@ -18,9 +18,9 @@ impl Agent {
     pub(crate) async fn scrub_repository(
         &self,
         verb: ScrubRepository,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<ScrubReport> {
-        let storage = match self.opened(&verb.repository).await {
+        let storage = match self.open_repository(&verb.repository).await {
             Err(e) if e.kind == ErrorKind::Integrity => {
                 let damaged = verb
                     .snapshots
@@ -31,7 +31,7 @@ impl Agent {
             }
             opened => opened?,
         };
-        let mut scrubbed = storage.scrub(&verb.snapshots, verb.depth, &act.progress).await?;
+        let mut scrubbed = storage.scrub(&verb.snapshots, verb.depth, &context.progress).await?;
         // Only this process may still have the master key, so damaged key files are replaced at
         // once.
         if let Some(keys) = storage
@@ -44,22 +44,22 @@ impl Agent {
                 verb.repository.storage.name
             );
         }
-        scrubbed.damaged.values_mut().for_each(|why| *why = clean(why));
+        scrubbed.damaged.values_mut().for_each(|reason| *reason = clean(reason));
         Ok(scrubbed)
     }
 
     pub(crate) async fn repair_repository(
         &self,
         verb: RepairRepository,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        self.opened(&verb.repository).await?;
+        self.open_repository(&verb.repository).await?;
         // Opening it to write replaces a damaged config.
-        self.parts
+        self.config
             .storages
             .open(&verb.repository, true)
             .await?
-            .repair(&act.progress)
+            .repair(&context.progress)
             .await
             .map(|()| Done {})
     }
@@ -69,8 +69,11 @@ impl Agent {
         verb: PruneRepository,
         _: &CallContext,
     ) -> Result<Done> {
-        if let Some(storage) =
-            self.opened(&verb.repository).await.optional()?.filter(|storage| storage.is_prune_due())
+        if let Some(storage) = self
+            .open_repository(&verb.repository)
+            .await
+            .optional()?
+            .filter(|storage| storage.is_prune_due())
         {
             storage.prune().await?;
         }
@@ -82,21 +85,21 @@ impl Agent {
         _: ListNewDamage,
         _: &CallContext,
     ) -> Result<Vec<(StorageId, ClusterId)>> {
-        Ok(self.parts.storages.newly_damaged())
+        Ok(self.config.storages.newly_damaged())
     }
 
     pub(crate) async fn copy_wal_part(
         &self,
         verb: CopyWalPart,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StoredSnapshot> {
-        let from = self.opened(&verb.from).await?;
-        let to = within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.to, true)).await?;
+        let from = self.open_repository(&verb.from).await?;
+        let to = within(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true)).await?;
         let (label, facts) = from.metadata(&verb.snapshot).await?;
         let label = SnapshotLabel { backup: verb.part, ..label };
         moving(
-            &act.progress,
-            snapshot_copy::copy_as(&from, &verb.snapshot, &to, &label, facts, &act.progress),
+            &context.progress,
+            snapshot_copy::copy_as(&from, &verb.snapshot, &to, &label, facts, &context.progress),
         )
         .await
     }

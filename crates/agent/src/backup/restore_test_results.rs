@@ -13,7 +13,7 @@ impl Agent {
     pub(crate) async fn store_test_results(
         &self,
         verb: StoreTestResults,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         if verb.label.kind != TEST_RESULTS_KIND {
             return Err(Error::invalid(
@@ -21,21 +21,21 @@ impl Agent {
                 format!("results of restore tests must have the kind {TEST_RESULTS_KIND}"),
             ));
         }
-        let _held = self
+        let _lock = self
             .locks
             .hold(
                 format!("tests/{}/{}", verb.repository.cluster, verb.repository.storage.id),
-                &act.progress,
+                &context.progress,
             )
             .await?;
-        let storage = self.opened(&verb.repository).await?;
+        let storage = self.open_repository(&verb.repository).await?;
         let record = TestResultsSource::new(
             &verb.tests,
             &verb.engine,
             &verb.engine_version,
             verb.label.created_at,
         )?;
-        let stored = storage.put(&verb.label, Box::new(record), &act.progress).await?;
+        let stored = storage.put(&verb.label, Box::new(record), &context.progress).await?;
         let before = |s: &mainstay_drivers::storage::Snapshot| {
             s.label.kind == TEST_RESULTS_KIND && s.id != stored.snapshot
         };

@@ -34,7 +34,7 @@ impl Agent {
     pub(super) async fn capture_shards(
         &self,
         verb: &CaptureBackup,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Box<dyn SnapshotSource>> {
         let own = || GroupBarrier {
             id: format!("{}/{}", verb.label.backup, rand::random::<u64>()),
@@ -47,7 +47,7 @@ impl Agent {
         let mut all = Shards {
             parts: VecDeque::new(),
             done: vec![],
-            mtime: Some((self.parts.clock)()),
+            mtime: Some((self.config.clock)()),
             reading: Progress::default(),
         };
         for shard in &verb.shards {
@@ -67,7 +67,12 @@ impl Agent {
                 }
                 None => {
                     let source = self
-                        .member_source(&self.running_node(&shard.plan).await?, &barrier, None, act)
+                        .member_source(
+                            &self.running_node(&shard.plan).await?,
+                            &barrier,
+                            None,
+                            context,
+                        )
                         .await?;
                     let (send, messages) = sync_channel(1);
                     local.push((
@@ -196,8 +201,8 @@ impl SnapshotSource for Shards {
 fn whole(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
     let slots: Vec<HashSlots> = shards.iter().map(ShardMetadata::slots).collect();
     let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
-        let sentence = "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
-        return Err(Error::unavailable(ErrorCode::ShardsMissing, sentence));
+        let message = "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
+        return Err(Error::unavailable(ErrorCode::ShardsMissing, message));
     };
     let BackupMetadata { engine, engine_version, tools, role, .. } = first.metadata.clone();
     let mut facts =

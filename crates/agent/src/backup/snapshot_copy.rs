@@ -200,8 +200,8 @@ impl Relay {
     }
 
     fn break_off(&self) {
-        let why = io::Error::other("the source storage did not send it");
-        self.files.lock().asked.values().for_each(|pipe| pipe.end(Err(&why)));
+        let reason = io::Error::other("the source storage did not send it");
+        self.files.lock().asked.values().for_each(|pipe| pipe.end(Err(&reason)));
     }
 }
 

@@ -63,9 +63,9 @@ impl StallWatchdog {
             return Err(io::Error::other("the backup has ended"));
         }
         self.note(|state| state.reading += 1);
-        let done = call();
+        let result = call();
         self.note(|state| state.reading -= 1);
-        done
+        result
     }
 }
 

@@ -21,7 +21,7 @@ impl Agent {
         _: GetStorageTraffic,
         _: &CallContext,
     ) -> Result<Vec<MeterReading>> {
-        Ok(self.parts.storages.traffic())
+        Ok(self.config.storages.traffic())
     }
 
     pub(crate) async fn describe_snapshots(
@@ -29,7 +29,7 @@ impl Agent {
         verb: DescribeSnapshots,
         _: &CallContext,
     ) -> Result<(Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>)> {
-        let storage = self.opened(&verb.repository).await?;
+        let storage = self.open_repository(&verb.repository).await?;
         let cluster = &verb.repository.cluster;
         let mut tests =
             test_results::load_test_results(storage.as_ref(), &verb.snapshots, cluster).await?;
@@ -41,7 +41,7 @@ impl Agent {
             }
             let described = storage.describe(&snapshot.id).await;
             if snapshot.label.kind != WAL_KIND {
-                let found = recovery::backup(snapshot, described, cluster, (self.parts.clock)());
+                let found = recovery::backup(snapshot, described, cluster, (self.config.clock)());
                 backups.push(DiscoveredBackup { tested: tests.remove(&found.backup), ..found });
                 continue;
             }
@@ -61,20 +61,20 @@ impl Agent {
         verb: FindDeletions,
         _: &CallContext,
     ) -> Result<Option<Vec<ForeignDeletion>>> {
-        let Some(versions) = self.parts.storages.versions() else { return Ok(None) };
+        let Some(versions) = self.config.storages.versions() else { return Ok(None) };
         versions.find_deletions(&verb.storage, verb.expected).await
     }
 
     pub(crate) async fn undelete_objects(
         &self,
         verb: UndeleteObjects,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<UndeleteReport> {
         let versions = self
-            .parts
+            .config
             .storages
             .versions()
             .ok_or_else(|| Error::internal("this agent cannot reach storages itself"))?;
-        versions.undelete(&verb.storage, verb.as_of, &act.progress).await
+        versions.undelete(&verb.storage, verb.as_of, &context.progress).await
     }
 }

@@ -23,26 +23,26 @@ impl Agent {
     pub(crate) async fn search_builds(
         &self,
         verb: SearchBuilds,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<BuildSearch>> {
         let builds = verb.ids.iter().map(|id| self.build(id)).collect::<Result<Vec<_>>>()?;
-        let _held = self.locks.hold(LOCK, &act.progress).await?;
-        let channel = Channel::new(&self.parts.catalogue, &self.installs, &act.progress)?;
+        let _lock = self.locks.hold(LOCK, &context.progress).await?;
+        let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         channel.search(&builds, verb.checks_packages).await
     }
 
     pub(crate) async fn resolve_build(
         &self,
         verb: ResolveBuild,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.locks.hold(LOCK, &act.progress).await?;
+        let _lock = self.locks.hold(LOCK, &context.progress).await?;
         if self.build(&verb.id).is_ok() {
             return Ok(Done {});
         }
-        let channel = Channel::new(&self.parts.catalogue, &self.installs, &act.progress)?;
+        let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         let build = channel.resolve(&verb.id, &verb.packages).await?;
-        let mut known = self.builds_of_backups.lock();
+        let mut known = self.builds_from_backups.lock();
         known.insert(0, build);
         known.truncate(FROM_BACKUPS);
         Ok(Done {})
@@ -56,7 +56,7 @@ impl Agent {
         let cache = self.installs.cache.clone();
         let found = verb.found.clone();
         blocking(move || cache.set_found(&found)).await?;
-        let mut known = self.builds_of_backups.lock();
+        let mut known = self.builds_from_backups.lock();
         known.retain(|build| verb.found.iter().all(|found| found.id != build.id));
         Ok(known.iter().filter(|build| self.installs.has(build)).cloned().collect())
     }

@@ -30,8 +30,8 @@ impl Agent {
     /// The catalogue in its order, then what was found in the channel, and then what was uploaded
     /// or came from another catalogue.
     fn known_builds(&self) -> Vec<Build> {
-        let mut known = self.parts.catalogue.builds.clone();
-        let of_backups = self.builds_of_backups.lock().clone();
+        let mut known = self.config.catalogue.builds.clone();
+        let of_backups = self.builds_from_backups.lock().clone();
         for build in self
             .installs
             .cache
@@ -58,7 +58,7 @@ impl Agent {
     }
 
     fn build_entry(&self, build: &Build, known: &[Build]) -> EngineBuild {
-        self.parts.catalogue.entry(
+        self.config.catalogue.entry(
             build,
             known,
             self.installs.has(build),
@@ -107,11 +107,15 @@ impl Agent {
             .collect())
     }
 
-    pub(crate) async fn check_engine(&self, verb: CheckEngine, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn check_engine(
+        &self,
+        verb: CheckEngine,
+        context: &CallContext,
+    ) -> Result<Done> {
         let missing = self.missing_builds(&verb.version);
         for id in &missing {
             refuse_unsupported(
-                &self.entry_for(id, false, &act.progress).await?,
+                &self.entry_for(id, false, &context.progress).await?,
                 self.installs.dir(),
             )?;
         }
@@ -143,13 +147,17 @@ impl Agent {
         Ok(())
     }
 
-    pub(crate) async fn install_build(&self, verb: InstallBuild, act: &CallContext) -> Result<u64> {
-        self.ensure_build(&verb.id, true, &act.progress).await
+    pub(crate) async fn install_build(
+        &self,
+        verb: InstallBuild,
+        context: &CallContext,
+    ) -> Result<u64> {
+        self.ensure_build(&verb.id, true, &context.progress).await
     }
 
     async fn ensure_build(&self, id: &str, repair: bool, progress: &Progress) -> Result<u64> {
         progress.start_phase("waiting for another install");
-        let _held = self.locks.hold(LOCK, progress).await?;
+        let _lock = self.locks.hold(LOCK, progress).await?;
         progress.start_phase("checking the engine");
         let build = self.entry_for(id, false, progress).await?;
         let installs = self.installs.clone();
@@ -164,7 +172,7 @@ impl Agent {
             return Ok(0);
         }
         let installed = self.install(&build, progress).await;
-        self.installed.forget();
+        self.engine_cache.forget();
         if let Err(e) = &installed
             && !self.installs.has(&build)
         {
@@ -187,10 +195,9 @@ impl Agent {
         if let Some(lacking @ [_, ..]) =
             archive.map(|archive| (archive.missing_builds)(&dirs)).as_deref()
         {
-            let sentence =
-                format!("{} needs {} on this host", build.label(), lacking.join(" and "));
+            let message = format!("{} needs {} on this host", build.label(), lacking.join(" and "));
             let hint = format!("run `mainstay engine install {} --host HOST`", lacking.join(" "));
-            return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).with_hint(hint));
+            return Err(Error::conflict(ErrorCode::EngineNotInstalled, message).with_hint(hint));
         }
         let installs = self.installs.clone();
         let same = build.clone();
@@ -218,8 +225,8 @@ impl Agent {
     /// Runs the build's program as engines run, and looks whether its engine finds it.
     async fn check_build(&self, build: &Build) -> Result<()> {
         if let [program, args @ ..] = build.check.as_slice() {
-            let user = self.parts.engine_user.clone().or(Some("nobody".into()));
-            crate::host::owner::Owner::of(user.as_deref())?
+            let user = self.config.engine_user.clone().or(Some("nobody".into()));
+            crate::host::owner::Owner::for_user(user.as_deref())?
                 .map_or(Ok(()), |owner| owner.reaches(self.installs.dir()))?;
             let exec = ToolCommand::new(self.installs.home(build).join(program), args);
             let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
@@ -246,17 +253,17 @@ impl Agent {
         {
             return Ok(());
         }
-        let sentence = format!(
+        let message = format!(
             "{} is too old, or is not a complete release; {}",
             build.label(),
             engine.info().install_hint
         );
-        Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence))
+        Err(Error::conflict(ErrorCode::BuildDoesNotRun, message))
     }
 
     async fn run_for(&self, build: &Build, exec: ToolCommand) -> Result<()> {
         let program = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let why = match self.parts.runtime.exec(exec).await {
+        let reason = match self.config.runtime.exec(exec).await {
             Ok(out) if out.status == 0 => return Ok(()),
             Ok(out) => {
                 let said = format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr);
@@ -268,11 +275,11 @@ impl Agent {
             }
             Err(e) => e.message,
         };
-        let sentence = format!("{} does not run on this host ({})", build.label(), clean(&why));
+        let message = format!("{} does not run on this host ({})", build.label(), clean(&reason));
         let hint = format!(
             "it must be a release for Linux on {ARCH}, and the libraries that it names must be installed"
         );
-        Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence).with_hint(hint))
+        Err(Error::conflict(ErrorCode::BuildDoesNotRun, message).with_hint(hint))
     }
 
     async fn entry_for(&self, id: &str, install: bool, progress: &Progress) -> Result<Build> {
@@ -295,7 +302,7 @@ impl Agent {
             return mainstay_builds::download(
                 build,
                 cache,
-                self.parts.catalogue.mirror.as_ref(),
+                self.config.catalogue.mirror.as_ref(),
                 progress,
             )
             .await;
@@ -322,24 +329,28 @@ impl Agent {
     pub(crate) async fn provide_build(
         &self,
         verb: ProvideBuild,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Build> {
         let build = self.build(&verb.id)?;
         if verb.install {
-            self.ensure_build(&verb.id, false, &act.progress).await?;
+            self.ensure_build(&verb.id, false, &context.progress).await?;
             // Packages may have been lost since the install.
-            let _held = self.locks.hold(LOCK, &act.progress).await?;
+            let _lock = self.locks.hold(LOCK, &context.progress).await?;
             let cache = self.installs.cache.clone();
             let same = build.clone();
             blocking(move || cache.drop_damaged(&same)).await?;
-            self.get_packages(&build, &act.progress).await?;
+            self.get_packages(&build, &context.progress).await?;
         }
         Ok(build)
     }
 
-    pub(crate) async fn send_package(&self, verb: SendPackage, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn send_package(
+        &self,
+        verb: SendPackage,
+        context: &CallContext,
+    ) -> Result<Done> {
         let mut file = self.installs.cache.open(&verb.sha256)?;
-        let send = sender(&act.out);
+        let send = sender(&context.streams);
         blocking(move || {
             loop {
                 let mut chunk = vec![];
@@ -362,8 +373,12 @@ impl Agent {
         blocking(move || installs.differences(&build)).await
     }
 
-    pub(crate) async fn remove_build(&self, verb: RemoveBuild, act: &CallContext) -> Result<Done> {
-        let _held = self.locks.hold(LOCK, &act.progress).await?;
+    pub(crate) async fn remove_build(
+        &self,
+        verb: RemoveBuild,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.locks.hold(LOCK, &context.progress).await?;
         let Ok(build) = self.build(&verb.id) else { return Ok(Done {}) };
         let node = self
             .registry
@@ -383,7 +398,7 @@ impl Agent {
         let removed =
             blocking(move || installs.discard(&build).and_then(|()| installs.cache.forget(&build)))
                 .await;
-        self.installed.forget();
+        self.engine_cache.forget();
         removed.map(|()| Done {})
     }
 
@@ -402,16 +417,16 @@ impl Agent {
     pub(crate) async fn import_upload(
         &self,
         verb: ImportUpload,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<EngineBuild>> {
         let file = self.installs.cache.upload(&verb.upload)?;
         let cache = self.installs.cache.clone();
         if !file.exists() {
             return Err(Error::not_found("upload", &verb.upload));
         }
-        let _held = self.locks.hold(LOCK, &act.progress).await?;
+        let _lock = self.locks.hold(LOCK, &context.progress).await?;
         let engines: Vec<EngineInfo> =
-            self.parts.engines.iter().map(|engine| engine.info()).collect();
+            self.config.engines.iter().map(|engine| engine.info()).collect();
         let builds = blocking(move || {
             let builds = mainstay_builds::import(&file, &engines, &cache);
             let _ = std::fs::remove_file(file);

@@ -7,7 +7,7 @@ use crate::{
         claim_state::CLAIM,
         files::{blocking, write_json},
     },
-    node::registry::served,
+    node::registry::instance_id,
 };
 use mainstay_drivers::{progress::Progress, runtime::StopMode};
 use mainstay_model::{
@@ -44,7 +44,7 @@ impl Agent {
         }
         tracing::info!("this host now obeys the Mainstay on machine {}", claim.machine);
         self.claims.highest.set(claim.clone());
-        let file = self.parts.data_dir.join(CLAIM);
+        let file = self.config.data_dir.join(CLAIM);
         if let Err(e) = blocking(move || write_json(&file, &claim)).await {
             tracing::warn!("the claim of the control plane could not be saved: {e}");
         }
@@ -62,21 +62,21 @@ impl Agent {
     /// place of [`Agent::set_mode`].
     pub async fn retire(&self) -> Result<()> {
         self.claims.retire();
-        if self.leads.setup.lock().coordination.hosts.len() < 2 {
+        if self.failover.setup.lock().coordination.hosts.len() < 2 {
             return Ok(());
         }
         self.stop_etcd().await?;
         for record in self.registry.all() {
             // Nobody renews the lease of such a primary, and another node takes over.
-            if !self.leads.kept(&record.plan.id)?.candidates.is_empty() {
-                self.parts.runtime.stop(&served(&record.plan.id), StopMode::Kill).await?;
+            if !self.failover.kept(&record.plan.id)?.candidates.is_empty() {
+                self.config.runtime.stop(&instance_id(&record.plan.id), StopMode::Kill).await?;
             }
         }
-        let act = CallContext {
+        let context = CallContext {
             generation: 0,
             progress: Progress::default(),
-            out: CallStreams::pair().0,
+            streams: CallStreams::pair().0,
         };
-        self.set_tunnels(SetTunnels { tunnels: Default::default() }, &act).await.map(drop)
+        self.set_tunnels(SetTunnels { tunnels: Default::default() }, &context).await.map(drop)
     }
 }

@@ -34,12 +34,12 @@ const LISTED_FOR: Duration = Duration::from_secs(30);
 
 impl Agent {
     pub(crate) fn engine(&self, name: &str) -> Result<&Arc<dyn Engine>> {
-        let found = self.parts.engines.iter().find(|e| e.info().name == name);
+        let found = self.config.engines.iter().find(|e| e.info().name == name);
         found.ok_or_else(|| Error::not_found("engine", name))
     }
 
     /// `what` is what users want it for.
-    pub(crate) fn ability<'a, T>(
+    pub(crate) fn capability<'a, T>(
         &'a self,
         plan: &NodePlan,
         what: &str,
@@ -63,21 +63,21 @@ impl Agent {
         let builds = self.build_entries();
         let here = Distribution::detect();
         let engines = futures::future::join_all(
-            self.parts.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here)),
+            self.config.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here)),
         )
         .await;
         Ok(AgentDescription {
-            version: self.parts.version.clone(),
+            version: self.config.version.clone(),
             protocol: mainstay_rpc::PROTOCOL_VERSION,
             old_gateway: self.old_gateway().await,
             host_name: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-            host: self.parts.runtime.host_resources(&self.parts.data_dir).await?,
+            host: self.config.runtime.host_resources(&self.config.data_dir).await?,
             engines,
             block: IpAddr::V4(self.installation.block),
-            runtime: self.parts.runtime.name().into(),
-            storage_kinds: self.parts.storages.kinds().into_iter().map(String::from).collect(),
+            runtime: self.config.runtime.name().into(),
+            storage_kinds: self.config.storages.kinds().into_iter().map(String::from).collect(),
             engine_properties: self
-                .parts
+                .config
                 .engines
                 .iter()
                 .map(|e| (e.info().name.into(), facts(&**e)))
@@ -178,13 +178,13 @@ impl Agent {
         if let Some(node) = &verb.node
             && let Some(record) = self.registry.find(node)?
             && record.plan.address == verb.address
-            && self.runs(node).await?
+            && self.is_running(node).await?
         {
             return Ok(Some(record.plan.port));
         }
         let asked = SocketAddr::new(verb.address, verb.port);
         if self
-            .far_nodes
+            .remote_nodes
             .lock()
             .iter()
             .any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked)
@@ -192,7 +192,7 @@ impl Agent {
             return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };
-        let routes = self.parts.endpoint.route_statuses().await?;
+        let routes = self.config.endpoint.route_statuses().await?;
         let ours = routes.get(cluster.as_str()).into_iter().flat_map(|r| &r.listens);
         Ok(ours.filter(|at| at.host == verb.address.to_string()).map(|at| at.port).next())
     }
@@ -207,14 +207,14 @@ impl Agent {
             generation: all
                 .iter()
                 .map(|r| r.generation)
-                .fold(self.last_backup.get().await, i64::max),
+                .fold(self.last_backup_generation.get().await, i64::max),
             nodes: all.into_iter().map(|r| (r.plan.id.to_string(), r.plan.name)).collect(),
         })
     }
 }
 
 fn capabilities(engine: &dyn Engine) -> Vec<String> {
-    let can = [
+    let supported = [
         ("failover", engine.capabilities().failover.is_some()),
         ("synchronous", engine.capabilities().synchronous.is_some()),
         ("sessions", engine.capabilities().sessions.is_some()),
@@ -252,9 +252,10 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("attached", engine.capabilities().attached.is_some()),
     ];
     let objects = engine.capabilities().objects.map(|lister| (lister.object_kind().as_str(), true));
-    can.into_iter()
+    supported
+        .into_iter()
         .chain(objects)
-        .filter(|(_, can)| *can)
+        .filter(|(_, supported)| *supported)
         .map(|(name, _)| name.to_string())
         .collect()
 }

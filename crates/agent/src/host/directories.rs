@@ -17,7 +17,7 @@ impl Agent {
         verb: CheckStorageDirectory,
         _: &CallContext,
     ) -> Result<Done> {
-        let data_dir = self.parts.data_dir.clone();
+        let data_dir = self.config.data_dir.clone();
         blocking(move || admit(&verb, &data_dir)).await.map(|()| Done {})
     }
 }
@@ -26,7 +26,7 @@ fn admit(asked: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
     let path = real(&asked.path);
     let shown = asked.path.display();
     let refuse =
-        |why: String| Err(Error::invalid("path", why).with_code(ErrorCode::PathNotAllowed));
+        |reason: String| Err(Error::invalid("path", reason).with_code(ErrorCode::PathNotAllowed));
     let own = real(data_dir);
     if overlap(&path, &own) && !below(&path, &own.join(STORAGES)) {
         return refuse(format!(

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    host::files::{at, blocking},
+    host::files::{blocking, error_at},
 };
 use mainstay_drivers::disk_limits::DiskSpace;
 use mainstay_model::{NodeId, Result};
@@ -48,7 +48,7 @@ impl Agent {
             .all()
             .into_iter()
             .map(|r| (self.volumes.root_path(&r.plan.id), DiskOccupant::Node(r.plan.id)));
-        let own = nodes.chain([(self.parts.data_dir.clone(), DiskOccupant::Own)]).collect();
+        let own = nodes.chain([(self.config.data_dir.clone(), DiskOccupant::Own)]).collect();
         let mut found = blocking(move || Ok(mounts(own))).await?;
         found.extend(self.mounts_of_places(verb.places).await);
         let mut disks: Vec<DiskStatus> = vec![];
@@ -56,7 +56,7 @@ impl Agent {
             let disk = match disks.iter().position(|d| d.path == mount) {
                 Some(known) => &mut disks[known],
                 None => {
-                    let Ok(host) = self.parts.runtime.host_resources(&mount).await else {
+                    let Ok(host) = self.config.runtime.host_resources(&mount).await else {
                         continue;
                     };
                     let total_bytes = host.disk_total_bytes;
@@ -83,7 +83,7 @@ impl Agent {
     }
 
     async fn mounts_of_places(&self, places: Vec<PathBuf>) -> Vec<(PathBuf, DiskOccupant)> {
-        let Ok(turn) = self.disks.0.clone().try_lock_owned() else { return vec![] };
+        let Ok(turn) = self.directory_check_lock.0.clone().try_lock_owned() else { return vec![] };
         let look = blocking(move || {
             let _turn = turn;
             Ok(mounts(
@@ -97,7 +97,7 @@ impl Agent {
     }
 
     fn reserve(&self) -> PathBuf {
-        self.parts.data_dir.join("agent/reserve")
+        self.config.data_dir.join("agent/reserve")
     }
 
     pub(crate) async fn allocate_reserve(
@@ -106,7 +106,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let file = self.reserve();
-        let host = self.parts.runtime.host_resources(&self.parts.data_dir).await?;
+        let host = self.config.runtime.host_resources(&self.config.data_dir).await?;
         let wanted = wanted_reserve(host.disk_total_bytes);
         if file.metadata().is_ok_and(|found| found.len() >= wanted) {
             return Ok(Done {});
@@ -133,7 +133,7 @@ impl Agent {
     pub(crate) async fn make_room_to_delete(&self, is_asked_for: bool) -> Result<()> {
         let file = self.reserve();
         let space =
-            DiskSpace::from(&self.parts.runtime.host_resources(&self.parts.data_dir).await?);
+            DiskSpace::from(&self.config.runtime.host_resources(&self.config.data_dir).await?);
         let may_take =
             is_asked_for || kept(&file) + MOST_TO_DELETE > wanted_reserve(space.total_bytes);
         if space.is_full() && may_take {
@@ -171,11 +171,11 @@ fn keep(file: &Path, bytes: u64) -> Result<()> {
         .truncate(false)
         .mode(0o600)
         .open(file)
-        .map_err(|e| at(file, e))?;
+        .map_err(|e| error_at(file, e))?;
     if let Err(e) = fallocate(&reserve, FallocateFlags::empty(), 0, bytes) {
         // Not supported by some file systems, and part of it would not help.
         tracing::debug!("no space is kept aside in {}: {e}", file.display());
-        std::fs::remove_file(file).map_err(|e| at(file, e))?;
+        std::fs::remove_file(file).map_err(|e| error_at(file, e))?;
     }
     Ok(())
 }
@@ -185,13 +185,13 @@ fn give(file: &Path, bytes: Option<u64>) -> Result<u64> {
     let length = match file.metadata() {
         Ok(found) => found.len(),
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(0),
-        Err(e) => return Err(at(file, e)),
+        Err(e) => return Err(error_at(file, e)),
     };
     let rest = length.saturating_sub(bytes.unwrap_or(length));
     let shorten = || OpenOptions::new().write(true).open(file)?.set_len(rest);
-    shorten().map_err(|e| at(file, e))?;
+    shorten().map_err(|e| error_at(file, e))?;
     if rest == 0 {
-        std::fs::remove_file(file).map_err(|e| at(file, e))?;
+        std::fs::remove_file(file).map_err(|e| error_at(file, e))?;
     }
     Ok(before.saturating_sub(kept(file)))
 }

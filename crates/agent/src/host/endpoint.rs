@@ -124,8 +124,8 @@ impl Agent {
             })
             .await?;
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
-            let sentence = "the gateway is of an older version and has no endpoints for single nodes; run `mainstay host replace-gateway`";
-            return Err(Error::conflict(ErrorCode::OldGateway, sentence));
+            let message = "the gateway is of an older version and has no endpoints for single nodes; run `mainstay host replace-gateway`";
+            return Err(Error::conflict(ErrorCode::OldGateway, message));
         }
         if let Some(cluster) = unpooled {
             self.remove_pooler(&cluster).await?;
@@ -149,7 +149,7 @@ impl Agent {
         verb: PauseSessions,
         _: &CallContext,
     ) -> Result<Done> {
-        self.parts
+        self.config
             .endpoint
             .pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms)
             .await
@@ -161,7 +161,7 @@ impl Agent {
         verb: CountMovedSessions,
         _: &CallContext,
     ) -> Result<Option<MovedSessions>> {
-        self.parts.endpoint.moved_sessions(&verb.cluster).await
+        self.config.endpoint.moved_sessions(&verb.cluster).await
     }
 
     pub(crate) async fn list_connections(
@@ -169,13 +169,13 @@ impl Agent {
         verb: ListConnections,
         _: &CallContext,
     ) -> Result<ConnectionReport> {
-        let report = self.parts.endpoint.connections(&verb.cluster).await;
+        let report = self.config.endpoint.connections(&verb.cluster).await;
         if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
             return report;
         }
-        let sentence = "the gateway was started by an older version of Mainstay, and can neither require TLS nor list connections; replace \
+        let message = "the gateway was started by an older version of Mainstay, and can neither require TLS nor list connections; replace \
                         it with `mainstay host replace-gateway`, which closes the open connections of clients";
-        Err(Error::conflict(ErrorCode::OldGateway, sentence))
+        Err(Error::conflict(ErrorCode::OldGateway, message))
     }
 
     pub(crate) async fn describe_gateway(
@@ -183,7 +183,7 @@ impl Agent {
         _: DescribeGateway,
         _: &CallContext,
     ) -> Result<GatewayState> {
-        self.parts.endpoint.gateway_state().await
+        self.config.endpoint.gateway_state().await
     }
 
     pub(crate) async fn end_old_connections(
@@ -200,16 +200,16 @@ impl Agent {
             nodes.extend(self.peer_addresses(&record.plan.engine, &record.plan.id, address));
             nodes.extend(self.extra_address(&record.plan.engine, &record.plan.id, address));
         }
-        self.parts.endpoint.end_old_connections(&verb.cluster, &nodes).await.map(|()| Done {})
+        self.config.endpoint.end_old_connections(&verb.cluster, &nodes).await.map(|()| Done {})
     }
 
     pub(crate) async fn replace_gateway(&self, _: ReplaceGateway, _: &CallContext) -> Result<Done> {
-        self.parts.endpoint.replace_gateway().await.map(|()| Done {})
+        self.config.endpoint.replace_gateway().await.map(|()| Done {})
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &CallContext) -> Result<Done> {
         self.forget_lead(&verb.cluster).await?;
-        self.parts.endpoint.remove_route(&verb.cluster).await?;
+        self.config.endpoint.remove_route(&verb.cluster).await?;
         self.remove_pooler(&verb.cluster).await?;
         self.free_ports(&verb.cluster).await;
         Ok(Done {})
@@ -220,7 +220,7 @@ impl Agent {
         verb: PollRoutes,
         _: &CallContext,
     ) -> Result<Option<Polled<RouteState>>> {
-        Ok(Polled::from_routes(self.parts.endpoint.route_statuses().await?)
+        Ok(Polled::from_routes(self.config.endpoint.route_statuses().await?)
             .unless_known(verb.digest))
     }
 
@@ -229,6 +229,6 @@ impl Agent {
         _: ListRouteStatuses,
         _: &CallContext,
     ) -> Result<BTreeMap<String, RouteStatus>> {
-        self.parts.endpoint.route_statuses().await
+        self.config.endpoint.route_statuses().await
     }
 }

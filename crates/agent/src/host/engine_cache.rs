@@ -27,9 +27,9 @@ impl InstalledEngines {
     }
 
     /// A search that was `begun` before the last change is out of date.
-    pub fn put(&self, engine: &'static str, begun: Instant, found: &[InstalledEngine]) {
+    pub fn put(&self, engine: &'static str, started_at: Instant, found: &[InstalledEngine]) {
         let mut cache = self.0.lock();
-        if cache.changed_at.is_none_or(|at| at < begun) {
+        if cache.changed_at.is_none_or(|at| at < started_at) {
             cache.engines.insert(engine, (Instant::now(), found.to_vec()));
         }
     }

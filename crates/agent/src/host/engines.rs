@@ -21,7 +21,7 @@ impl Agent {
     /// Where engines are searched besides the machine's root.
     pub(crate) fn engine_dirs(&self) -> Vec<PathBuf> {
         let builds = self.installed_builds().into_iter().map(|build| self.installs.home(&build));
-        self.parts.engine_dirs.iter().cloned().chain(builds).collect()
+        self.config.engine_dirs.iter().cloned().chain(builds).collect()
     }
 
     /// The installed versions of an engine, pinned to their builds, newest first. The cache may be
@@ -32,12 +32,12 @@ impl Agent {
         at_most: Duration,
     ) -> Vec<InstalledEngine> {
         let name = engine.info().name;
-        let begun = Instant::now();
-        if let Some(found) = self.installed.get(name, at_most) {
+        let started_at = Instant::now();
+        if let Some(found) = self.engine_cache.get(name, at_most) {
             return found;
         }
         let found = self.discover(engine, &self.installed_builds()).await;
-        self.installed.put(name, begun, &found);
+        self.engine_cache.put(name, started_at, &found);
         found
     }
 
@@ -49,7 +49,7 @@ impl Agent {
         builds: &[Build],
     ) -> Vec<InstalledEngine> {
         let dirs: Vec<PathBuf> = self
-            .parts
+            .config
             .engine_dirs
             .iter()
             .cloned()
@@ -58,8 +58,8 @@ impl Agent {
         let name = engine.info().name;
         let mut found = vec![];
         let is_newest =
-            |build: &Build| self.parts.catalogue.recipes.replacement(build, builds).is_none();
-        for installed in engine.discover(self.parts.runtime.as_ref(), &dirs).await {
+            |build: &Build| self.config.catalogue.recipes.replacement(build, builds).is_none();
+        for installed in engine.discover(self.config.runtime.as_ref(), &dirs).await {
             let paths =
                 || installed.env.values().map(Path::new).chain([installed.bin_dir.as_path()]);
             let mut used: Vec<&Build> = builds
@@ -100,7 +100,7 @@ impl Agent {
         let wanted =
             VersionRequirement { version: build::plain_version(version).into(), tags: vec![] };
         let with_user = |found: InstalledEngine| InstalledEngine {
-            user: self.parts.engine_user.clone().or(found.user),
+            user: self.config.engine_user.clone().or(found.user),
             ..found
         };
         let mut candidates = vec![];

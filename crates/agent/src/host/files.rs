@@ -20,7 +20,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Creates a directory with exactly this mode, whatever the umask is. An existing one is not
 /// changed.
-pub(crate) fn own_dir(path: &Path, mode: u32) -> Result<()> {
+pub(crate) fn create_dir_with_mode(path: &Path, mode: u32) -> Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -28,7 +28,7 @@ pub(crate) fn own_dir(path: &Path, mode: u32) -> Result<()> {
         DirBuilder::new().recursive(true).mode(mode).create(path)?;
         std::fs::set_permissions(path, Permissions::from_mode(mode))
     };
-    make().map_err(|e| at(path, e))
+    make().map_err(|e| error_at(path, e))
 }
 
 /// Replaces a file atomically and durably.
@@ -43,7 +43,7 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
         std::fs::rename(&tmp, path)?;
         sync_parent(path)
     };
-    write().map_err(|e| at(path, e))
+    write().map_err(|e| error_at(path, e))
 }
 
 /// Writes a part of an upload, in place of all that the file has from `offset` on.
@@ -52,10 +52,10 @@ pub(crate) fn write_part(file: &Path, offset: u64, part: &[u8]) -> Result<()> {
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
     let length = file.metadata()?.len();
     if offset > length {
-        let sentence = format!(
+        let message = format!(
             "a part of the upload is missing: it has {length} bytes so far, and this part begins at {offset}"
         );
-        return Err(Error::conflict(ErrorCode::PartMissing, sentence));
+        return Err(Error::conflict(ErrorCode::PartMissing, message));
     }
     file.set_len(offset)?;
     file.seek(SeekFrom::Start(offset))?;
@@ -73,16 +73,16 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
             serde_json::from_slice(&bytes).map(Some).map_err(damaged)
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(at(path, e)),
+        Err(e) => Err(error_at(path, e)),
     }
 }
 
 /// Removes a file durably. Succeeds if there is none.
 pub(crate) fn remove_file(path: &Path) -> Result<()> {
     match std::fs::remove_file(path) {
-        Ok(()) => sync_parent(path).map_err(|e| at(path, e)),
+        Ok(()) => sync_parent(path).map_err(|e| error_at(path, e)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(e) => Err(at(path, e)),
+        Err(e) => Err(error_at(path, e)),
     }
 }
 
@@ -91,7 +91,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 }
 
 /// Adds the path to an I/O error.
-pub(crate) fn at(path: &Path, e: io::Error) -> Error {
+pub(crate) fn error_at(path: &Path, e: io::Error) -> Error {
     Error::from(e).context(path.display())
 }
 

@@ -35,7 +35,7 @@ const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 impl Agent {
     /// If this is not possible, the endpoint still checks the allow list.
     pub(crate) async fn guard_ports(&self, route: &ClusterRoute) {
-        let mut guarded = self.guarded.lock().await;
+        let mut guarded = self.firewalls.lock().await;
         let mut guard = Guard::of_route(route);
         self.set_rules(&route.cluster, &mut guard).await;
         guarded.insert(route.cluster.clone(), guard);
@@ -43,7 +43,7 @@ impl Agent {
 
     /// Before a node starts.
     pub(crate) async fn guard_node(&self, plan: &NodePlan) {
-        let mut guarded = self.guarded.lock().await;
+        let mut guarded = self.firewalls.lock().await;
         let first = || Guard {
             allow_list: plan.allow_list.clone(),
             pooled: None,
@@ -58,7 +58,7 @@ impl Agent {
     /// After a node has come or gone. A rule that is left would shut out the next cluster that gets
     /// the node's address.
     pub(crate) async fn guard_again(&self, cluster: &ClusterId) {
-        let mut guarded = self.guarded.lock().await;
+        let mut guarded = self.firewalls.lock().await;
         let Some(guard) = guarded.get_mut(cluster) else { return };
         let is_gone = !guard.has_route && self.registry.ids_of(cluster).is_empty();
         if is_gone {
@@ -77,19 +77,19 @@ impl Agent {
             (guard.table != Table::NotNeeded).then(|| cluster.clone())
         };
         let clusters: Vec<ClusterId> =
-            self.guarded.lock().await.iter().filter_map(may_need_table).collect();
+            self.firewalls.lock().await.iter().filter_map(may_need_table).collect();
         if clusters.is_empty() {
             return problems;
         }
         // If the tables cannot be listed, setting them tells why.
         let Some(present) =
-            tables(&*self.parts.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new()))
+            tables(&*self.config.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new()))
         else {
             return problems;
         };
         for cluster in clusters {
             let is_present = present.contains(&table(&self.installation, &cluster));
-            let mut guarded = self.guarded.lock().await;
+            let mut guarded = self.firewalls.lock().await;
             let Some(guard) = guarded.get_mut(&cluster) else { continue };
             match guard.table {
                 Table::Set if is_present => continue,
@@ -101,8 +101,8 @@ impl Agent {
                 _ => {}
             }
             self.set_rules(&cluster, guard).await;
-            if let Table::Failed(why) = &guard.table {
-                problems.insert(cluster, why.clone());
+            if let Table::Failed(reason) = &guard.table {
+                problems.insert(cluster, reason.clone());
             }
         }
         problems
@@ -111,23 +111,23 @@ impl Agent {
     async fn set_rules(&self, cluster: &ClusterId, guard: &mut Guard) {
         let name = table(&self.installation, cluster);
         let set = match self.rules(&name, cluster, guard).await {
-            Ok(Some(script)) => apply(&*self.parts.runtime, script).await.map(|()| Table::Set),
+            Ok(Some(script)) => apply(&*self.config.runtime, script).await.map(|()| Table::Set),
             Ok(None) if guard.table == Table::NotNeeded => return,
             Ok(None) => Ok(self.remove_table(cluster).await),
             Err(e) => Err(e),
         };
         let state = set.unwrap_or_else(|e| Table::Failed(clean(&e.message)));
-        if let Table::Failed(why) = &state
+        if let Table::Failed(reason) = &state
             && state != guard.table
         {
-            tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be set: {why}");
+            tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be set: {reason}");
         }
         guard.table = state;
     }
 
     async fn remove_table(&self, cluster: &ClusterId) -> Table {
         let Err(e) =
-            apply(&*self.parts.runtime, removal(&table(&self.installation, cluster))).await
+            apply(&*self.config.runtime, removal(&table(&self.installation, cluster))).await
         else {
             return Table::NotNeeded;
         };
@@ -143,11 +143,11 @@ impl Agent {
             table(&self.installation, cluster),
             user.uid()
         );
-        let _ = apply(&*self.parts.runtime, rule).await;
+        let _ = apply(&*self.config.runtime, rule).await;
     }
 
     pub(crate) async fn free_ports(&self, cluster: &ClusterId) {
-        self.guarded.lock().await.remove(cluster);
+        self.firewalls.lock().await.remove(cluster);
         self.remove_table(cluster).await;
     }
 
@@ -181,13 +181,13 @@ impl Agent {
         for plan in plans {
             // Replicas connect to their primary as the node's OS user.
             users.extend(
-                Owner::of(self.node(&plan).await?.installed.user.as_deref())?
+                Owner::for_user(self.node(&plan).await?.installed.user.as_deref())?
                     .map(|owner| owner.uid()),
             );
             ports.push((plan.address, plan.port));
         }
         let far: Vec<_> = self
-            .far_nodes
+            .remote_nodes
             .lock()
             .iter()
             .filter(|far| far.cluster == *cluster)
@@ -199,7 +199,7 @@ impl Agent {
                 .filter_map(|runs| self.own_user(cluster, *runs))
                 .map(|owner| owner.uid()),
         );
-        users.extend(Owner::of(self.parts.engine_user.as_deref())?.map(|owner| owner.uid()));
+        users.extend(Owner::for_user(self.config.engine_user.as_deref())?.map(|owner| owner.uid()));
         users.extend(
             self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0),
         );
@@ -228,7 +228,7 @@ impl Agent {
         let mut nodes: Vec<_> =
             plans.iter().map(|plan| (plan.id.clone(), (plan.address, plan.port).into())).collect();
         nodes.extend(
-            self.far_nodes
+            self.remote_nodes
                 .lock()
                 .iter()
                 .filter(|far| far.cluster == one.cluster)

@@ -36,12 +36,12 @@ const SEALED_AS: &str = "watch";
 
 impl Agent {
     fn watch_file(&self) -> PathBuf {
-        self.parts.data_dir.join("agent/watch.json")
+        self.config.data_dir.join("agent/watch.json")
     }
 
     /// It exists while the alert is open.
     fn alert_file(&self) -> PathBuf {
-        self.parts.data_dir.join("agent/first-host-silent.json")
+        self.config.data_dir.join("agent/first-host-silent.json")
     }
 
     pub(crate) async fn set_first_host_watch(
@@ -50,7 +50,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let seal = |watch| {
-            self.parts.sealer.encrypt(
+            self.config.sealer.encrypt(
                 SEALED_AS,
                 SEALED_AS,
                 &serde_json::to_vec(&watch).map_err(Error::internal)?,
@@ -68,7 +68,7 @@ impl Agent {
     fn watch(&self) -> Result<Option<FirstHostWatch>> {
         let Some(sealed) = read_json::<String>(&self.watch_file())? else { return Ok(None) };
         // Without the original error, as that would quote a secret.
-        serde_json::from_slice(&self.parts.sealer.decrypt(SEALED_AS, SEALED_AS, &sealed)?)
+        serde_json::from_slice(&self.config.sealer.decrypt(SEALED_AS, SEALED_AS, &sealed)?)
             .map_err(|_| Error::integrity("it is not readable"))
     }
 
@@ -77,7 +77,7 @@ impl Agent {
         _: IsFirstHostAlertHandled,
         _: &CallContext,
     ) -> Result<bool> {
-        let heard = self.calls.heard();
+        let heard = self.last_contact.heard();
         Ok(heard.was_called && heard.silent_seconds < SILENT_SECONDS / 2 || heard.is_reported)
     }
 
@@ -95,10 +95,10 @@ impl Agent {
             sleep(Duration::from_secs(1)).await;
             while let Some(sent) = sending.try_join_next() {
                 if is_open && sent.unwrap_or(false) {
-                    self.calls.note_reported();
+                    self.last_contact.note_reported();
                 }
             }
-            let heard = self.calls.tick();
+            let heard = self.last_contact.tick();
             let is_back = heard.was_called && heard.silent_seconds < SILENT_SECONDS;
             seconds_back = if is_open && is_back { seconds_back + 1 } else { 0 };
             if if is_open {
@@ -118,7 +118,7 @@ impl Agent {
             }
             is_open = !is_open;
             let file = self.alert_file();
-            let clock = self.parts.clock;
+            let clock = self.config.clock;
             // On a full disk the alert is still sent.
             let _ =
                 blocking(
@@ -164,7 +164,7 @@ impl Agent {
         if *sends_first && heard.silent_seconds < SILENT_SECONDS + SECOND_WAITS_SECONDS {
             return false;
         }
-        let Some(partner) = self.leads.peers.lock().get(partner).cloned() else { return true };
+        let Some(partner) = self.failover.peers.lock().get(partner).cloned() else { return true };
         !matches!(
             timeout(PARTNER_TIMEOUT, partner.call(&IsFirstHostAlertHandled {})).await,
             Ok(Ok(true))

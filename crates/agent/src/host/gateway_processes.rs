@@ -77,7 +77,7 @@ impl GatewayProcesses {
             failure,
         };
         let first = InstanceId(FIRST_ID.into());
-        if processes.running().await?.contains_key(&first) {
+        if processes.running_gateways().await?.contains_key(&first) {
             // Earlier versions let the runtime restart it. This changes its record, and leaves the
             // process alone.
             processes.runtime.ensure_running(&first, &processes.spec()).await?;
@@ -124,10 +124,10 @@ impl GatewayProcesses {
         let Some(serving) = self.client.describe().await? else {
             return Ok(GatewayState { outdated: Some(CANNOT_HAND_OVER.into()), draining: vec![] });
         };
-        let why =
+        let reason =
             self.failure.lock().clone().unwrap_or_else(|| "Mainstay is about to replace it".into());
         Ok(GatewayState {
-            outdated: self.is_outdated(&serving).then_some(why),
+            outdated: self.is_outdated(&serving).then_some(reason),
             draining: serving.draining,
         })
     }
@@ -173,7 +173,7 @@ impl GatewayProcesses {
 
     async fn ensure_serving(&self) -> Result<()> {
         let mut newest = self.newest.lock().await;
-        let running = self.running().await?;
+        let running = self.running_gateways().await?;
         if !running.is_empty() && self.is_one_serving(&running, newest.as_ref()).await {
             return Ok(());
         }
@@ -204,7 +204,7 @@ impl GatewayProcesses {
         if self.client.describe().await?.is_some_and(|serving| !self.is_outdated(&serving)) {
             return Ok(());
         }
-        let id = free_id(&self.running().await?);
+        let id = free_id(&self.running_gateways().await?);
         // If the caller goes away meanwhile, the former gateway must not count as the serving one.
         *newest = None;
         let replaced = self.start_successor(&id).await;
@@ -235,7 +235,7 @@ impl GatewayProcesses {
     }
 
     /// The process ID of each gateway that runs.
-    async fn running(&self) -> Result<BTreeMap<InstanceId, i32>> {
+    async fn running_gateways(&self) -> Result<BTreeMap<InstanceId, i32>> {
         let all = self.runtime.list().await?.into_iter();
         let running = all.filter(|instance| {
             is_gateway(&instance.id) && instance.state == InstanceState::Running

@@ -52,15 +52,15 @@ impl Agent {
     }
 
     fn address_among_hosts(&self) -> Option<IpAddr> {
-        let setup = self.leads.setup.lock();
+        let setup = self.failover.setup.lock();
         setup.own_address().filter(|_| setup.coordination.hosts.len() > 1)
     }
 
     /// `None` without an etcd.
     pub(crate) fn etcd_answers(&self) -> Option<bool> {
-        let coordination = self.leads.setup.lock().coordination.clone();
+        let coordination = self.failover.setup.lock().coordination.clone();
         coordination.has_etcd().then(|| {
-            self.leads
+            self.failover
                 .etcd_heard_at
                 .lock()
                 .is_some_and(|at| boot_time() < at + coordination.lease_ms())
@@ -68,7 +68,7 @@ impl Agent {
     }
 
     async fn health(&self) -> Health {
-        timeout(TIMEOUT, self.parts.endpoint.is_outdated())
+        timeout(TIMEOUT, self.config.endpoint.is_outdated())
             .await
             .ok()
             .and_then(Result::ok)
@@ -78,7 +78,7 @@ impl Agent {
         }
         // Without a majority of etcd, hosts that reach each other still serve. A refusal is an
         // answer too.
-        let peers: Vec<_> = self.leads.peers.lock().values().cloned().collect();
+        let peers: Vec<_> = self.failover.peers.lock().values().cloned().collect();
         let ask = |peer: mainstay_rpc::AgentClient| async move {
             !peer
                 .call(&IsFirstHostAlertHandled {})
@@ -114,7 +114,7 @@ async fn answer(mut stream: TcpStream, health: Health) -> std::io::Result<()> {
     let mut request = [0; 4096];
     let read = stream.read(&mut request).await?;
     let (status, text) =
-        health.map_or_else(|why| ("503 Service Unavailable", why), |()| ("200 OK", "ok"));
+        health.map_or_else(|reason| ("503 Service Unavailable", reason), |()| ("200 OK", "ok"));
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         text.len() + 1

@@ -1,7 +1,7 @@
 //! Keeps the firewall rules and the limits of nodes in the kernel, which forgets them at a reboot.
 //! This needs no control plane.
 
-use crate::{agent::Agent, node::registry::served};
+use crate::{agent::Agent, node::registry::instance_id};
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ErrorCode, kernel::KernelReport};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -16,9 +16,9 @@ impl Agent {
             let mut reports = BTreeMap::new();
             for record in self.registry.all() {
                 let limits = self
-                    .parts
+                    .config
                     .runtime
-                    .check_limits(&served(&record.plan.id))
+                    .check_limits(&instance_id(&record.plan.id))
                     .await
                     .unwrap_or_default();
                 let firewall_problem = firewall_problems.get(&record.plan.cluster).cloned();
@@ -41,11 +41,11 @@ impl Agent {
     pub(crate) async fn set_rules_and_limits(&self, plan: &NodePlan) {
         self.guard_node(plan).await;
         let Some(limits) = plan.limits else { return };
-        let instance = served(&plan.id);
+        let instance = instance_id(&plan.id);
         // Limits that the node has already come first, as a resize sets others than the plan's for
         // a while.
-        if self.parts.runtime.check_limits(&instance).await.is_none()
-            && let Err(e) = self.parts.runtime.set_limits(&instance, limits).await
+        if self.config.runtime.check_limits(&instance).await.is_none()
+            && let Err(e) = self.config.runtime.set_limits(&instance, limits).await
             && !matches!(e.code, ErrorCode::NoCgroups | ErrorCode::NoLimits)
         {
             tracing::warn!("{} starts without the limits of its plan: {e}", plan.name);

@@ -29,7 +29,7 @@ impl Agent {
     ) -> Result<Done> {
         self.engine(&verb.engine)?.validate(&verb.settings)?;
         let needs = self.engine(&verb.engine)?.resource_needs(&verb.version, &verb.settings);
-        let host = self.parts.runtime.host_resources(&self.parts.data_dir).await?;
+        let host = self.config.runtime.host_resources(&self.config.data_dir).await?;
         let concerned = |need: &&ResourceNeed| {
             need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name))
         };
@@ -57,12 +57,12 @@ impl Agent {
         let engine = self.engine(&plan.engine)?;
         let node = self.running_node(&plan).await?;
         let refused = |what: String, has: u64, most: u64| {
-            let sentence = format!(
+            let message = format!(
                 "{what}, but a node with {} can use only {}; choose a larger size",
                 approximate_size(has),
                 approximate_size(most)
             );
-            Err(Error::invalid("plan", sentence).with_code(ErrorCode::DoesNotFit))
+            Err(Error::invalid("plan", message).with_code(ErrorCode::DoesNotFit))
         };
         let data = node.paths.data.clone();
         let usable = |has: u64| has / 10 * AT_MOST_TENTHS;
@@ -112,7 +112,7 @@ impl Agent {
         verb: RecommendSettings,
         _: &CallContext,
     ) -> Result<Vec<RecommendedSetting>> {
-        let host = self.parts.runtime.host_resources(&self.parts.data_dir).await?;
+        let host = self.config.runtime.host_resources(&self.config.data_dir).await?;
         Ok(self
             .engine(&verb.engine)?
             .recommended(&verb.version, &share(&host, verb.nodes, verb.plan.as_ref())))
@@ -159,7 +159,7 @@ fn fits(
     }
     let set =
         need.settings.iter().filter_map(|name| Some(format!("{name}={}", settings.get(*name)?)));
-    let sentence = format!(
+    let message = format!(
         "{} would need {} of {what}, but this host has {}, of which {} can be used; choose a smaller size",
         set.collect::<Vec<_>>().join(" with "),
         approximate_size(need.bytes),
@@ -172,8 +172,7 @@ fn fits(
         .find(|name| settings.contains_key(**name))
         .copied()
         .unwrap_or_default();
-    Err(Error::invalid(&format!("settings.{first}"), sentence)
-        .with_code(ErrorCode::MachineTooSmall))
+    Err(Error::invalid(&format!("settings.{first}"), message).with_code(ErrorCode::MachineTooSmall))
 }
 
 #[cfg(test)]

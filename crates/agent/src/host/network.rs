@@ -89,12 +89,12 @@ impl Agent {
         verb: SetCertificate,
         _: &CallContext,
     ) -> Result<Done> {
-        let identity = Identity::of(&self.parts.data_dir);
+        let identity = Identity::of(&self.config.data_dir);
         blocking(move || identity.install(&verb.chain)).await.map(|()| Done {})
     }
 
     pub(crate) async fn set_standby(&self, verb: SetStandby, _: &CallContext) -> Result<Done> {
-        let file = self.parts.data_dir.join(STANDBY);
+        let file = self.config.data_dir.join(STANDBY);
         blocking(move || {
             verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))
         })
@@ -113,7 +113,7 @@ impl Agent {
             further
         });
         let set = self
-            .parts
+            .config
             .endpoint
             .set_tunnels(&expanded.tunnels)
             .await
@@ -122,9 +122,9 @@ impl Agent {
             .as_ref()
             .map_or_else(|e| e.kind == ErrorKind::Malformed, |_| verb.tunnels.floating.is_some());
         if needs_newer && self.old_gateway().await.is_some() {
-            let sentence = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
+            let message = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
                             address; replace it with `mainstay host replace-gateway`, which closes the open connections of clients";
-            return Err(Error::conflict(ErrorCode::GatewayVersion, sentence));
+            return Err(Error::conflict(ErrorCode::GatewayVersion, message));
         }
         let problems = set?;
         let far: Vec<_> = verb
@@ -137,7 +137,7 @@ impl Agent {
             nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>()
         };
         let now = placed(&far);
-        let before = placed(&std::mem::replace(&mut *self.far_nodes.lock(), far));
+        let before = placed(&std::mem::replace(&mut *self.remote_nodes.lock(), far));
         for cluster in
             now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>()
         {
@@ -150,8 +150,8 @@ impl Agent {
     /// as clients are connected through it.
     pub(crate) async fn old_gateway(&self) -> Option<i32> {
         let asked =
-            tokio::time::timeout(Duration::from_secs(2), self.parts.endpoint.is_outdated()).await;
+            tokio::time::timeout(Duration::from_secs(2), self.config.endpoint.is_outdated()).await;
         asked.ok()?.ok().filter(|is_outdated| *is_outdated)?;
-        self.parts.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
+        self.config.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }
 }

@@ -32,14 +32,14 @@ impl Setup {
 impl Agent {
     /// The address of this host, while this machine lacks it.
     pub(crate) fn missing_address(&self) -> Option<IpAddr> {
-        let address = self.leads.setup.lock().own_address();
+        let address = self.failover.setup.lock().own_address();
         address.filter(|address| lacks_address(*address))
     }
 
     /// Makes `dial` fail while this machine must not act as its host. For failover, the machine is
     /// then like one that is cut off.
     pub(crate) fn only_as_own_host(&self, dial: Dialer) -> Dialer {
-        let address = self.leads.setup.lock().own_address();
+        let address = self.failover.setup.lock().own_address();
         let is_retired = self.claims.is_retired();
         Arc::new(move || match is_retired || address.is_some_and(lacks_address) {
             true => Box::pin(std::future::ready(Err(io::Error::other(

@@ -20,7 +20,7 @@ pub(crate) fn is_root() -> bool {
 
 impl Owner {
     /// The user `name` if this process may change the owner of files, else `None`.
-    pub fn of(name: Option<&str>) -> Result<Option<Owner>> {
+    pub fn for_user(name: Option<&str>) -> Result<Option<Owner>> {
         let Some(name) = name.filter(|_| is_root()) else { return Ok(None) };
         Owner::find(name).map(Some).ok_or_else(|| missing(name))
     }
@@ -82,13 +82,13 @@ impl Owner {
 
     fn shut_out(&self, dir: &Path) -> Error {
         let who = if dir.metadata().is_ok_and(|m| m.gid() == self.gid) { "g+x" } else { "o+x" };
-        let sentence = format!(
+        let message = format!(
             "the database runs as user \"{}\", which has no access to {}; run: chmod {who} {}",
             self.name,
             dir.display(),
             quoted(dir)
         );
-        Error::new(mainstay_model::ErrorKind::Forbidden, ErrorCode::UnreachableDirectory, sentence)
+        Error::new(mainstay_model::ErrorKind::Forbidden, ErrorCode::UnreachableDirectory, message)
     }
 }
 

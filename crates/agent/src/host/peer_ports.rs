@@ -82,7 +82,7 @@ impl ExpandedTunnels {
     pub fn by_node(&self, problems: TunnelProblems) -> TunnelProblems {
         let owned = problems
             .into_iter()
-            .map(|(address, why)| (*self.owners.get(&address).unwrap_or(&address), why));
+            .map(|(address, reason)| (*self.owners.get(&address).unwrap_or(&address), reason));
         owned.chain(self.clashes.clone()).collect()
     }
 }

@@ -4,7 +4,7 @@
 use crate::{
     agent::{Agent, CallContext},
     host::{
-        files::{blocking, own_dir},
+        files::{blocking, create_dir_with_mode},
         users::Runs,
     },
     node::volumes::remove_tree,
@@ -39,11 +39,11 @@ impl Agent {
     }
 
     pub(crate) fn pooler_dir(&self, cluster: &ClusterId) -> PathBuf {
-        self.parts.data_dir.join("poolers").join(cluster.as_str())
+        self.config.data_dir.join("poolers").join(cluster.as_str())
     }
 
     pub(crate) async fn check_pooler(&self, verb: CheckPooler, _: &CallContext) -> Result<Done> {
-        self.pooler(&verb.engine)?.find_program(&self.parts.engine_dirs).map(|_| Done {})
+        self.pooler(&verb.engine)?.find_program(&self.config.engine_dirs).map(|_| Done {})
     }
 
     pub(crate) async fn get_pooler_users(
@@ -57,29 +57,29 @@ impl Agent {
     pub(crate) async fn ensure_pooler(
         &self,
         verb: EnsurePooler,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let id = instance(&verb.cluster);
         let dir = self.pooler_dir(&verb.cluster);
-        let runtime = &self.parts.runtime;
-        let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
-        let status = self.parts.endpoint.route_statuses().await?.remove(verb.cluster.as_str());
+        let runtime = &self.config.runtime;
+        let _lock = self.locks.hold(id.0.clone(), &context.progress).await?;
+        let status = self.config.endpoint.route_statuses().await?.remove(verb.cluster.as_str());
         if !status
             .is_some_and(|status| status.listens.contains(&verb.pooling.route.pooler_upstream))
         {
-            let sentence = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
-            return Err(Error::conflict(ErrorCode::NoPooledRoute, sentence));
+            let message = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
+            return Err(Error::conflict(ErrorCode::NoPooledRoute, message));
         }
         let pooler = self.pooler(&verb.engine)?;
         let shared = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
-        let program = pooler.find_program(&self.parts.engine_dirs)?;
+        let program = pooler.find_program(&self.config.engine_dirs)?;
         let mut files = pooler.config_files(&dir, &verb.pooling, verb.users.as_ref());
-        let all = self.parts.data_dir.join("poolers");
+        let all = self.config.data_dir.join("poolers");
         let files = blocking(move || {
             files.retain(|file| {
                 mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content)
             });
-            own_dir(&all, 0o711).map(|()| files)
+            create_dir_with_mode(&all, 0o711).map(|()| files)
         });
         let changed = files.await?;
         let runs = runtime.inspect(&id).await?.state == InstanceState::Running;
@@ -96,7 +96,7 @@ impl Agent {
             program,
             &dir,
             user,
-            self.parts.data_dir.join(format!("agent/{id}.log")),
+            self.config.data_dir.join(format!("agent/{id}.log")),
         );
         runtime
             .ensure_running(
@@ -144,9 +144,9 @@ impl Agent {
         if !dir.exists() {
             return Ok(());
         }
-        let _held = self.locks.hold(id.0.clone(), &Progress::default()).await?;
-        self.parts.runtime.remove(&id).await?;
-        let log = self.parts.data_dir.join(format!("agent/{id}.log"));
+        let _lock = self.locks.hold(id.0.clone(), &Progress::default()).await?;
+        self.config.runtime.remove(&id).await?;
+        let log = self.config.data_dir.join(format!("agent/{id}.log"));
         blocking(move || {
             crate::host::files::remove_file(&log)
                 .and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) })

@@ -24,7 +24,7 @@ impl Agent {
         };
         let mut nodes = futures::future::join_all(self.registry.all().into_iter().map(node)).await;
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        let hosts = self.leads.setup.lock().coordination.hosts.clone();
+        let hosts = self.failover.setup.lock().coordination.hosts.clone();
         let primary = |ClusterLeadership { members, seen, .. }: &ClusterLeadership| {
             let key = &seen.as_ref().filter(|seen| !seen.record.paused)?.record;
             let node = members.nodes.get(&key.last_primary)?;
@@ -39,9 +39,9 @@ impl Agent {
             })
         };
         let mut primaries: Vec<_> =
-            self.leads.clusters.lock().values().filter_map(primary).collect();
+            self.failover.clusters.lock().values().filter_map(primary).collect();
         primaries.sort_by(|a, b| a.name.cmp(&b.name));
-        let first_host_silent_seconds = self.calls.heard().silent_seconds;
+        let first_host_silent_seconds = self.last_contact.heard().silent_seconds;
         let missing_address = self.missing_address();
         Ok(HostReport {
             first_host_silent_seconds,

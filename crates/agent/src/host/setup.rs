@@ -28,7 +28,7 @@ impl Agent {
             timeout: CLOCK_TIMEOUT,
             ..ToolCommand::new(program.into(), ["show", "--property=NTPSynchronized", "--value"])
         };
-        let output = self.parts.runtime.exec(exec).await.ok()?;
+        let output = self.config.runtime.exec(exec).await.ok()?;
         match (output.status, output.stdout.trim_ascii()) {
             (0, b"yes") => Some(true),
             (0, b"no") => Some(false),

@@ -51,7 +51,7 @@ impl Agent {
 
     /// The package's user, if a cluster may get its own in place of it.
     pub(crate) fn replaceable(&self, shared: Option<&str>) -> Option<Owner> {
-        shared.filter(|_| is_root() && self.parts.engine_user.is_none()).and_then(Owner::find)
+        shared.filter(|_| is_root() && self.config.engine_user.is_none()).and_then(Owner::find)
     }
 
     pub(crate) fn stays_shared(&self, plan: &NodePlan, shared: &Owner) -> bool {
@@ -69,7 +69,7 @@ impl Agent {
     pub(crate) fn awaits_own_user(&self, node: &Node) -> bool {
         let Some(user) = &node.installed.user else { return false };
         is_root()
-            && self.parts.engine_user.is_none()
+            && self.config.engine_user.is_none()
             && *user != self.user_name(&node.plan.cluster, Runs::Nodes)
     }
 
@@ -115,18 +115,18 @@ impl Agent {
             .flat_map(|me| [".config", ".ssh"].map(|name| me.dir.join(name)));
         // A rehearsal may run inside the data directory of another installation.
         let outermost = self
-            .parts
+            .config
             .data_dir
             .ancestors()
             .filter(|dir| dir.join("agent/instances").exists())
             .last();
         let hidden =
-            [outermost.unwrap_or(&self.parts.data_dir).into(), self.parts.sockets_root.clone()]
+            [outermost.unwrap_or(&self.config.data_dir).into(), self.config.sockets_root.clone()]
                 .into_iter()
                 .chain(private)
                 .collect();
         let readable =
-            self.parts.engine_dirs.iter().cloned().chain([self.installs.dir().into()]).collect();
+            self.config.engine_dirs.iter().cloned().chain([self.installs.dir().into()]).collect();
         Some(Sandbox { hidden, readable, writable: vec![] })
     }
 
@@ -149,14 +149,14 @@ impl Agent {
     }
 
     pub(crate) async fn create_user(&self, cluster: &ClusterId, runs: Runs) -> Result<Owner> {
-        let _held = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
+        let _lock = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
         if let Some(owner) = self.own_user(cluster, runs) {
             return Ok(owner);
         }
         let name = self.user_name(cluster, runs);
         let comment = format!("Mainstay {cluster}");
         // The home directory is not used. It tells whose user this is.
-        let home = self.parts.data_dir.to_string_lossy().replace([':', '\n'], "_");
+        let home = self.config.data_dir.to_string_lossy().replace([':', '\n'], "_");
         let args = [
             "--system",
             "--user-group",
@@ -176,10 +176,10 @@ impl Agent {
 
     /// Returns what `useradd` wrote about errors.
     async fn add_user(&self, args: &[&str]) -> Result<String> {
-        let mut out = self.parts.runtime.exec(user_tool("useradd", args)).await?;
+        let mut out = self.config.runtime.exec(user_tool("useradd", args)).await?;
         if out.status == NO_ID_LEFT {
             out = self
-                .parts
+                .config
                 .runtime
                 .exec(user_tool("useradd", &[&MORE_IDS[..], args].concat()))
                 .await?;
@@ -189,19 +189,19 @@ impl Agent {
 
     /// Call it when their files are gone. Those of nodes stay while the cluster has a node here.
     pub(crate) async fn delete_users(&self, cluster: &ClusterId, which: &[Runs]) -> Result<()> {
-        let _held = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
+        let _lock = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
         let unused = which.iter().filter(|runs| {
             is_root() && (matches!(runs, Runs::Pooler) || self.registry.ids_of(cluster).is_empty())
         });
         for owner in Vec::from_iter(unused.filter_map(|runs| self.own_user(cluster, *runs))) {
-            let out = self.parts.runtime.exec(user_tool("userdel", &[owner.name()])).await;
-            if let Some(why) =
+            let out = self.config.runtime.exec(user_tool("userdel", &[owner.name()])).await;
+            if let Some(reason) =
                 out.map_or_else(|e| Some(e.message), |out| (out.status != 0).then_some(out.stderr))
             {
                 tracing::warn!(
                     "the user {0} is no longer used; delete it with `userdel {0}`: {1}",
                     owner.name(),
-                    why.trim()
+                    reason.trim()
                 );
             }
         }
@@ -209,10 +209,10 @@ impl Agent {
     }
 }
 
-fn not_created(name: &str, why: &str) -> Error {
+fn not_created(name: &str, reason: &str) -> Error {
     let message = format!(
         "the cluster needs a system user of its own, but `useradd {name}` failed: {}",
-        why.trim()
+        reason.trim()
     );
     Error::failed(ErrorCode::NoSuchUser, message)
         .with_hint("repair that on the host, or start Mainstay there with --engine-user to let all clusters share one user")

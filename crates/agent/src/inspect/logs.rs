@@ -87,8 +87,8 @@ impl Agent {
             || filter.severity != LogSeverity::Info
             || filter.only_slow
         {
-            self.ability(plan, "filtering logs by time or severity", |abilities| {
-                abilities.log_format
+            self.capability(plan, "filtering logs by time or severity", |capabilities| {
+                capabilities.log_format
             })?;
         }
         let slow_in_memory = match engine.capabilities().log_format {
@@ -120,7 +120,7 @@ impl Agent {
     ) -> Result<LogSearchResult> {
         let cursor = verb.cursor.as_deref().map(Cursor::parse).transpose()?;
         let limit = verb.limit as usize;
-        let now = (self.parts.clock)();
+        let now = (self.config.clock)();
         let logs = self.logs(&verb.plan, &verb.filter).await?;
         blocking(move || {
             let search =
@@ -157,10 +157,10 @@ impl Agent {
     pub(crate) async fn download_logs(
         &self,
         verb: DownloadLogs,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let logs = self.logs(&verb.plan, &verb.filter).await?;
-        let mut out = Chunks::new(act.out.clone());
+        let mut out = Chunks::new(context.streams.clone());
         blocking(move || {
             let search = Search::new(
                 logs.engine.capabilities().log_format,

@@ -18,7 +18,9 @@ const MAX_FINDINGS: usize = 500;
 
 impl Agent {
     fn query_analyzer(&self, plan: &NodePlan) -> Result<&dyn QueryAnalyzer> {
-        self.ability(plan, "query plans and index advice", |abilities| abilities.query_plans)
+        self.capability(plan, "query plans and index advice", |capabilities| {
+            capabilities.query_plans
+        })
     }
 
     pub(crate) async fn get_query_trend(
@@ -28,7 +30,7 @@ impl Agent {
     ) -> Result<Option<(QueryStats, NodeTrend)>> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
-        let now = (self.parts.clock)();
+        let now = (self.config.clock)();
         let found = self.samplers.trend(workload, &node, id, (since, until), now);
         let Some((mut query, points)) = in_time(&plan, found).await? else { return Ok(None) };
         if query.query.as_ref().is_some_and(|text| text.ends_with('…'))

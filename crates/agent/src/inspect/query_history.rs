@@ -2,7 +2,7 @@
 //! interval.
 
 use super::limits::shown_query;
-use crate::host::files::{at, own_dir};
+use crate::host::files::{create_dir_with_mode, error_at};
 use mainstay_model::{Error, Result, Time, query_analysis::TrendPoint, workload::QueryStats};
 use mainstay_rpc::verbs::FoundQueries;
 use parking_lot::Mutex;
@@ -126,7 +126,7 @@ impl QueryHistoryFiles {
         let today = day(interval.to);
         let mut written = self.written.lock();
         if written.0 != today {
-            own_dir(&self.dir, 0o700)?;
+            create_dir_with_mode(&self.dir, 0o700)?;
             self.days()
                 .filter(|(day, _)| *day < today - DAYS)
                 .try_for_each(|(_, file)| fs::remove_file(file))?;
@@ -145,7 +145,7 @@ impl QueryHistoryFiles {
             .append(true)
             .open(&path)
             .and_then(|mut file| file.write_all(line.as_bytes()))
-            .map_err(|e| at(&path, e))?;
+            .map_err(|e| error_at(&path, e))?;
         written.1.extend(interval.queries.into_iter().map(|query| query.id));
         Ok(())
     }
@@ -237,7 +237,7 @@ impl QueryHistoryFiles {
 
     pub fn remove(&self) -> Result<()> {
         fs::remove_dir_all(&self.dir).or_else(|e| {
-            if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(at(&self.dir, e)) }
+            if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error_at(&self.dir, e)) }
         })
     }
 }
@@ -261,7 +261,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let history = QueryHistoryFiles::new(dir.path().join("node"));
         let minute = |n: i64| Time::default().plus_days(100).plus_seconds(60 * n);
-        let none = HashSet::new();
+        let no_queries = HashSet::new();
         let mut totals = Totals::new(&[query("a", 1000)], minute(0));
         // The server forgets `a` before the last sample.
         for (n, all) in [
@@ -269,13 +269,13 @@ mod tests {
             (10, vec![query("a", 1003), query("b", 7)]),
             (15, vec![query("a", 4), query("b", 7)]),
         ] {
-            history.append(totals.growth(all.clone(), minute(n), &none)).unwrap();
+            history.append(totals.growth(all.clone(), minute(n), &no_queries)).unwrap();
             totals = Totals::new(&all, minute(n));
         }
         let found = history
             .top(
                 (minute(6), minute(20)),
-                Some(totals.growth(vec![query("a", 5)], minute(16), &none)),
+                Some(totals.growth(vec![query("a", 5)], minute(16), &no_queries)),
             )
             .unwrap();
         assert_eq!(
@@ -284,7 +284,7 @@ mod tests {
         );
         assert_eq!(history.top((minute(0), minute(5)), None).unwrap().queries, [query("a", 2)]);
 
-        history.append(totals.growth(vec![], minute(0).plus_days(DAYS + 1), &none)).unwrap();
+        history.append(totals.growth(vec![], minute(0).plus_days(DAYS + 1), &no_queries)).unwrap();
         assert_eq!(history.top((minute(0), minute(5)), None).unwrap(), FoundQueries::default());
     }
 

@@ -18,11 +18,11 @@ use mainstay_rpc::verbs::{
 
 impl Agent {
     pub(super) fn workload(&self, plan: &NodePlan) -> Result<&dyn WorkloadInspector> {
-        self.ability(plan, "showing sessions and queries", |abilities| abilities.workload)
+        self.capability(plan, "showing sessions and queries", |capabilities| capabilities.workload)
     }
 
     fn browse(&self, plan: &NodePlan) -> Result<&dyn DataBrowser> {
-        self.ability(plan, "browsing data", |abilities| abilities.browse)
+        self.capability(plan, "browsing data", |capabilities| capabilities.browse)
     }
 
     /// Those that block others first, then by state, and the longest first.
@@ -68,9 +68,9 @@ impl Agent {
         let is_idle =
             |one: &DbSession| one.id == session && one.state >= DbSessionState::IdleInTransaction;
         if !terminates && in_time(&plan, workload.sessions(&node)).await?.iter().any(is_idle) {
-            let sentence =
+            let message =
                 format!("session {session} runs no query; to release its locks, terminate it");
-            return Err(Error::conflict(ErrorCode::NotRunning, sentence));
+            return Err(Error::conflict(ErrorCode::NotRunning, message));
         }
         in_time(&plan, workload.end_session(&node, session, terminates)).await
     }
@@ -84,7 +84,7 @@ impl Agent {
         let node = self.running_node(&plan).await?;
         in_time(
             &plan,
-            self.samplers.top_queries(workload, &node, (since, until), (self.parts.clock)()),
+            self.samplers.top_queries(workload, &node, (since, until), (self.config.clock)()),
         )
         .await
     }
@@ -103,7 +103,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<ClusterObjects> {
         let what = "listing topics, queues or indices";
-        let lister = self.ability(&plan, what, |abilities| abilities.objects)?;
+        let lister = self.capability(&plan, what, |capabilities| capabilities.objects)?;
         let node = self.running_node(&plan).await?;
         let mut found = in_time(&plan, lister.list_objects(&node)).await?;
         found.filter(&filter);

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::registry::{DesiredRunState, Record, served},
+    node::registry::{DesiredRunState, Record, instance_id},
 };
 use mainstay_coordination::{Engine, EngineAction, EngineObservation, Sign};
 use mainstay_drivers::{
@@ -128,11 +128,13 @@ impl Agent {
         asked_at: Instant,
         cpu_seconds: &mut Option<f64>,
     ) -> Sign {
-        if self.answers.is_alive(id, asked_at) {
+        if self.response_tracker.is_alive(id, asked_at) {
             return Sign::Alive;
         }
-        let used =
-            brief(self.parts.runtime.usage(&served(id))).await.ok().map(|usage| usage.cpu_seconds);
+        let used = brief(self.config.runtime.usage(&instance_id(id)))
+            .await
+            .ok()
+            .map(|usage| usage.cpu_seconds);
         match std::mem::replace(cpu_seconds, used).zip(used) {
             Some((before, now)) if now - before >= BUSY_CPU_SECONDS => Sign::Busy,
             _ => Sign::Nothing,
@@ -172,7 +174,7 @@ impl Agent {
     }
 
     pub(crate) async fn kill(&self, id: &NodeId) -> Result<()> {
-        self.parts.runtime.stop(&served(id), StopMode::Kill).await
+        self.config.runtime.stop(&instance_id(id), StopMode::Kill).await
     }
 
     /// With the generation that the node has, so that the control plane's next one is not refused.
@@ -183,8 +185,11 @@ impl Agent {
         members: &ClusterMembers,
     ) -> Result<u64> {
         let Record { plan, generation, .. } = self.registry.get(id)?;
-        let act =
-            CallContext { generation, progress: Progress::default(), out: CallStreams::pair().0 };
+        let context = CallContext {
+            generation,
+            progress: Progress::default(),
+            streams: CallStreams::pair().0,
+        };
         let some = |wanted: &dyn Fn(&NodeId) -> bool| {
             members.nodes.iter().filter(|(id, _)| wanted(id)).map(upstream).collect::<Vec<_>>()
         };
@@ -192,24 +197,24 @@ impl Agent {
             // It goes on starting if this is given up: a replica is ready for failover before it
             // finds a primary.
             EngineAction::Start => {
-                _ = brief(self.resume_node(ResumeNode { node: id.clone() }, &act)).await?;
+                _ = brief(self.resume_node(ResumeNode { node: id.clone() }, &context)).await?;
             }
             EngineAction::Fence => {
-                _ = self.fence_node(FenceNode { node: id.clone() }, &act).await?;
+                _ = self.fence_node(FenceNode { node: id.clone() }, &context).await?;
             }
             EngineAction::Promote => {
                 // The replaced primary is among them, as its rewind needs the log from now on.
                 let nodes = members.nodes.iter().chain(&members.fenced);
                 let replicas = nodes.filter(|(other, _)| *other != id).map(upstream).collect();
-                self.promote_replica(PromoteReplica { plan, replicas }, &act).await?;
+                self.promote_replica(PromoteReplica { plan, replicas }, &context).await?;
             }
             EngineAction::Follow(primary) => {
                 let primary = some(&|other| other == primary)
                     .pop()
                     .ok_or_else(|| Error::not_found("node", primary.as_str()))?;
-                let _held = brief(self.locks.hold(id.as_str(), &act.progress)).await?;
-                let node = self.complete(&plan).await?;
-                brief(self.failover(&node)?.follow(&node, &primary)).await?;
+                let _lock = brief(self.locks.hold(id.as_str(), &context.progress)).await?;
+                let node = self.initialised_node(&plan).await?;
+                brief(self.failover_control(&node)?.follow(&node, &primary)).await?;
             }
             EngineAction::WaitFor(nodes) => {
                 let replicas = some(&|other| nodes.contains(other));

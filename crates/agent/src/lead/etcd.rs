@@ -25,7 +25,7 @@ const INSTANCE: &str = "etcd";
 
 impl Agent {
     pub(crate) fn etcd_program(&self) -> Option<PathBuf> {
-        let unpacked = self.parts.engine_dirs.iter().map(|dir| dir.join("usr/bin/etcd"));
+        let unpacked = self.config.engine_dirs.iter().map(|dir| dir.join("usr/bin/etcd"));
         // Builds come last, oldest first, so that installing one for clusters does not change the
         // program of a member.
         let mut builds = self.installed_builds();
@@ -39,27 +39,27 @@ impl Agent {
 
     /// Whether this host is a member, with the program in this directory.
     pub(crate) fn runs_etcd_from(&self, dir: &Path) -> bool {
-        let setup = self.leads.setup.lock().clone();
+        let setup = self.failover.setup.lock().clone();
         let is_member = setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own));
         is_member && self.etcd_program().is_some_and(|program| program.starts_with(dir))
     }
 
     /// Runs if this host is a member, and does not otherwise.
     pub(crate) async fn keep_etcd(&self) -> Result<()> {
-        let setup = self.leads.setup.lock().clone();
+        let setup = self.failover.setup.lock().clone();
         let id = InstanceId(INSTANCE.into());
         if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
             return self.end_etcd().await;
         }
         // A clone has the member's name and data, and would vote in its place.
-        if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running
+        if self.config.runtime.inspect(&id).await?.state != InstanceState::Running
             && self.missing_address().is_none()
         {
-            let identity = Identity::of(&self.parts.data_dir);
+            let identity = Identity::of(&self.config.data_dir);
             let removed = setup.coordination.removed.clone();
             let revoked = blocking(move || identity.revoke(&removed)).await?;
             let pid = self
-                .parts
+                .config
                 .runtime
                 .ensure_running(&id, &self.etcd_spec(&setup, revoked)?)
                 .await?
@@ -74,7 +74,7 @@ impl Agent {
 
     /// Closes the connections that it has. [`Agent::keep_etcd`] starts it again.
     pub(crate) async fn stop_etcd(&self) -> Result<()> {
-        self.parts.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await
+        self.config.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await
     }
 
     pub(crate) async fn end_etcd(&self) -> Result<()> {
@@ -84,7 +84,7 @@ impl Agent {
     }
 
     fn etcd_data(&self) -> PathBuf {
-        self.parts.data_dir.join("agent/etcd")
+        self.config.data_dir.join("agent/etcd")
     }
 
     fn etcd_spec(
@@ -124,7 +124,7 @@ impl Agent {
             ]);
         }
         let [chain, key, ca] =
-            Identity::of(&self.parts.data_dir).files().map(|file| file.display().to_string());
+            Identity::of(&self.config.data_dir).files().map(|file| file.display().to_string());
         for side in ["", "peer-"] {
             args.extend([
                 format!("--{side}cert-file={chain}"),
@@ -150,9 +150,9 @@ impl Agent {
             })?,
             args,
             env: Default::default(),
-            working_dir: self.parts.data_dir.clone(),
+            working_dir: self.config.data_dir.clone(),
             user: None,
-            log_file: self.parts.data_dir.join("agent/etcd.log"),
+            log_file: self.config.data_dir.join("agent/etcd.log"),
             stop_signal: Signal::Term,
             grace: Duration::from_secs(2),
             restarts: 0,

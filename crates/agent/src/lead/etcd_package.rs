@@ -19,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const UPDATE_ATTEMPTS: u64 = 4;
 
 impl Agent {
-    pub(crate) async fn install_etcd(&self, _: InstallEtcd, act: &CallContext) -> Result<Done> {
-        let _held = self.locks.hold("etcd-package".to_string(), &act.progress).await?;
+    pub(crate) async fn install_etcd(&self, _: InstallEtcd, context: &CallContext) -> Result<Done> {
+        let _lock = self.locks.hold("etcd-package".to_string(), &context.progress).await?;
         if let Some(program) = self.etcd_program() {
             self.check_etcd_version(&program.to_string_lossy(), "--version", "etcd Version: ")
                 .await?;
@@ -42,7 +42,7 @@ impl Agent {
         for attempt in 0..UPDATE_ATTEMPTS {
             if installed.is_err() {
                 tokio::time::sleep(Duration::from_secs(5 * attempt)).await;
-                act.progress.start_phase("updating the lists of packages");
+                context.progress.start_phase("updating the lists of packages");
                 let _ = self.run_as_root(APT, "-q update").await;
                 self.check_etcd_package().await?;
                 installed = self.run_as_root(APT, INSTALL).await;
@@ -80,7 +80,7 @@ impl Agent {
         ];
         let env = env.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         let out = self
-            .parts
+            .config
             .runtime
             .exec(ToolCommand {
                 env,
@@ -88,11 +88,11 @@ impl Agent {
                 ..ToolCommand::new(program.into(), args.split(' '))
             })
             .await?;
-        let why = out.stderr.trim().lines().last().unwrap_or_default();
+        let reason = out.stderr.trim().lines().last().unwrap_or_default();
         if out.status == 0 {
             Ok(String::from_utf8_lossy(&out.stdout).into_owned())
         } else {
-            Err(Error::failed(ErrorCode::ToolFailed, format!("{program} failed: {why}")))
+            Err(Error::failed(ErrorCode::ToolFailed, format!("{program} failed: {reason}")))
         }
     }
 }

@@ -66,13 +66,13 @@ impl Agent {
         cluster: &ClusterId,
         value: &VersionedRecord,
     ) -> Result<()> {
-        for local in self.leads.locals_of(cluster) {
+        for local in self.failover.locals_of(cluster) {
             local.lead.lock().saw(value, boot_time());
             local.wake.notify_one();
         }
-        let _changing = self.leads.changing.lock().await;
+        let _changing = self.failover.changing.lock().await;
         let Some(mut shared) = self
-            .leads
+            .failover
             .shared(cluster)
             .filter(|s| s.seen.as_ref().is_none_or(|seen| seen.revision < value.revision))
         else {
@@ -84,7 +84,7 @@ impl Agent {
         if is_news {
             self.keep_shared(shared).await?;
         } else {
-            self.leads.clusters.lock().insert(cluster.clone(), shared);
+            self.failover.clusters.lock().insert(cluster.clone(), shared);
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl Agent {
     pub(crate) async fn keep_shared(&self, shared: ClusterLeadership) -> Result<RouteStatus> {
         let status = match shared.route.clone() {
             Some(route) => {
-                self.parts
+                self.config
                     .endpoint
                     .set_route(&by_key(
                         route,
@@ -104,32 +104,32 @@ impl Agent {
             }
             None => RouteStatus::default(),
         };
-        self.leads.save(shared.members.cluster.as_str(), Some(shared.clone())).await?;
-        self.leads.clusters.lock().insert(shared.members.cluster.clone(), shared);
+        self.failover.save(shared.members.cluster.as_str(), Some(shared.clone())).await?;
+        self.failover.clusters.lock().insert(shared.members.cluster.clone(), shared);
         Ok(status)
     }
 
     pub(crate) async fn lead_by(&self, route: ClusterRoute) -> Result<RouteStatus> {
-        if self.leads.shared(&route.cluster).is_none() {
-            return self.parts.endpoint.set_route(&route).await;
+        if self.failover.shared(&route.cluster).is_none() {
+            return self.config.endpoint.set_route(&route).await;
         }
-        let _changing = self.leads.changing.lock().await;
-        match self.leads.shared(&route.cluster) {
+        let _changing = self.failover.changing.lock().await;
+        match self.failover.shared(&route.cluster) {
             Some(shared) => {
                 self.keep_shared(ClusterLeadership { route: Some(route), ..shared }).await
             }
-            None => self.parts.endpoint.set_route(&route).await,
+            None => self.config.endpoint.set_route(&route).await,
         }
     }
 
     /// The cluster was deleted.
     pub(crate) async fn forget_lead(&self, cluster: &ClusterId) -> Result<()> {
-        if self.leads.shared(cluster).is_none() {
+        if self.failover.shared(cluster).is_none() {
             return Ok(());
         }
-        let _changing = self.leads.changing.lock().await;
-        self.leads.save::<ClusterLeadership>(cluster.as_str(), None).await?;
-        self.leads.clusters.lock().remove(cluster);
+        let _changing = self.failover.changing.lock().await;
+        self.failover.save::<ClusterLeadership>(cluster.as_str(), None).await?;
+        self.failover.clusters.lock().remove(cluster);
         Ok(())
     }
 }

@@ -45,19 +45,19 @@ impl Agent {
             let mut cpu_seconds = None;
             while let Some(members) = self.members_with(local) {
                 let epoch = || {
-                    self.leads
+                    self.failover
                         .shared(&local.cluster)
                         .and_then(|shared| shared.seen)
                         .map(|seen| (seen.record.epoch, seen.record.phase))
                 };
                 let before = epoch();
                 let asked_at = boot_time();
-                let began = Instant::now();
+                let started_at = Instant::now();
                 let look =
                     self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
                 let ended_at = boot_time();
                 let sign = if look.engine == Engine::Unknown {
-                    self.sign_of(&local.id, began, &mut cpu_seconds).await
+                    self.sign_of(&local.id, started_at, &mut cpu_seconds).await
                 } else {
                     Sign::Alive
                 };
@@ -79,7 +79,7 @@ impl Agent {
         };
         let mut stepping = JoinSet::new();
         stepping
-            .spawn_on(self.clone().step(local.clone(), Handle::current()), &self.leads.urgent());
+            .spawn_on(self.clone().step(local.clone(), Handle::current()), &self.failover.urgent());
         tokio::select! { () = look => {}, Some(ended) = stepping.join_next() => pass_on_panic(ended) }
         stepping.shutdown().await;
     }
@@ -88,7 +88,7 @@ impl Agent {
         let stays = |members: &ClusterMembers| {
             members.nodes.contains_key(&local.id) || local.lead.lock().kept.led.is_some()
         };
-        self.leads
+        self.failover
             .shared(&local.cluster)
             .map(|shared| shared.members)
             .filter(|members| stays(members) && self.registry.get(&local.id).is_ok())
@@ -131,7 +131,7 @@ impl Agent {
         let saved = if kept == applied.0 {
             Ok(())
         } else {
-            self.leads.save(local.id.as_str(), Some(kept.clone())).await
+            self.failover.save(local.id.as_str(), Some(kept.clone())).await
         };
         let plan = self.registry.get(&local.id)?.plan;
         let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients
@@ -154,10 +154,9 @@ impl Agent {
                 LeaseGate { address: (plan.address, plan.port).into(), until, freezes: true },
             ),
         };
-        let other = kept
-            .cut_off_from
-            .iter()
-            .filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove_entry(node));
+        let other = kept.cut_off_from.iter().filter_map(|node| {
+            self.failover.shared(&local.cluster)?.members.nodes.remove_entry(node)
+        });
         gates.extend(other.flat_map(|(id, node)| {
             gates_of(&id, LeaseGate { address: node.address, until: 0, freezes: false })
         }));
@@ -166,7 +165,7 @@ impl Agent {
         });
         if !is_set && (saved.is_ok() || own != OwnGate::Open) {
             applied.1 = None;
-            self.parts.endpoint.set_gates(&local.id, &gates).await?;
+            self.config.endpoint.set_gates(&local.id, &gates).await?;
             applied.1 = Some((gates, boot_time()));
         }
         saved.map(|()| applied.0 = kept)
@@ -218,13 +217,13 @@ impl Agent {
                     }
                 };
                 tracing::warn!("{name} {detail}");
-                if self.runs(&local.id).await.unwrap_or(true) {
+                if self.is_running(&local.id).await.unwrap_or(true) {
                     let kill = Crash {
-                        at: (self.parts.clock)(),
+                        at: (self.config.clock)(),
                         detail: detail.into(),
                         is_noticed_late: false,
                     };
-                    self.leads.kills.lock().insert(local.id.clone(), kill);
+                    self.failover.kills.lock().insert(local.id.clone(), kill);
                 }
                 let _ = self
                     .kill(&local.id)
@@ -232,16 +231,16 @@ impl Agent {
                     .inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }
             Action::Work(work) => {
-                let done = if may {
+                let result = if may {
                     self.work(&local.id, &work, &members).await
                 } else {
                     Err(Error::internal("not tried"))
                 };
                 tracing::info!(
                     "failover: {name}: {work:?}: {}",
-                    done.as_ref().map_or_else(|e| &e.message[..], |_| "done")
+                    result.as_ref().map_or_else(|e| &e.message[..], |_| "done")
                 );
-                local.tell(|lead, now| lead.worked(done.ok(), now));
+                local.tell(|lead, now| lead.worked(result.ok(), now));
             }
         }
     }
@@ -252,7 +251,7 @@ impl Agent {
         revision: i64,
         key: &LeaderRecord,
     ) -> Option<i64> {
-        let etcd = self.leads.etcd.lock().clone();
+        let etcd = self.failover.etcd.lock().clone();
         let written = match etcd {
             // An answer of an etcd that was replaced meanwhile says nothing about the new one.
             Some(etcd) => etcd
@@ -260,7 +259,7 @@ impl Agent {
                 .await
                 .ok()
                 .flatten()
-                .filter(|_| self.leads.is_current(&etcd)),
+                .filter(|_| self.failover.is_current(&etcd)),
             None => None,
         };
         if written.is_none() {
@@ -277,7 +276,7 @@ impl Agent {
         node: &NodeId,
         here: impl AsyncFnOnce(V) -> Result<V::Reply>,
     ) -> Option<V::Reply> {
-        let peer = self.leads.peers.lock().get(&members.nodes.get(node)?.host).cloned();
+        let peer = self.failover.peers.lock().get(&members.nodes.get(node)?.host).cloned();
         match peer {
             Some(peer) => timeout(PEER_LIMIT, peer.call(&verb)).await.ok()?.ok(),
             None => here(verb).await.ok(),
@@ -286,13 +285,13 @@ impl Agent {
 
     pub(crate) fn promise_here(&self, verb: DeferTakeover) -> Result<bool> {
         Ok(self
-            .leads
+            .failover
             .local(&verb.node)
             .is_some_and(|local| local.lead.lock().promise(verb.epoch, boot_time())))
     }
 
     pub(crate) async fn seal_here(&self, verb: SealReplica) -> Result<Option<ElectionReply>> {
-        let Some(local) = self.leads.local(&verb.node) else { return Ok(None) };
+        let Some(local) = self.failover.local(&verb.node) else { return Ok(None) };
         if !local.lead.lock().seal(verb.epoch, &verb.primary, boot_time()) {
             return Ok(None);
         }

@@ -1,7 +1,7 @@
 //! The agent's failover state: the other hosts and each cluster's leader key, in memory and in
 //! `agent/lead/`.
 
-use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
+use crate::host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json};
 use mainstay_coordination::{DurableState, Etcd, FailoverMachine};
 use mainstay_drivers::endpoint::GatewayControl;
 use mainstay_model::{
@@ -116,7 +116,7 @@ impl HostFailoverState {
         let dir = self.dir.clone();
         let file = self.dir.join(format!("{name}.json"));
         blocking(move || {
-            own_dir(&dir, 0o700).and_then(|()| {
+            create_dir_with_mode(&dir, 0o700).and_then(|()| {
                 value.map_or_else(|| remove_file(&file), |value| write_json(&file, &value))
             })
         })

@@ -26,7 +26,7 @@ const MODE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Agent {
     /// The other hosts of the installation, as far as this one was told.
     pub fn peers(&self) -> Vec<HostId> {
-        self.leads.peers.lock().keys().cloned().collect()
+        self.failover.peers.lock().keys().cloned().collect()
     }
 
     pub(crate) async fn set_coordination(
@@ -34,15 +34,15 @@ impl Agent {
         verb: SetCoordination,
         _: &CallContext,
     ) -> Result<Done> {
-        let _changing = self.leads.changing_etcd.lock().await;
-        let before = self.leads.setup.lock().clone();
+        let _changing = self.failover.changing_etcd.lock().await;
+        let before = self.failover.setup.lock().clone();
         let mut setup =
             Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login };
         if setup.coordination.incarnation < before.coordination.incarnation
             && setup.coordination.has_etcd()
         {
-            let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
-            return Err(Error::conflict(ErrorCode::StaleGeneration, sentence));
+            let message = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
+            return Err(Error::conflict(ErrorCode::StaleGeneration, message));
         }
         setup.coordination.incarnation =
             setup.coordination.incarnation.max(before.coordination.incarnation);
@@ -54,14 +54,14 @@ impl Agent {
             if setup.coordination.incarnation > before.coordination.incarnation {
                 // Every state machine of the new life has its lease, also one that is created
                 // before the setup is saved.
-                self.leads.setup.lock().coordination.lease_ms = setup.coordination.lease_ms;
+                self.failover.setup.lock().coordination.lease_ms = setup.coordination.lease_ms;
                 self.end_etcd().await?;
                 self.begin_life(&verb.primaries).await?;
             } else if setup.coordination.removed != before.coordination.removed {
                 self.stop_etcd().await?;
             }
-            self.leads.save("setup", Some(setup.clone())).await?;
-            *self.leads.setup.lock() = setup;
+            self.failover.save("setup", Some(setup.clone())).await?;
+            *self.failover.setup.lock() = setup;
             self.connect_peers();
         }
         // It is tried again and again. Until this verb succeeds, the host gets no endpoints.
@@ -75,11 +75,11 @@ impl Agent {
     /// No key counts any more. A node that led goes on if the control plane names it, and is fenced
     /// otherwise.
     async fn begin_life(&self, primaries: &[NodeId]) -> Result<()> {
-        let locals: Vec<_> = self.leads.locals.lock().values().cloned().collect();
+        let locals: Vec<_> = self.failover.locals.lock().values().cloned().collect();
         for local in locals {
             let before = local.lead.lock().kept.clone();
             if let Some(shared) = self
-                .leads
+                .failover
                 .shared(&local.cluster)
                 .filter(|_| before.led.is_some() && !primaries.contains(&local.id))
             {
@@ -93,8 +93,8 @@ impl Agent {
             );
             self.apply(&local).await?;
         }
-        let _changing = self.leads.changing.lock().await;
-        let all: Vec<ClusterLeadership> = self.leads.clusters.lock().values().cloned().collect();
+        let _changing = self.failover.changing.lock().await;
+        let all: Vec<ClusterLeadership> = self.failover.clusters.lock().values().cloned().collect();
         for shared in all {
             // Endpoints stay as they lead until the control plane sends a route.
             self.keep_shared(ClusterLeadership { seen: None, route: None, ..shared }).await?;
@@ -103,9 +103,9 @@ impl Agent {
     }
 
     pub(crate) async fn set_members(&self, verb: SetMembers, _: &CallContext) -> Result<Done> {
-        let changing = self.leads.changing.lock().await;
+        let changing = self.failover.changing.lock().await;
         let mut shared = ClusterLeadership { members: verb.members, seen: None, route: None };
-        if let Some(before) = self.leads.shared(&shared.members.cluster) {
+        if let Some(before) = self.failover.shared(&shared.members.cluster) {
             // A control plane with an old copy of its database may not know the nodes that the key
             // names.
             let named = |id: &NodeId| {
@@ -130,10 +130,10 @@ impl Agent {
     /// Only `strict` promises that no write is acknowledged before.
     async fn wait_for_mode(&self, primary: &NodeId, members: &ClusterMembers) -> Result<Done> {
         let deadline = Instant::now() + MODE_TIMEOUT;
-        self.leads.local(primary).inspect(|local| local.look_now.notify_one());
-        while self.runs(primary).await?
+        self.failover.local(primary).inspect(|local| local.look_now.notify_one());
+        while self.is_running(primary).await?
             && !self
-                .leads
+                .failover
                 .local(primary)
                 .is_some_and(|local| local.lead.lock().keeps_mode(members, boot_time()))
         {
@@ -157,7 +157,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<BTreeMap<ClusterId, VersionedRecord>> {
         Ok(self
-            .leads
+            .failover
             .clusters
             .lock()
             .iter()
@@ -168,9 +168,9 @@ impl Agent {
     pub(crate) async fn poll_leaders(
         &self,
         verb: PollLeaders,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Option<Polled<VersionedRecord>>> {
-        Ok(Polled::from_leaders(self.list_leaders(ListLeaders {}, act).await?)
+        Ok(Polled::from_leaders(self.list_leaders(ListLeaders {}, context).await?)
             .unless_known(verb.digest))
     }
 
@@ -183,9 +183,9 @@ impl Agent {
     }
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &CallContext) -> Result<EtcdHealth> {
-        let names = self.leads.setup.lock().coordination.etcd_members();
-        let etcd = self.leads.etcd.lock().clone();
-        let incarnation = Some(self.leads.setup.lock().coordination.incarnation);
+        let names = self.failover.setup.lock().coordination.etcd_members();
+        let etcd = self.failover.etcd.lock().clone();
+        let incarnation = Some(self.failover.setup.lock().coordination.incarnation);
         let mut health = EtcdHealth {
             is_installed: self.etcd_program().is_some(),
             incarnation,
@@ -214,7 +214,7 @@ impl Agent {
     }
 
     fn etcd(&self) -> Result<Arc<Etcd>> {
-        self.leads.etcd.lock().clone().ok_or_else(|| {
+        self.failover.etcd.lock().clone().ok_or_else(|| {
             Error::unavailable(
                 ErrorCode::EtcdUnreachable,
                 "etcd is being rebuilt; try again in a moment",
@@ -241,16 +241,16 @@ impl Agent {
                 .map(|revision| Some(VersionedRecord { revision, record }))
                 .ok_or_else(|| Error::unavailable(ErrorCode::KeyChanged, "the primary is changing"))
         };
-        let mut done = attempt().await;
+        let mut result = attempt().await;
         for _ in 1..TRIES {
-            if done.is_err() {
-                done = attempt().await;
+            if result.is_err() {
+                result = attempt().await;
             }
         }
-        if let Ok(Some(value)) = &done {
+        if let Ok(Some(value)) = &result {
             self.note_key(cluster, value).await?;
         }
-        done
+        result
     }
 
     pub(crate) async fn enable_failover(
@@ -260,12 +260,12 @@ impl Agent {
     ) -> Result<Option<VersionedRecord>> {
         for _ in 0..TRIES {
             // Its members may have come just now.
-            if self.leads.local(&verb.node).is_none() {
+            if self.failover.local(&verb.node).is_none() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
         let local = self
-            .leads
+            .failover
             .local(&verb.node)
             .filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
         let local = local.ok_or_else(|| {
@@ -291,7 +291,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Option<VersionedRecord>> {
         // Until it is promoted, only its agent can make it the primary.
-        let runs = self.runs(&verb.node).await?;
+        let runs = self.is_running(&verb.node).await?;
         let pause = |before: Option<&LeaderRecord>| {
             let key = before.cloned().unwrap_or_else(|| {
                 LeaderRecord::with_primary(&verb.node, 0, ReplicationMode::Async)
@@ -311,7 +311,7 @@ impl Agent {
         };
         let value = self.change_key(&verb.cluster, pause).await?;
         if let Some(local) = self
-            .leads
+            .failover
             .local(&verb.node)
             .filter(|_| value.as_ref().is_some_and(|value| value.record.paused))
         {

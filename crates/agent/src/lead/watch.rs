@@ -22,12 +22,12 @@ impl Agent {
     /// Never returns. On one machine there is nothing to do.
     pub async fn lead(self: Arc<Self>) {
         let urgent = LeaseThread::start();
-        *self.leads.urgent.lock() = Some(urgent.handle());
+        *self.failover.urgent.lock() = Some(urgent.handle());
         self.connect_peers();
         let member = async {
             loop {
-                if self.leads.setup.lock().own.is_some() {
-                    let _changing = self.leads.changing_etcd.lock().await;
+                if self.failover.setup.lock().own.is_some() {
+                    let _changing = self.failover.changing_etcd.lock().await;
                     let _ = self.keep_etcd().await.inspect_err(|e| {
                         tracing::warn!("this host's member of etcd does not run: {e}")
                     });
@@ -46,9 +46,9 @@ impl Agent {
 
     /// A new connection, which is made when it is first used.
     pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::AgentClient> {
-        let address = *self.leads.setup.lock().coordination.hosts.get(host)?;
+        let address = *self.failover.setup.lock().coordination.hosts.get(host)?;
         let dial = self.only_as_own_host(dial(
-            &self.parts.data_dir,
+            &self.config.data_dir,
             (address, AGENT_PORT).into(),
             Some(host),
         ));
@@ -60,9 +60,9 @@ impl Agent {
 
     /// By the setup as it is now. These connections carry only what failover needs.
     pub(crate) fn connect_peers(&self) {
-        let urgent = self.leads.urgent();
+        let urgent = self.failover.urgent();
         let _entered = urgent.enter();
-        let Setup { own, coordination, login } = self.leads.setup.lock().clone();
+        let Setup { own, coordination, login } = self.failover.setup.lock().clone();
         let address = |host| {
             coordination
                 .listen
@@ -70,18 +70,18 @@ impl Agent {
                 .or(coordination.hosts.get(host).copied())
         };
         let to = |host, port| {
-            Some(dial(&self.parts.data_dir, (address(host)?, port).into(), Some(host)))
+            Some(dial(&self.config.data_dir, (address(host)?, port).into(), Some(host)))
         };
         let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
         let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
-        *self.leads.peers.lock() = peers;
+        *self.failover.peers.lock() = peers;
         let external = login
             .iter()
             .flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
         let dials = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external);
         let members: Vec<_> =
             dials.map(|dial| mainstay_rpc::channel(self.only_as_own_host(dial))).collect();
-        *self.leads.etcd.lock() = (!members.is_empty()).then(|| {
+        *self.failover.etcd.lock() = (!members.is_empty()).then(|| {
             Arc::new(Etcd::new(members, coordination.incarnation, coordination.lease_ms()))
         });
     }
@@ -92,13 +92,13 @@ impl Agent {
         let mut read_for = (0, vec![], vec![]);
         loop {
             sleep(READ_EVERY).await;
-            let Some(etcd) = self.leads.etcd.lock().clone() else { continue };
-            let life = self.leads.setup.lock().coordination.incarnation;
+            let Some(etcd) = self.failover.etcd.lock().clone() else { continue };
+            let life = self.failover.setup.lock().coordination.incarnation;
             let locals: Vec<Arc<FailoverNode>> =
-                self.leads.locals.lock().values().cloned().collect();
+                self.failover.locals.lock().values().cloned().collect();
             let now_for = (
                 life,
-                self.leads.clusters.lock().keys().cloned().collect(),
+                self.failover.clusters.lock().keys().cloned().collect(),
                 locals.iter().map(|l| l.id.clone()).collect(),
             );
             let Ok((now, changed)) =
@@ -106,11 +106,11 @@ impl Agent {
             else {
                 continue;
             };
-            let _life = self.leads.changing_etcd.lock().await;
-            if !self.leads.is_current(&etcd) {
+            let _life = self.failover.changing_etcd.lock().await;
+            if !self.failover.is_current(&etcd) {
                 continue;
             }
-            *self.leads.etcd_heard_at.lock() = Some(boot_time());
+            *self.failover.etcd_heard_at.lock() = Some(boot_time());
             locals.iter().for_each(|local| local.lead.lock().heard_etcd(boot_time()));
             let mut is_noted = true;
             for (cluster, value) in changed {
@@ -129,13 +129,18 @@ impl Agent {
     async fn run_leads(self: &Arc<Self>) {
         let mut running = JoinSet::new();
         loop {
-            let all: Vec<_> =
-                self.leads.clusters.lock().values().map(|shared| shared.members.clone()).collect();
+            let all: Vec<_> = self
+                .failover
+                .clusters
+                .lock()
+                .values()
+                .map(|shared| shared.members.clone())
+                .collect();
             for (cluster, node) in all
                 .iter()
                 .flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node)))
             {
-                if self.leads.local(node).is_none() && self.registry.get(node).is_ok() {
+                if self.failover.local(node).is_none() && self.registry.get(node).is_ok() {
                     match self.new_local(cluster, node) {
                         Ok(local) => drop(running.spawn(self.clone().run_to_its_end(local))),
                         Err(e) => tracing::error!("{node} takes no part in failover: {e}"),
@@ -150,11 +155,11 @@ impl Agent {
     }
 
     pub(crate) fn timing(&self) -> Timing {
-        Timing::with_lease(self.leads.setup.lock().coordination.lease_ms())
+        Timing::with_lease(self.failover.setup.lock().coordination.lease_ms())
     }
 
     fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<FailoverNode>> {
-        let kept = self.leads.kept(node)?;
+        let kept = self.failover.kept(node)?;
         let lead =
             FailoverMachine::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
         let (wake, look_now, sealing) = Default::default();
@@ -167,7 +172,7 @@ impl Agent {
             look_now,
             sealing,
         });
-        self.leads.locals.lock().insert(node.clone(), local.clone());
+        self.failover.locals.lock().insert(node.clone(), local.clone());
         Ok(local)
     }
 
@@ -175,15 +180,15 @@ impl Agent {
     async fn run_to_its_end(self: Arc<Self>, local: Arc<FailoverNode>) {
         self.run_lead(&local).await;
         while self
-            .parts
+            .config
             .endpoint
             .set_gates(&local.id, &[])
             .await
-            .and(self.leads.save::<DurableState>(local.id.as_str(), None).await)
+            .and(self.failover.save::<DurableState>(local.id.as_str(), None).await)
             .is_err()
         {
             sleep(KEEP_EVERY).await;
         }
-        self.leads.locals.lock().remove(&local.id);
+        self.failover.locals.lock().remove(&local.id);
     }
 }

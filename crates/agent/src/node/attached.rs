@@ -16,13 +16,13 @@ impl Agent {
 
     fn attached(&self, engine: &str) -> Result<&dyn AttachedBackups> {
         let engine = self.engine(engine)?;
-        let sentence = || {
+        let message = || {
             format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title)
         };
         engine
             .capabilities()
             .attached
-            .ok_or_else(|| Error::conflict(ErrorCode::NotAttached, sentence()))
+            .ok_or_else(|| Error::conflict(ErrorCode::NotAttached, message()))
     }
 
     pub(crate) async fn check_attached(

@@ -14,9 +14,9 @@ impl Agent {
     ) -> Result<Done> {
         let plan = self.registry.get(&verb.node)?.plan;
         let engine = self.engine(&plan.engine)?;
-        let none =
+        let unsupported =
             || Error::malformed(format!("nodes of {} have no certificates", engine.info().title));
-        let certificates = engine.capabilities().certificates.ok_or_else(none)?;
+        let certificates = engine.capabilities().certificates.ok_or_else(unsupported)?;
         certificates.install(&self.node(&plan).await?, &verb.pem).await?;
         Ok(Done {})
     }

@@ -5,8 +5,8 @@ use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
     host::tree::tree_bytes,
-    node::registry::{Record, served},
-    wal::{archive::trim, spool},
+    node::registry::{Record, instance_id},
+    wal::{archive::trim_segments, spool},
 };
 use mainstay_drivers::{
     disk_limits::{
@@ -154,7 +154,7 @@ impl Agent {
         let space = self.space_of(&plan.id).await?;
         let is_needless =
             space.total_bytes == 0 || goal == CleanupLevel::Emergency && !space.is_almost_full();
-        if is_needless || !self.runs(&plan.id).await? {
+        if is_needless || !self.is_running(&plan.id).await? {
             return Ok(None);
         }
         let node = self.node(plan).await?;
@@ -163,22 +163,22 @@ impl Agent {
             && space.is_almost_full()
             && temporary_bytes > space.min_limit();
         if should_cancel && limits.cancel_spilling_query(&node).await? {
-            let sentence =
+            let message =
                 format!("a query on {} that wrote temporary files was cancelled", plan.name);
             return Ok(Some(ForcedCleanup {
                 node: plan.id.clone(),
                 kind: DiskUseKind::TemporaryFiles,
-                sentence,
+                sentence: message,
             }));
         }
         let spool = self.spool_of(plan)?;
         let request =
             LimitRequest { space, goal, readers, spool: spool.as_deref(), temporary_bytes };
         let loss = limits.apply_limits(&node, &request).await?;
-        Ok(loss.map(|sentence| ForcedCleanup {
+        Ok(loss.map(|message| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::Log,
-            sentence,
+            sentence: message,
         }))
     }
 
@@ -186,11 +186,11 @@ impl Agent {
     /// for space.
     async fn trim_spool(&self, plan: &NodePlan) -> Result<Option<ForcedCleanup>> {
         let Some(spool) = self.spool_of(plan)? else { return Ok(None) };
-        let space = DiskSpace::from(&self.parts.runtime.host_resources(&spool).await?);
+        let space = DiskSpace::from(&self.config.runtime.host_resources(&spool).await?);
         if !space.is_almost_full() {
             return Ok(None);
         }
-        let archive = self.wal_archive(&plan.engine)?;
+        let archive = self.wal_archiver(&plan.engine)?;
         let oldest = || {
             Ok::<_, Error>(
                 archive
@@ -200,8 +200,8 @@ impl Agent {
             )
         };
         let before = oldest()?;
-        trim(archive, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
-        let sentence = format!(
+        trim_segments(archive, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
+        let message = format!(
             "the oldest WAL in the buffer of point-in-time recovery was deleted. A backup storage that had not received it has a gap; \
              see `mainstay cluster pitr {}`",
             plan.cluster_name
@@ -209,7 +209,7 @@ impl Agent {
         Ok((oldest()? != before).then(|| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::WalBuffer,
-            sentence,
+            sentence: message,
         }))
     }
 
@@ -219,7 +219,7 @@ impl Agent {
 
     async fn space_of(&self, node: &NodeId) -> Result<DiskSpace> {
         Ok(DiskSpace::from(
-            &self.parts.runtime.host_resources(&self.volumes.root_path(node)).await?,
+            &self.config.runtime.host_resources(&self.volumes.root_path(node)).await?,
         ))
     }
 
@@ -243,7 +243,7 @@ impl Agent {
         let Some(limits) = self.disk_limits(plan) else { return Ok(0) };
         let paths = self.volumes.served(&plan.id);
         let named = limits.temporary_bytes(&paths);
-        let Some(pid) = self.parts.runtime.inspect(&served(&plan.id)).await?.pid else {
+        let Some(pid) = self.config.runtime.inspect(&instance_id(&plan.id)).await?.pid else {
             return Ok(named);
         };
         blocking(move || Ok(named + unnamed_bytes(pid, &paths.run))).await

@@ -2,7 +2,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::lifecycle::Entry,
+    node::lifecycle::IfUnknown,
 };
 use mainstay_drivers::engine::{Extensions, NodePlan};
 use mainstay_model::{Error, ErrorCode, Result, engine::Extension};
@@ -11,13 +11,13 @@ use mainstay_rpc::verbs::{Done, ListExtensions, ListExtensionsIn, SetExtension, 
 impl Agent {
     fn extensions(&self, engine: &str) -> Result<&dyn Extensions> {
         let engine = self.engine(engine)?;
-        let none = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoExtensions,
                 format!("{} does not support extensions", engine.info().title),
             )
         };
-        engine.capabilities().extensions.ok_or_else(none)
+        engine.capabilities().extensions.ok_or_else(unsupported)
     }
 
     pub(crate) async fn list_extensions(
@@ -48,28 +48,28 @@ impl Agent {
     pub(crate) async fn set_extension(
         &self,
         verb: SetExtension,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        self.change_extension(verb, None, act).await
+        self.change_extension(verb, None, context).await
     }
 
     pub(crate) async fn set_extension_in(
         &self,
         verb: SetExtensionIn,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let SetExtensionIn { plan, database, name, wanted } = verb;
-        self.change_extension(SetExtension { plan, name, wanted }, Some(&database), act).await
+        self.change_extension(SetExtension { plan, name, wanted }, Some(&database), context).await
     }
 
     async fn change_extension(
         &self,
         verb: SetExtension,
         database: Option<&str>,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         let extensions = self.extensions(&verb.plan.engine)?;
         match verb.wanted {
             true => extensions.create(&node, database, &verb.name).await?,

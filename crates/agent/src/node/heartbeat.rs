@@ -10,7 +10,7 @@ const EVERY: Duration = Duration::from_secs(60);
 
 /// Reports every minute for how long `work` has been running. `doing` is for example
 /// `checking the files`.
-pub(crate) async fn going_on<T>(
+pub(crate) async fn with_heartbeat<T>(
     progress: &Progress,
     doing: &str,
     work: impl Future<Output = T>,
@@ -30,7 +30,7 @@ pub(crate) async fn cancellable<T>(
         }
     };
     tokio::select! {
-        done = going_on(progress, doing, work) => done,
+        result = with_heartbeat(progress, doing, work) => result,
         () = cancellation => Err(cancelled()),
     }
 }
@@ -44,7 +44,7 @@ async fn heard<T>(
     let mut work = pin!(work);
     for minutes in 1u64.. {
         match tokio::time::timeout(every, &mut work).await {
-            Ok(done) => return done,
+            Ok(result) => return result,
             Err(_) => progress.start_phase(&format!("{doing}, for {minutes} min")),
         }
     }

@@ -5,8 +5,8 @@
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        heartbeat::going_on,
-        registry::{DesiredRunState, HeldBackPrimary, Record, served},
+        heartbeat::with_heartbeat,
+        registry::{DesiredRunState, HeldBackPrimary, Record, instance_id},
     },
 };
 use async_trait::async_trait;
@@ -64,18 +64,18 @@ impl RestartGuard for Agent {
 
 impl Agent {
     /// An error if the node must not be started. Needs its lock.
-    pub(crate) async fn hold_back(&self, id: &NodeId, act: &CallContext) -> Result<()> {
+    pub(crate) async fn hold_back(&self, id: &NodeId, context: &CallContext) -> Result<()> {
         let record = self.registry.get(id)?;
         // An operation has given such a node other data on purpose.
         let has_new_data = record.wanted == DesiredRunState::Stopped
             && record.stop.is_none()
             && record.held_back.is_none();
-        if has_new_data || self.runs(id).await? {
+        if has_new_data || self.is_running(id).await? {
             return Ok(());
         }
         let held = loop {
-            match going_on(
-                &act.progress,
+            match with_heartbeat(
+                &context.progress,
                 "comparing the primary with its replicas",
                 self.compare(&record),
             )
@@ -181,11 +181,11 @@ impl Agent {
 
     fn other_hosts(&self, plan: &NodePlan) -> BTreeSet<HostId> {
         let members = self
-            .leads
+            .failover
             .shared(&plan.cluster)
             .into_iter()
             .flat_map(|shared| shared.members.nodes.into_values());
-        let own = self.leads.setup.lock().own.clone();
+        let own = self.failover.setup.lock().own.clone();
         let hosts = members.map(|member| member.host).chain(plan.remote_nodes.values().cloned());
         hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
     }
@@ -237,9 +237,9 @@ impl Agent {
         }
         let running = seen.position.clone().filter(|_| seen.is_serving());
         let started_at = self
-            .parts
+            .config
             .runtime
-            .inspect(&served(&plan.id))
+            .inspect(&instance_id(&plan.id))
             .await
             .ok()
             .and_then(|instance| instance.started_at);

@@ -6,7 +6,7 @@ use crate::{
     host::{files, owner::Owner, users::Runs},
     node::{
         attached::prepare_notes,
-        heartbeat::{cancellable, going_on},
+        heartbeat::{cancellable, with_heartbeat},
         locks::NodeLockGuard,
         membership::Start,
         ready::{AwaitedInstance, is_in_step, is_ready},
@@ -33,34 +33,44 @@ use std::{sync::Arc, time::Duration};
 /// How long a node may prepare its stop while clients still work. The stop itself does the rest.
 const BEFORE_STOP: Duration = Duration::from_secs(10 * 60);
 
-/// Whether a verb may be the first one for a node.
+/// What a verb does if the agent has no record of the node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Entry {
-    New,
-    Known,
+pub(crate) enum IfUnknown {
+    /// Creates a record for the node.
+    Register,
+    /// Fails, unless the node's directory exists.
+    Refuse,
 }
 
 impl Agent {
-    pub(crate) async fn prepare_node(&self, verb: PrepareNode, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::New).await?;
-        self.prepared(&verb.plan).await?;
+    pub(crate) async fn prepare_node(
+        &self,
+        verb: PrepareNode,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
+        self.prepared_node(&verb.plan).await?;
         self.guard_again(&verb.plan.cluster).await;
         Ok(Done {})
     }
 
     /// Accepts a node whose data may be lost. Called only after a user has confirmed that. A
     /// process that still runs uses files that were deleted.
-    pub(crate) async fn reclaim_node(&self, verb: ReclaimNode, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::New).await?;
+    pub(crate) async fn reclaim_node(
+        &self,
+        verb: ReclaimNode,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
         let id = &verb.plan.id;
         if self.volumes.root(id)?.is_none() {
-            self.parts.runtime.stop(&registry::served(id), StopMode::Kill).await?;
+            self.config.runtime.stop(&registry::instance_id(id), StopMode::Kill).await?;
             let forget = |r: &mut Record| {
                 (r.initialised, r.asides, r.fenced, r.fenced_asides) =
                     (false, Default::default(), false, Default::default());
             };
             self.registry.change(id, forget).await?;
-            self.prepared(&verb.plan).await?;
+            self.prepared_node(&verb.plan).await?;
         }
         Ok(Done {})
     }
@@ -68,15 +78,18 @@ impl Agent {
     pub(crate) async fn bootstrap_node(
         &self,
         verb: BootstrapNode,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let before = self.registry.find(&verb.plan.id)?.map(|r| (r.plan.address, r.plan.port));
-        let _held = self.enter(&verb.plan, act, Entry::New).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
         if before.is_some_and(|at| at != (verb.plan.address, verb.plan.port)) {
             // The caller has forgotten that it had already set up the node, at another address.
-            self.parts.runtime.stop(&registry::served(&verb.plan.id), StopMode::Graceful).await?;
+            self.config
+                .runtime
+                .stop(&registry::instance_id(&verb.plan.id), StopMode::Graceful)
+                .await?;
         }
-        let node = self.prepared(&verb.plan).await?;
+        let node = self.prepared_node(&verb.plan).await?;
         let engine = self.engine(&verb.plan.engine)?;
         if !self.registry.get(&verb.plan.id)?.initialised {
             match self.is_attached(&node.plan) {
@@ -84,7 +97,7 @@ impl Agent {
                 false => engine.server()?.bootstrap(&node).await?,
             }
         }
-        self.run_as(&node, act, Start::first_of(&verb.plan), is_ready).await?;
+        self.run_as(&node, context, Start::first_of(&verb.plan), is_ready).await?;
         if let Some(accounts) = engine.capabilities().accounts {
             accounts.ensure(&node).await?;
         }
@@ -92,12 +105,12 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn join_node(&self, verb: JoinNode, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::New).await?;
+    pub(crate) async fn join_node(&self, verb: JoinNode, context: &CallContext) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
         let id = &verb.plan.id;
         if !self.registry.get(id)?.initialised {
             self.clear_half_copy(id).await?;
-            let node = self.prepared(&verb.plan).await?;
+            let node = self.prepared_node(&verb.plan).await?;
             let seeds = self
                 .engine(&verb.plan.engine)?
                 .capabilities()
@@ -105,26 +118,26 @@ impl Agent {
                 .and_then(|backups| backups.replica_seeding(&verb.plan));
             match verb.from.as_ref().zip(seeds) {
                 Some((host, seeds)) => {
-                    self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?
+                    self.seed_from(host, seeds, &node, &verb.upstream, &context.progress).await?
                 }
-                None => self.join(&node, &verb.upstream, &act.progress).await?,
+                None => self.join(&node, &verb.upstream, &context.progress).await?,
             }
             self.registry.change(id, |r| r.initialised = true).await?;
         }
-        let node = self.prepared(&verb.plan).await?;
+        let node = self.prepared_node(&verb.plan).await?;
         if verb.plan.shard.is_some() {
-            return self.join_shard(&node, &verb.upstream, act).await;
+            return self.join_shard(&node, &verb.upstream, context).await;
         }
         if verb.plan.peers.is_some() {
-            return self.run(&node, act, is_ready).await.map(|_| Done {});
+            return self.run(&node, context, is_ready).await.map(|_| Done {});
         }
-        let seen = self.run(&node, act, |seen| is_in_step(seen) || is_primary(seen)).await?;
+        let seen = self.run(&node, context, |seen| is_in_step(seen) || is_primary(seen)).await?;
         if is_primary(&seen) {
-            let sentence = format!(
+            let message = format!(
                 "{} has its own data and is not a replica of {}; move its data away first",
                 verb.plan.name, verb.upstream.name
             );
-            return Err(Error::conflict(ErrorCode::NotAReplica, sentence));
+            return Err(Error::conflict(ErrorCode::NotAReplica, message));
         }
         Ok(Done {})
     }
@@ -132,8 +145,8 @@ impl Agent {
     /// Deletes what an interrupted copy left.
     async fn clear_half_copy(&self, id: &NodeId) -> Result<()> {
         let Some(root) = self.volumes.root(id)? else { return Ok(()) };
-        if root.stands(DATA)? == DirectoryState::NonEmpty {
-            self.parts.runtime.stop(&registry::served(id), StopMode::Kill).await?;
+        if root.dir_state(DATA)? == DirectoryState::NonEmpty {
+            self.config.runtime.stop(&registry::instance_id(id), StopMode::Kill).await?;
             files::blocking(move || root.discard(DATA)).await?;
         }
         Ok(())
@@ -141,10 +154,10 @@ impl Agent {
 
     /// Also allows writes on a running primary again, after a planned promotion that was
     /// interrupted.
-    pub(crate) async fn start_node(&self, verb: StartNode, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        let seen = self.run(&node, act, is_ready).await?;
+    pub(crate) async fn start_node(&self, verb: StartNode, context: &CallContext) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        let seen = self.run(&node, context, is_ready).await?;
         // Of several primaries, each accepts writes as soon as the others let it, and no earlier.
         let may_resume =
             verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&seen);
@@ -159,17 +172,21 @@ impl Agent {
     /// Starts the node only if it was running before, by the agent's own record. An operation that
     /// needs the node stopped has recorded that. For one that runs with a problem, the steps after
     /// a start are repeated, and a replica that lacks a raised limit is restarted.
-    pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &CallContext) -> Result<Done> {
-        let _held = self.locks.hold(verb.node.as_str(), &act.progress).await?;
+    pub(crate) async fn resume_node(
+        &self,
+        verb: ResumeNode,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.locks.hold(verb.node.as_str(), &context.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let wanted = record.wanted == DesiredRunState::Running
             && record.initialised
             && !record.fenced
-            && self.leads.may_run(&verb.node);
+            && self.failover.may_run(&verb.node);
         if !wanted {
             return Ok(Done {});
         }
-        if self.runs(&verb.node).await? {
+        if self.is_running(&verb.node).await? {
             let seen = self.probe_one(&record.plan).await;
             if seen.post_start_problem.is_none() {
                 return Ok(Done {});
@@ -177,21 +194,21 @@ impl Agent {
             // A replica cannot follow a primary that already runs with a raised limit.
             let lacks_limit = seen.pending_settings.iter().any(|setting| setting.replicas_first);
             if seen.role == Some(NodeRole::Replica) && lacks_limit {
-                self.stop_cleanly(&registry::served(&verb.node), act).await?;
+                self.stop_cleanly(&registry::instance_id(&verb.node), context).await?;
             }
         }
-        self.ensure_builds(&record.plan.version, &act.progress).await?;
-        let node = self.complete(&record.plan).await?;
-        self.run(&node, act, is_ready).await?;
+        self.ensure_builds(&record.plan.version, &context.progress).await?;
+        let node = self.initialised_node(&record.plan).await?;
+        self.run(&node, context, is_ready).await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn stop_node(&self, verb: StopNode, act: &CallContext) -> Result<Done> {
-        self.cancel(&verb.node, verb.node.as_str(), act)?;
-        let _held = self.enter_by_id(&verb.node, act).await?;
+    pub(crate) async fn stop_node(&self, verb: StopNode, context: &CallContext) -> Result<Done> {
+        self.cancel_work(&verb.node, verb.node.as_str(), context)?;
+        let _lock = self.lock_node_by_id(&verb.node, context).await?;
         if let Some(record) = self.registry.find(&verb.node)? {
             cancellable(
-                &act.progress,
+                &context.progress,
                 "writing a checkpoint before stopping",
                 self.before_stop(&record.plan).map(Ok),
             )
@@ -199,17 +216,20 @@ impl Agent {
             let stop = match record.wanted {
                 DesiredRunState::Running => Some(Stop {
                     generation: record.generation,
-                    was_running: self.runs(&verb.node).await?,
+                    was_running: self.is_running(&verb.node).await?,
                 }),
                 DesiredRunState::Stopped => record.stop,
             };
             let is_waiting = Box::pin(self.waits_for_members(&record.plan)).await;
             self.registry.put(Record { wanted: DesiredRunState::Stopped, stop, ..record }).await?;
             if is_waiting {
-                self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
+                self.config
+                    .runtime
+                    .stop(&registry::instance_id(&verb.node), StopMode::Kill)
+                    .await?;
             }
         }
-        self.stop_cleanly(&registry::served(&verb.node), act).await?;
+        self.stop_cleanly(&registry::instance_id(&verb.node), context).await?;
         Ok(Done {})
     }
 
@@ -217,18 +237,18 @@ impl Agent {
     pub(crate) async fn switch_os_user(
         &self,
         verb: SwitchOsUser,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let plan = &verb.plan;
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(Done {}) };
         if !self.stays_shared(plan, &shared) {
             return Ok(Done {});
         }
         let owner = self.create_users(plan).await?;
-        if !self.runs(&plan.id).await? {
-            let root = self.volumes.own_root(plan)?;
+        if !self.is_running(&plan.id).await? {
+            let root = self.volumes.verified_root(plan)?;
             files::blocking(move || root.give_to(&owner)).await?;
         }
         Ok(Done {})
@@ -238,11 +258,11 @@ impl Agent {
     pub(crate) async fn stop_cleanly(
         &self,
         instance: &InstanceId,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<()> {
-        let stop = self.parts.runtime.stop(instance, StopMode::Graceful);
-        going_on(
-            &act.progress,
+        let stop = self.config.runtime.stop(instance, StopMode::Graceful);
+        with_heartbeat(
+            &context.progress,
             "waiting until the database has written all data to disk and stopped",
             stop,
         )
@@ -253,7 +273,8 @@ impl Agent {
     async fn before_stop(&self, plan: &NodePlan) {
         let stopping = async {
             let answers = |seen: NodeObservation| seen.state != EngineState::Unknown || seen.slow;
-            match self.runs(&plan.id).await? && answers(Box::pin(self.probe_one(plan)).await) {
+            match self.is_running(&plan.id).await? && answers(Box::pin(self.probe_one(plan)).await)
+            {
                 true => {
                     self.engine(&plan.engine)?.server()?.before_stop(&self.node(plan).await?).await
                 }
@@ -277,50 +298,54 @@ impl Agent {
 
     /// The fence is recorded first, so that nothing starts the node again even if this call is
     /// interrupted.
-    pub(crate) async fn fence_node(&self, verb: FenceNode, act: &CallContext) -> Result<Done> {
-        self.cancel(&verb.node, verb.node.as_str(), act)?;
-        let _held = self.enter_by_id(&verb.node, act).await?;
+    pub(crate) async fn fence_node(&self, verb: FenceNode, context: &CallContext) -> Result<Done> {
+        self.cancel_work(&verb.node, verb.node.as_str(), context)?;
+        let _lock = self.lock_node_by_id(&verb.node, context).await?;
         // A node whose host was removed is known nowhere.
         if self.registry.find(&verb.node)?.is_some() {
             self.registry
                 .change(&verb.node, |r| (r.fenced, r.wanted) = (true, DesiredRunState::Stopped))
                 .await?;
         }
-        self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
-        self.leads.end_lead(&verb.node, &*self.parts.endpoint).await.map(|()| Done {})
+        self.config.runtime.stop(&registry::instance_id(&verb.node), StopMode::Kill).await?;
+        self.failover.end_lead(&verb.node, &*self.config.endpoint).await.map(|()| Done {})
     }
 
     pub(crate) async fn release_fence(
         &self,
         verb: ReleaseFence,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter_by_id(&verb.node, act).await?;
+        let _lock = self.lock_node_by_id(&verb.node, context).await?;
         if self.registry.find(&verb.node)?.is_some() {
             self.registry.change(&verb.node, |r| r.fenced = false).await?;
         }
         Ok(Done {})
     }
 
-    pub(crate) async fn remove_node(&self, verb: RemoveNode, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn remove_node(
+        &self,
+        verb: RemoveNode,
+        context: &CallContext,
+    ) -> Result<Done> {
         let id = verb.node;
-        self.cancel(&id, id.as_str(), act)?;
-        self.cancel(&id, &beside_key(&id), act)?;
-        let _held = self.enter_by_id(&id, act).await?;
-        let _beside = self.locks.hold(beside_key(&id), &act.progress).await?;
+        self.cancel_work(&id, id.as_str(), context)?;
+        self.cancel_work(&id, &staging_lock_key(&id), context)?;
+        let _lock = self.lock_node_by_id(&id, context).await?;
+        let _beside = self.locks.hold(staging_lock_key(&id), &context.progress).await?;
         self.end_isolated_of(Some(&id)).await?;
         if let Some(record) = self.registry.find(&id)? {
-            self.end_keeper_of(&id, &record.plan.cluster).await?;
+            self.remove_spool_of_node(&id, &record.plan.cluster).await?;
             self.remove_dump_with(&record).await?;
             if self.is_attached(&record.plan) {
                 self.leave_attached(&record.plan).await;
             } else if self.may_wait_for_majority(&record.plan).await {
                 // Its data is deleted next, so a clean stop would save nothing.
-                self.parts.runtime.stop(&registry::served(&id), StopMode::Kill).await?;
+                self.config.runtime.stop(&registry::instance_id(&id), StopMode::Kill).await?;
             }
         }
-        self.parts.runtime.stop(&registry::served(&id), StopMode::Graceful).await?;
-        self.parts.runtime.remove(&registry::served(&id)).await?;
+        self.config.runtime.stop(&registry::instance_id(&id), StopMode::Graceful).await?;
+        self.config.runtime.remove(&registry::instance_id(&id)).await?;
         for label in self.markers.labels(&id)? {
             self.clear_isolated_files(&id, &label).await?;
             self.markers.remove(&id, &label).await?;
@@ -333,8 +358,8 @@ impl Agent {
         self.samplers.forget(&id).await?;
         self.comparisons.discard(&id);
         self.health.forget(&id);
-        self.answers.forget(&id);
-        self.findings.forget(&id);
+        self.response_tracker.forget(&id);
+        self.maintenance.forget(&id);
         self.registry.remove(&id).await?;
         if let Some(cluster) = cluster {
             self.guard_again(&cluster).await;
@@ -346,9 +371,9 @@ impl Agent {
     pub(crate) async fn remove_member(
         &self,
         verb: RemoveMember,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.primary, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.primary, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.primary).await?;
         match verb.primary.peers {
             Some(_) => self.multi_primary(&node)?.remove_member(&node, &verb.leaving).await?,
@@ -366,23 +391,23 @@ impl Agent {
     pub(crate) async fn configure_node(
         &self,
         verb: ConfigureNode,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<ConfigureOutcome> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        if !self.runs(&verb.plan.id).await? {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        if !self.is_running(&verb.plan.id).await? {
             return Ok(ConfigureOutcome::Unchanged);
         }
-        let node = self.complete(&verb.plan).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         self.configure(self.engine(&verb.plan.engine)?.as_ref(), &node).await
     }
 
     pub(crate) async fn ensure_accounts(
         &self,
         verb: EnsureAccounts,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
             accounts.ensure(&node).await?;
         }
@@ -392,10 +417,10 @@ impl Agent {
     pub(crate) async fn refuse_clients(
         &self,
         verb: RefuseClients,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
             accounts.refuse_clients(&node).await?;
         }
@@ -404,66 +429,73 @@ impl Agent {
 
     /// Locks the node, checks that the call is not older than the last one, and installs the node's
     /// builds if this host lacks them.
-    pub(crate) async fn enter(
+    pub(crate) async fn lock_node(
         &self,
         plan: &NodePlan,
-        act: &CallContext,
-        entry: Entry,
+        context: &CallContext,
+        if_unknown: IfUnknown,
     ) -> Result<NodeLockGuard<'_>> {
-        let held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
+        let held = self.locks.hold(plan.id.as_str(), &context.progress).await?;
         let mut record = match self.registry.find(&plan.id)? {
             Some(record) => record,
-            None => self.meet(plan, entry)?,
+            None => self.meet(plan, if_unknown)?,
         };
-        refuse_stale(&record, act.generation)?;
+        refuse_stale(&record, context.generation)?;
         if (&record.plan.cluster, &record.plan.engine) != (&plan.cluster, &plan.engine) {
-            let sentence = format!(
+            let message = format!(
                 "node {} already belongs to cluster {} ({}) on this host",
                 plan.id, record.plan.cluster_name, record.plan.engine
             );
-            return Err(Error::conflict(ErrorCode::OtherCluster, sentence));
+            return Err(Error::conflict(ErrorCode::OtherCluster, message));
         }
         if record.runs_with.is_none() && record.initialised {
             // Records of earlier versions do not have this.
             record.runs_with = Some(record.plan.tuning());
         }
         record.plan = plan.clone();
-        record.generation = act.generation;
+        record.generation = context.generation;
         self.registry.put(record).await?;
-        Box::pin(self.ensure_builds(&plan.version, &act.progress)).await?;
+        Box::pin(self.ensure_builds(&plan.version, &context.progress)).await?;
         Ok(held)
     }
 
     /// Cancels the work under `key`, unless the call is older than the last one.
-    pub(crate) fn cancel(&self, node: &NodeId, key: &str, act: &CallContext) -> Result<()> {
+    pub(crate) fn cancel_work(
+        &self,
+        node: &NodeId,
+        key: &str,
+        context: &CallContext,
+    ) -> Result<()> {
         if let Some(record) = self.registry.find(node)? {
-            refuse_stale(&record, act.generation)?;
+            refuse_stale(&record, context.generation)?;
         }
         self.locks.cancel(key);
         Ok(())
     }
 
-    pub(crate) async fn enter_by_id(
+    pub(crate) async fn lock_node_by_id(
         &self,
         node: &NodeId,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<NodeLockGuard<'_>> {
-        let held = self.locks.hold(node.as_str(), &act.progress).await?;
+        let held = self.locks.hold(node.as_str(), &context.progress).await?;
         if let Some(record) = self.registry.find(node)? {
-            refuse_stale(&record, act.generation)?;
-            self.registry.put(Record { generation: act.generation, ..record }).await?;
+            refuse_stale(&record, context.generation)?;
+            self.registry.put(Record { generation: context.generation, ..record }).await?;
         }
         Ok(held)
     }
 
     /// The first record of a node. If the agent's records were lost, an existing directory with
     /// this node's identity is used with its data.
-    fn meet(&self, plan: &NodePlan, entry: Entry) -> Result<Record> {
+    fn meet(&self, plan: &NodePlan, if_unknown: IfUnknown) -> Result<Record> {
         let found = match self.volumes.root(&plan.id)? {
-            Some(_) => Some(self.volumes.own_root(plan)?.stands(DATA)? == DirectoryState::NonEmpty),
+            Some(_) => {
+                Some(self.volumes.verified_root(plan)?.dir_state(DATA)? == DirectoryState::NonEmpty)
+            }
             None => None,
         };
-        if entry == Entry::Known && found.is_none() {
+        if if_unknown == IfUnknown::Refuse && found.is_none() {
             return Err(Error::not_found("node", plan.id.as_str()));
         }
         Ok(Record {
@@ -501,15 +533,15 @@ impl Agent {
             isolation,
             remote_files: self.far_files(plan),
             exposure: Exposure::Served,
-            runtime: Arc::clone(&self.parts.runtime),
+            runtime: Arc::clone(&self.config.runtime),
         })
     }
 
     /// The node, after its missing directories were created.
-    pub(crate) async fn prepared(&self, plan: &NodePlan) -> Result<Node> {
+    pub(crate) async fn prepared_node(&self, plan: &NodePlan) -> Result<Node> {
         self.ensure_users(plan).await?;
         let node = self.node(plan).await?;
-        let owner = Owner::of(node.installed.user.as_deref())?;
+        let owner = Owner::for_user(node.installed.user.as_deref())?;
         let initialised = self.registry.get(&plan.id)?.initialised;
         let volumes = self.volumes.clone();
         let plan = plan.clone();
@@ -518,15 +550,15 @@ impl Agent {
     }
 
     /// The node; an error if its data is missing.
-    pub(crate) async fn complete(&self, plan: &NodePlan) -> Result<Node> {
+    pub(crate) async fn initialised_node(&self, plan: &NodePlan) -> Result<Node> {
         let record = self.registry.get(&plan.id)?;
         refuse_fenced(&record)?;
         if !record.initialised {
-            let sentence =
+            let message =
                 format!("the database of {} is not complete: its setup did not finish", plan.name);
-            return Err(Error::conflict(ErrorCode::NotInitialised, sentence));
+            return Err(Error::conflict(ErrorCode::NotInitialised, message));
         }
-        self.prepared(plan).await
+        self.prepared_node(plan).await
     }
 
     /// Starts the node, waits until `good` is true, and lets the engine apply what it needs after a
@@ -534,30 +566,30 @@ impl Agent {
     pub(crate) async fn run(
         &self,
         node: &Node,
-        act: &CallContext,
+        context: &CallContext,
         good: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
-        self.run_as(node, act, Start::Usual, good).await
+        self.run_as(node, context, Start::Usual, good).await
     }
 
     pub(crate) async fn run_as(
         &self,
         node: &Node,
-        act: &CallContext,
+        context: &CallContext,
         start: Start,
         good: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
         let engine = self.engine(&node.plan.engine)?;
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
         // A retired host starts a node only so that its data can be saved.
-        if !self.leads.may_run(&node.plan.id) && !self.claims.is_retired() {
-            let sentence = format!(
+        if !self.failover.may_run(&node.plan.id) && !self.claims.is_retired() {
+            let message = format!(
                 "{} is not started until its host knows that no other node has become the primary",
                 node.plan.name
             );
-            return Err(Error::unavailable(ErrorCode::NoLease, sentence));
+            return Err(Error::unavailable(ErrorCode::NoLease, message));
         }
-        Box::pin(self.hold_back(&node.plan.id, act)).await?;
+        Box::pin(self.hold_back(&node.plan.id, context)).await?;
         let want = |record: &mut Record| {
             record.wanted = DesiredRunState::Running;
             record.stop = None;
@@ -567,14 +599,14 @@ impl Agent {
             engine.after_start(node).await?;
             return Ok(self.look(engine.as_ref(), node).await);
         }
-        let service = self.come_up(engine.as_ref(), node, act, start).await?;
-        going_on(
-            &act.progress,
+        let service = self.come_up(engine.as_ref(), node, context, start).await?;
+        with_heartbeat(
+            &context.progress,
             &format!("waiting until {} is ready", node.plan.name),
             engine.after_start(node),
         )
         .await?;
-        let awaited = AwaitedInstance::served(node, &service, &act.progress);
+        let awaited = AwaitedInstance::served(node, &service, &context.progress);
         let seen = self.wait_until(&awaited, good).await?;
         let history = seen
             .position
@@ -592,16 +624,16 @@ impl Agent {
         id: &InstanceId,
         service: &ServiceSpec,
     ) -> Result<InstanceStatus> {
-        let instance = self.parts.runtime.inspect(id).await?;
+        let instance = self.config.runtime.inspect(id).await?;
         if instance.state == InstanceState::Running {
             return Ok(instance);
         }
         node.put_files(service.files.clone()).await?;
-        self.parts.runtime.ensure_running(id, &service.spec).await
+        self.config.runtime.ensure_running(id, &service.spec).await
     }
 
-    pub(crate) async fn runs(&self, node: &NodeId) -> Result<bool> {
-        Ok(self.parts.runtime.inspect(&registry::served(node)).await?.state
+    pub(crate) async fn is_running(&self, node: &NodeId) -> Result<bool> {
+        Ok(self.config.runtime.inspect(&registry::instance_id(node)).await?.state
             == InstanceState::Running)
     }
 }
@@ -611,15 +643,15 @@ fn refuse_fenced(record: &Record) -> Result<()> {
     if !record.fenced {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "{} is no longer the primary and may have writes that no other node has",
         record.plan.name
     );
-    Err(Error::conflict(ErrorCode::Fenced, sentence))
+    Err(Error::conflict(ErrorCode::Fenced, message))
 }
 
 /// The lock for work next to a node's live data, while the node runs.
-pub(crate) fn beside_key(node: &NodeId) -> String {
+pub(crate) fn staging_lock_key(node: &NodeId) -> String {
     format!("{node}/beside")
 }
 
@@ -628,7 +660,7 @@ fn is_primary(seen: &NodeObservation) -> bool {
 }
 
 /// For calls that change nothing: a call without a generation is accepted too.
-pub(crate) fn refuse_past(record: &Record, generation: i64) -> Result<()> {
+pub(crate) fn refuse_stale_read(record: &Record, generation: i64) -> Result<()> {
     if generation == 0 { Ok(()) } else { refuse_stale(record, generation) }
 }
 
@@ -637,9 +669,9 @@ fn refuse_stale(record: &Record, generation: i64) -> Result<()> {
         return Ok(());
     }
     let name = &record.plan.name;
-    let sentence = format!(
+    let message = format!(
         "a newer command for {name} was already run (generation {}); this one is outdated (generation {generation})",
         record.generation
     );
-    Err(Error::conflict(ErrorCode::StaleGeneration, sentence))
+    Err(Error::conflict(ErrorCode::StaleGeneration, message))
 }

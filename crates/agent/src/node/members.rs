@@ -4,8 +4,8 @@
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        heartbeat::{cancellable, going_on},
-        lifecycle::Entry,
+        heartbeat::{cancellable, with_heartbeat},
+        lifecycle::IfUnknown,
         membership::Start,
         ready::is_ready,
     },
@@ -28,26 +28,26 @@ impl Agent {
     pub(crate) async fn rebootstrap_cluster(
         &self,
         verb: RebootstrapCluster,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        if !self.runs(&verb.plan.id).await? {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        if !self.is_running(&verb.plan.id).await? {
             self.refuse_second_cluster(&verb.plan).await?;
         }
-        self.run_as(&node, act, Start::First, is_ready).await?;
+        self.run_as(&node, context, Start::First, is_ready).await?;
         Ok(Done {})
     }
 
     /// Two parts of a cluster that both accept writes would never become one again.
     async fn refuse_second_cluster(&self, plan: &NodePlan) -> Result<()> {
         for peer in plan.peers.iter().flatten() {
-            if self.runs(&peer.node).await? {
-                let sentence = format!(
+            if self.is_running(&peer.node).await? {
+                let message = format!(
                     "{} is running, so {} joins it and does not begin the cluster anew",
                     peer.name, plan.name
                 );
-                return Err(Error::conflict(ErrorCode::MemberRuns, sentence));
+                return Err(Error::conflict(ErrorCode::MemberRuns, message));
             }
         }
         Ok(())
@@ -56,11 +56,11 @@ impl Agent {
     pub(crate) async fn get_last_position(
         &self,
         verb: GetLastPosition,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<WalPosition> {
-        let _held = self.locks.hold(verb.plan.id.as_str(), &act.progress).await?;
-        let node = self.complete(&verb.plan).await?;
-        if self.runs(&verb.plan.id).await? {
+        let _lock = self.locks.hold(verb.plan.id.as_str(), &context.progress).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        if self.is_running(&verb.plan.id).await? {
             return Err(Error::conflict(
                 ErrorCode::NodeRuns,
                 format!(
@@ -79,7 +79,7 @@ impl Agent {
     pub(crate) async fn check_can_stop(
         &self,
         verb: CheckCanStop,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let seen = self.probe_one(&verb.plan).await;
         let peers = verb.plan.peers.as_deref().unwrap_or_default();
@@ -91,8 +91,8 @@ impl Agent {
                 .collect();
             keeps_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
             let node = self.node(&verb.plan).await?;
-            going_on(
-                &act.progress,
+            with_heartbeat(
+                &context.progress,
                 "waiting until the other nodes have its data",
                 self.multi_primary(&node)?.check_can_stop(&node, verb.purpose),
             )
@@ -113,12 +113,12 @@ impl Agent {
     pub(crate) async fn evacuate_node(
         &self,
         verb: EvacuateNode,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         if is_ready(&self.probe_one(&verb.plan).await) {
             let node = self.node(&verb.plan).await?;
             cancellable(
-                &act.progress,
+                &context.progress,
                 "moving its data to the other nodes",
                 self.multi_primary(&node)?.evacuate(&node),
             )
@@ -185,11 +185,11 @@ impl Agent {
 
     pub(crate) fn multi_primary(&self, node: &Node) -> Result<&dyn MultiPrimary> {
         let engine = self.engine(&node.plan.engine)?;
-        let sentence = || format!("{} does not support multi-primary mode", engine.info().title);
+        let message = || format!("{} does not support multi-primary mode", engine.info().title);
         engine
             .capabilities()
             .multi_primary
-            .ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, sentence()))
+            .ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, message()))
     }
 }
 
@@ -197,11 +197,11 @@ impl Agent {
 /// but keeps its data.
 fn may_be_missed(node: &str, seen: &NodeObservation, purpose: StopReason) -> Result<bool> {
     if seen.state == EngineState::Unknown && !seen.missing && purpose != StopReason::Restart {
-        let why = seen.detail.as_deref().unwrap_or("no answer");
-        let sentence = format!(
-            "it is unknown whether {node} has data that no other node has: {why}. Try again, or restart the node first"
+        let reason = seen.detail.as_deref().unwrap_or("no answer");
+        let message = format!(
+            "it is unknown whether {node} has data that no other node has: {reason}. Try again, or restart the node first"
         );
-        return Err(Error::conflict(ErrorCode::NodeSilent, sentence));
+        return Err(Error::conflict(ErrorCode::NodeSilent, message));
     }
     Ok(is_ready(seen))
 }

@@ -3,7 +3,7 @@
 use crate::{
     agent::{Agent, CallContext},
     host::files::{self, blocking},
-    node::{heartbeat::going_on, lifecycle::Entry, locks, registry::Record},
+    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown, locks, registry::Record},
 };
 use mainstay_drivers::{
     migration::{
@@ -28,25 +28,25 @@ const LEAST_FREE: u64 = 512 << 20;
 impl Agent {
     fn migration(&self, engine: &str) -> Result<&dyn Migrator> {
         let engine = self.engine(engine)?;
-        let none = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoMigration,
                 format!("{} does not support migrations", engine.info().title),
             )
         };
-        engine.capabilities().migration.ok_or_else(none)
+        engine.capabilities().migration.ok_or_else(unsupported)
     }
 
     pub(crate) async fn check_migration(
         &self,
         verb: CheckMigration,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<MigrationPreflight> {
         self.registry.get(&verb.plan.id)?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         let mut survey =
-            cancellable(&act.progress, migration.check(&node, verb.source.as_ref())).await?;
+            cancellable(&context.progress, migration.check(&node, verb.source.as_ref())).await?;
         if verb.source.is_none() {
             survey.checks.push(match std::fs::metadata(self.dump_of(&verb.plan.cluster)) {
                 Ok(file) if file.len() > 0 => {
@@ -70,9 +70,9 @@ impl Agent {
     pub(crate) async fn stop_source_writes(
         &self,
         verb: StopSourceWrites,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<String> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         self.migration(&verb.plan.engine)?.stop_writes(&node, &verb.source).await
     }
@@ -80,9 +80,9 @@ impl Agent {
     pub(crate) async fn allow_source_writes(
         &self,
         verb: AllowSourceWrites,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         self.migration(&verb.plan.engine)?
             .allow_writes(&node, &verb.source, verb.before.as_deref())
@@ -93,20 +93,20 @@ impl Agent {
     pub(crate) async fn copy_source(
         &self,
         verb: CopySource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<String>> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         match &verb.source {
             Some(source) => {
-                self.while_there_is_room(migration.copy(&node, source, &act.progress)).await
+                self.while_there_is_room(migration.copy(&node, source, &context.progress)).await
             }
             None => {
                 self.while_there_is_room(migration.load_dump(
                     &node,
                     &self.dump_of(&verb.plan.cluster),
-                    &act.progress,
+                    &context.progress,
                 ))
                 .await
             }
@@ -121,20 +121,20 @@ impl Agent {
             }
         };
         tokio::select! {
-            done = work => done,
+            result = work => result,
             full = full => full,
         }
     }
 
     async fn refuse_full_disk(&self) -> Result<()> {
-        match self.parts.runtime.host_resources(&self.parts.data_dir).await {
+        match self.config.runtime.host_resources(&self.config.data_dir).await {
             Ok(host) if host.disk_free_bytes < LEAST_FREE => {
-                let place = self.parts.data_dir.display();
+                let place = self.config.data_dir.display();
                 let free = host.disk_free_bytes >> 20;
-                let sentence = format!(
+                let message = format!(
                     "the migration was stopped because {place} has only {free} MB free; free disk space, and start it again"
                 );
-                Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence))
+                Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, message))
             }
             _ => Ok(()),
         }
@@ -143,12 +143,12 @@ impl Agent {
     pub(crate) async fn empty_database(
         &self,
         verb: EmptyDatabase,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        going_on(
-            &act.progress,
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        with_heartbeat(
+            &context.progress,
             "emptying the database",
             self.migration(&verb.plan.engine)?.clear_target(&node),
         )
@@ -159,14 +159,14 @@ impl Agent {
     pub(crate) async fn count_database(
         &self,
         verb: CountDatabase,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<MigratedData> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         cancellable(
-            &act.progress,
-            going_on(&act.progress, "counting the rows", migration.count_target(&node)),
+            &context.progress,
+            with_heartbeat(&context.progress, "counting the rows", migration.count_target(&node)),
         )
         .await
     }
@@ -174,15 +174,15 @@ impl Agent {
     pub(crate) async fn compare_source(
         &self,
         verb: CompareSource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<MigrationComparison> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         let comparing = migration.compare(&node, &verb.source, &verb.mark, verb.quickly);
         let arrived = cancellable(
-            &act.progress,
-            going_on(&act.progress, "comparing the data on both sides", comparing),
+            &context.progress,
+            with_heartbeat(&context.progress, "comparing the data on both sides", comparing),
         )
         .await?;
         Ok(MigrationComparison {
@@ -199,34 +199,34 @@ impl Agent {
     pub(crate) async fn drain_source(
         &self,
         verb: DrainSource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<MigratedData> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
-        migration.drain_source(&node, &verb.source, &verb.mark, &act.progress).await
+        migration.drain_source(&node, &verb.source, &verb.mark, &context.progress).await
     }
 
     fn live(&self, engine: &str) -> Result<&dyn LiveMigration> {
-        let none =
+        let unsupported =
             || Error::conflict(ErrorCode::NoLiveMigration, "this engine cannot follow a source");
-        self.migration(engine)?.live().ok_or_else(none)
+        self.migration(engine)?.live().ok_or_else(unsupported)
     }
 
     pub(crate) async fn follow_source(
         &self,
         verb: FollowSource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<String>> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         let live = self.live(&verb.plan.engine)?;
         self.while_there_is_room(live.follow(
             &node,
             &verb.source,
             &verb.name,
             verb.before.as_deref(),
-            &act.progress,
+            &context.progress,
         ))
         .await
     }
@@ -240,15 +240,23 @@ impl Agent {
     pub(crate) async fn verify_source(
         &self,
         verb: VerifySource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<LiveVerification> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        let verifying =
-            self.live(&verb.plan.engine)?.verify(&node, &verb.source, &verb.name, &act.progress);
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        let verifying = self.live(&verb.plan.engine)?.verify(
+            &node,
+            &verb.source,
+            &verb.name,
+            &context.progress,
+        );
         cancellable(
-            &act.progress,
-            going_on(&act.progress, "comparing the data; the source still takes writes", verifying),
+            &context.progress,
+            with_heartbeat(
+                &context.progress,
+                "comparing the data; the source still takes writes",
+                verifying,
+            ),
         )
         .await
     }
@@ -256,10 +264,10 @@ impl Agent {
     pub(crate) async fn cut_over_source(
         &self,
         verb: CutOverSource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<String> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         self.live(&verb.plan.engine)?
             .cut_over(&node, &verb.source, &verb.name, &verb.verified)
             .await
@@ -268,16 +276,20 @@ impl Agent {
     pub(crate) async fn detach_source(
         &self,
         verb: DetachSource,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         self.live(&verb.plan.engine)?.detach(&node, &verb.name).await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn clean_source(&self, verb: CleanSource, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn clean_source(
+        &self,
+        verb: CleanSource,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         self.live(&verb.plan.engine)?
             .clean_up_source(&node, &verb.source, &verb.name, verb.before.as_deref())
@@ -291,20 +303,20 @@ impl Agent {
 
     /// Only the agent reads what lies there.
     fn dumps(&self) -> PathBuf {
-        self.parts.data_dir.join("agent/dumps")
+        self.config.data_dir.join("agent/dumps")
     }
 
     pub(crate) async fn store_dump(&self, verb: StoreDump, _: &CallContext) -> Result<Done> {
         let dir = self.dumps();
         let file = self.dump_of(&verb.cluster);
-        if self.parts.runtime.host_resources(&self.parts.data_dir).await?.disk_free_bytes
+        if self.config.runtime.host_resources(&self.config.data_dir).await?.disk_free_bytes
             < KEPT_FREE
         {
-            let sentence = "there is not enough disk space on the host for this dump; free some, or migrate from the running database";
-            return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, sentence));
+            let message = "there is not enough disk space on the host for this dump; free some, or migrate from the running database";
+            return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, message));
         }
         blocking(move || {
-            files::own_dir(&dir, 0o700)?;
+            files::create_dir_with_mode(&dir, 0o700)?;
             files::write_part(&file, verb.offset, &verb.data)
         })
         .await?;
@@ -356,7 +368,7 @@ async fn cancellable<T>(progress: &Progress, work: impl Future<Output = Result<T
         }
     };
     tokio::select! {
-        done = work => done,
+        result = work => result,
         () = cancelled => Err(locks::cancelled()),
     }
 }

@@ -82,7 +82,7 @@ async fn run<T>(
     node_name: String,
     check: impl Future<Output = Result<T>>,
 ) {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let result = timeout(TIMEOUT, check)
         .await
         .unwrap_or_else(|_| Err(Error::timed_out("the server did not answer in time")));
@@ -94,7 +94,7 @@ async fn run<T>(
         Err(e) => tracing::debug!("a health check of {node_name} failed: {e}"),
         Ok(_) => {}
     }
-    let pause = state.record(result.ok(), began.elapsed());
+    let pause = state.record(result.ok(), started_at.elapsed());
     state.next_check = Some(Instant::now() + pause.max(shortest_pause));
 }
 

@@ -6,7 +6,7 @@ use crate::{
     node::{
         membership,
         ready::LOOK,
-        registry::{Record, served},
+        registry::{Record, instance_id},
         volumes::DATA,
     },
     text::clean,
@@ -49,12 +49,12 @@ impl Agent {
         verb: PollNodes,
         _: &CallContext,
     ) -> Result<Option<Vec<NodeObservation>>> {
-        let Some(plans) = self.plans.resolve(verb) else { return Ok(None) };
+        let Some(plans) = self.plan_cache.resolve(verb) else { return Ok(None) };
         Ok(Some(futures::future::join_all(plans.iter().map(|plan| self.probe_one(plan))).await))
     }
 
     pub(crate) async fn probe_one(&self, plan: &NodePlan) -> NodeObservation {
-        let now = (self.parts.clock)();
+        let now = (self.config.clock)();
         match tokio::time::timeout(PROBE, self.observe(plan)).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(e)) => NodeObservation::unknown(now, clean(&e.message)),
@@ -66,7 +66,7 @@ impl Agent {
     }
 
     async fn observe(&self, plan: &NodePlan) -> Result<NodeObservation> {
-        let now = (self.parts.clock)();
+        let now = (self.config.clock)();
         let Some(record) = self.registry.find(&plan.id)? else {
             return Ok(NodeObservation {
                 missing: true,
@@ -80,7 +80,7 @@ impl Agent {
         }
         let no_process =
             |state, detail| NodeObservation { state, ..NodeObservation::unknown(now, detail) };
-        let instance = self.parts.runtime.inspect(&served(&plan.id)).await?;
+        let instance = self.config.runtime.inspect(&instance_id(&plan.id)).await?;
         let loss = if instance.state == InstanceState::Running {
             None
         } else {
@@ -116,7 +116,7 @@ impl Agent {
                 let mut seen = self.probe_served(engine, &node).await;
                 if seen.state == EngineState::Ready {
                     seen.changed_collations =
-                        self.findings.changed_collations(engine, &node, instance.pid).await;
+                        self.maintenance.changed_collations(engine, &node, instance.pid).await;
                     self.health.add_to(&mut seen, engine, &node, instance.pid);
                     seen.health.replaced_files =
                         self.health.replaced_files(&node, instance.pid).await;
@@ -126,7 +126,7 @@ impl Agent {
                 NodeObservation { refused: record.refused, ..seen }
             }
         };
-        let kill = self.leads.kills.lock().get(&plan.id).cloned();
+        let kill = self.failover.kills.lock().get(&plan.id).cloned();
         let kernel = self.kernel_reports.lock().get(&plan.id).cloned().map(Box::new);
         Ok(NodeObservation {
             crashes: Some(instance.crashes),
@@ -179,11 +179,11 @@ impl Agent {
         engine: &Arc<dyn Engine>,
         node: &Node,
     ) -> NodeObservation {
-        let now = (self.parts.clock)();
+        let now = (self.config.clock)();
         let engine = engine.clone();
         let probed = node.clone();
         let probe = async move { membership::probe(engine.as_ref(), &probed, now).await };
-        match self.answers.within_time(&node.plan.id, LOOK, probe).await {
+        match self.response_tracker.within_time(&node.plan.id, LOOK, probe).await {
             Ok(seen) => NodeObservation { detail: seen.detail.as_deref().map(clean), ..seen },
             Err(Some(took)) => NodeObservation {
                 slow: true,
@@ -216,8 +216,8 @@ impl Agent {
         _: &CallContext,
     ) -> Result<NodeUsageReply> {
         self.registry.get(&verb.node)?;
-        let usage = self.parts.runtime.usage(&served(&verb.node)).await.unwrap_or_default();
-        let host = self.parts.runtime.host_resources(&self.volumes.root_path(&verb.node)).await?;
+        let usage = self.config.runtime.usage(&instance_id(&verb.node)).await.unwrap_or_default();
+        let host = self.config.runtime.host_resources(&self.volumes.root_path(&verb.node)).await?;
         let data = self.volumes.root_path(&verb.node).join(DATA);
         let data_bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         Ok(NodeUsageReply {
@@ -242,7 +242,7 @@ impl Agent {
             }
         }
         let routes = if verb.with_traffic {
-            self.parts.endpoint.route_statuses().await.unwrap_or_default()
+            self.config.endpoint.route_statuses().await.unwrap_or_default()
         } else {
             Default::default()
         };
@@ -250,22 +250,22 @@ impl Agent {
         Ok(HostMeasurement {
             nodes,
             protocol: mainstay_rpc::PROTOCOL_VERSION,
-            host: self.parts.runtime.host_resources(&self.parts.data_dir).await.ok(),
+            host: self.config.runtime.host_resources(&self.config.data_dir).await.ok(),
             traffic,
         })
     }
 
     async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasurement> {
         let record = self.registry.get(node)?;
-        let usage = self.parts.runtime.usage(&served(node)).await?;
+        let usage = self.config.runtime.usage(&instance_id(node)).await?;
         let engine = self.engine(&record.plan.engine)?;
-        let (rates, should_sample) = self.samplers.rates(node, (self.parts.clock)());
+        let (rates, should_sample) = self.samplers.rates(node, (self.config.clock)());
         if should_sample && record.initialised && engine.capabilities().workload.is_some() {
-            self.samplers.sample(engine.clone(), self.node(&record.plan).await?, self.parts.clock);
+            self.samplers.sample(engine.clone(), self.node(&record.plan).await?, self.config.clock);
         }
         Ok(NodeMeasurement {
             usage,
-            host: self.parts.runtime.host_resources(&self.volumes.root_path(node)).await?,
+            host: self.config.runtime.host_resources(&self.volumes.root_path(node)).await?,
             rates,
         })
     }
@@ -273,7 +273,7 @@ impl Agent {
     /// A node of this host whose server runs.
     pub(crate) async fn running_node(&self, plan: &NodePlan) -> Result<Node> {
         self.known(&plan.id)?;
-        match self.runs(&plan.id).await? {
+        match self.is_running(&plan.id).await? {
             true => self.node(plan).await,
             false => Err(Error::unavailable(
                 ErrorCode::NodeNotRunning,
@@ -289,9 +289,9 @@ impl Agent {
     ) -> Result<Vec<String>> {
         self.known(&verb.node)?;
         let lines = self
-            .parts
+            .config
             .runtime
-            .logs(&served(&verb.node), verb.lines.min(MOST_LINES) as usize)
+            .logs(&instance_id(&verb.node), verb.lines.min(MOST_LINES) as usize)
             .await?;
         Ok(lines.iter().map(|l| clean(l)).collect())
     }

@@ -7,7 +7,8 @@ use crate::{
     host::files::blocking,
     host::tree::tree_bytes,
     node::{
-        counters::Counters, heartbeat::going_on, locks::cancelled, membership, registry::served,
+        counters::Counters, heartbeat::with_heartbeat, locks::cancelled, membership,
+        registry::instance_id,
     },
     text::clean,
 };
@@ -56,7 +57,7 @@ impl<'a> AwaitedInstance<'a> {
     ) -> AwaitedInstance<'a> {
         AwaitedInstance {
             node,
-            instance: served(&node.plan.id),
+            instance: instance_id(&node.plan.id),
             log_file: &service.spec.log_file,
             ready_within: service.ready_within,
             progress,
@@ -87,7 +88,7 @@ impl Agent {
         good: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
         let doing = format!("waiting until {} is ready", awaited.node.plan.name);
-        going_on(awaited.progress, &doing, self.until(awaited, good)).await
+        with_heartbeat(awaited.progress, &doing, self.until(awaited, good)).await
     }
 
     async fn until(
@@ -99,11 +100,11 @@ impl Agent {
         let members = engine.capabilities().multi_primary.filter(|_| {
             awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served
         });
-        let stall = self.parts.stall.max(awaited.ready_within);
-        let begun = Instant::now();
+        let stall = self.config.stall.max(awaited.ready_within);
+        let started_at = Instant::now();
         let mut highest = Counters::default();
-        let mut measured = begun;
-        let mut moved = begun;
+        let mut measured = started_at;
+        let mut moved = started_at;
         let mut pause = FIRST_PAUSE;
         loop {
             self.still_runs(awaited).await?;
@@ -128,14 +129,14 @@ impl Agent {
                 members.admit_member(awaited.node).await?;
             }
             sleep(pause).await;
-            pause =
-                (pause * 3 / 2).min((begun.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
+            pause = (pause * 3 / 2)
+                .min((started_at.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
         }
     }
 
     /// Probes the node, with a time limit.
     pub(crate) async fn look(&self, engine: &dyn Engine, node: &Node) -> NodeObservation {
-        let now = (self.parts.clock)();
+        let now = (self.config.clock)();
         let mut seen = match timeout(LOOK, membership::probe(engine, node, now)).await {
             Ok(seen) => seen,
             Err(_) => NodeObservation::unknown(
@@ -149,7 +150,7 @@ impl Agent {
 
     async fn still_runs(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let name = &awaited.node.plan.name;
-        let instance = self.parts.runtime.inspect(&awaited.instance).await?;
+        let instance = self.config.runtime.inspect(&awaited.instance).await?;
         match instance.state {
             InstanceState::Running if awaited.is_trial && instance.restarted > 0 => {
                 let said = self.last_words(&awaited.instance).await;
@@ -176,51 +177,52 @@ impl Agent {
     /// An error if another process has the node's address: then it was the one that answered.
     async fn refuse_stranger(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let plan = &awaited.node.plan;
-        if awaited.instance != served(&plan.id) {
+        if awaited.instance != instance_id(&plan.id) {
             return Ok(());
         }
         let address = SocketAddr::new(plan.address, plan.port);
-        let started = self.parts.runtime.inspect(&awaited.instance).await?.pid;
-        match self.parts.endpoint.foreign_listener(address, started).await? {
+        let started = self.config.runtime.inspect(&awaited.instance).await?.pid;
+        match self.config.endpoint.foreign_listener(address, started).await? {
             None => Ok(()),
             Some((pid, _))
-                if self.parts.runtime.inspect(&awaited.instance.companion()).await?.pid
+                if self.config.runtime.inspect(&awaited.instance.companion()).await?.pid
                     == Some(pid) =>
             {
                 Ok(())
             }
             Some((pid, name)) => {
                 let name = clean(&name);
-                let sentence = format!(
+                let message = format!(
                     "{} cannot use its address {address}: process {pid} ({name}) has it; stop that process",
                     plan.name
                 );
-                Err(Error::conflict(ErrorCode::AddressInUse, sentence))
+                Err(Error::conflict(ErrorCode::AddressInUse, message))
             }
         }
     }
 
     async fn hangs(&self, awaited: &AwaitedInstance<'_>, seen: &NodeObservation) -> Error {
         let name = &awaited.node.plan.name;
-        let why = seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
+        let reason =
+            seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
         let cluster = &awaited.node.plan.cluster_name;
         let said = self.last_words(&awaited.instance).await;
-        let sentence = match awaited.node.exposure {
+        let message = match awaited.node.exposure {
             Exposure::Served => {
-                format!("{name} is running, but makes no progress and is not ready: {why}")
+                format!("{name} is running, but makes no progress and is not ready: {reason}")
             }
             Exposure::Isolated => format!(
-                "the temporary instance for {cluster} did not become ready: {why}; the cluster is not affected, so check the load of the \
+                "the temporary instance for {cluster} did not become ready: {reason}; the cluster is not affected, so check the load of the \
                  host and try again"
             ),
         };
         // Not a transient error, as a retry would only wait again for the same process.
-        Error::failed(ErrorCode::EngineHangs, sentence + &said)
+        Error::failed(ErrorCode::EngineHangs, message + &said)
     }
 
     /// The last lines of an instance's log, for an error message.
     pub(crate) async fn last_words(&self, instance: &InstanceId) -> String {
-        let lines = self.parts.runtime.logs(instance, LOG_LINES).await.unwrap_or_default();
+        let lines = self.config.runtime.logs(instance, LOG_LINES).await.unwrap_or_default();
         let lines: Vec<_> =
             lines.iter().map(|l| clean(l)).filter(|l| !l.trim().is_empty()).collect();
         if lines.is_empty() {
@@ -244,7 +246,7 @@ impl Agent {
             return Counters { position, ..Counters::default() };
         }
         let log_bytes = tokio::fs::metadata(awaited.log_file).await.map_or(0, |m| m.len());
-        let usage = self.parts.runtime.usage(&awaited.instance).await.unwrap_or_default();
+        let usage = self.config.runtime.usage(&awaited.instance).await.unwrap_or_default();
         let disk_bytes = usage
             .disk_read_bytes
             .zip(usage.disk_written_bytes)

@@ -4,7 +4,7 @@
 //! Records contain the plan with encrypted passwords. They are in a directory that only the agent
 //! can read, not in the node's directory, which belongs to the engine's user.
 
-use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
+use crate::host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json};
 use mainstay_drivers::{engine::NodePlan, runtime::InstanceId};
 use mainstay_model::{
     ClusterId, Error, NodeId, Result, SecretCipher,
@@ -22,7 +22,7 @@ use std::{
 };
 
 /// The instance that serves a node.
-pub(crate) fn served(node: &NodeId) -> InstanceId {
+pub(crate) fn instance_id(node: &NodeId) -> InstanceId {
     InstanceId(node.to_string())
 }
 
@@ -132,7 +132,7 @@ struct NodeRecords {
 
 impl Registry {
     pub fn open(dir: PathBuf, sealer: Arc<dyn SecretCipher>) -> Result<Registry> {
-        own_dir(&dir, 0o700)?;
+        create_dir_with_mode(&dir, 0o700)?;
         let mut known = NodeRecords::default();
         for file in std::fs::read_dir(&dir)?.flatten() {
             let name = file.file_name();

@@ -2,7 +2,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::{heartbeat::going_on, lifecycle::Entry},
+    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown},
 };
 use mainstay_model::Result;
 use mainstay_rpc::verbs::RebuildIndexes;
@@ -11,17 +11,20 @@ impl Agent {
     pub(crate) async fn rebuild_indexes(
         &self,
         verb: RebuildIndexes,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<u64> {
-        drop(self.enter(&verb.plan, act, Entry::Known).await?);
+        drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let Some(upkeep) = self.engine(&verb.plan.engine)?.capabilities().maintenance else {
             return Ok(0);
         };
         let node = self.node(&verb.plan).await?;
-        let rebuilt =
-            going_on(&act.progress, "rebuilding indexes", upkeep.reindex(&node, &act.progress))
-                .await;
-        self.findings.forget(&verb.plan.id);
+        let rebuilt = with_heartbeat(
+            &context.progress,
+            "rebuilding indexes",
+            upkeep.reindex(&node, &context.progress),
+        )
+        .await;
+        self.maintenance.forget(&verb.plan.id);
         rebuilt
     }
 }

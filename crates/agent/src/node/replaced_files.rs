@@ -1,6 +1,6 @@
 //! Adds to a probe which of a server's files were replaced since it started.
 
-use crate::{node::registry::served, text::clean};
+use crate::{node::registry::instance_id, text::clean};
 use mainstay_drivers::engine::Node;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ impl ReplacedFiles {
             Some((_, files)) => files,
             None => vec![],
         };
-        let instance = served(&node.plan.id);
+        let instance = instance_id(&node.plan.id);
         let files =
             match tokio::time::timeout(TIMEOUT, node.runtime.replaced_files(&instance)).await {
                 Ok(Ok(files)) => files.iter().take(MOST_FILES).map(|file| clean(file)).collect(),

@@ -9,9 +9,9 @@ use crate::{
     host::files::blocking,
     node::{
         heartbeat::cancellable,
-        lifecycle::Entry,
+        lifecycle::IfUnknown,
         ready::is_in_step,
-        registry::{DesiredRunState, Record, served},
+        registry::{DesiredRunState, Record, instance_id},
         volumes::{DATA, DirectoryState, Label},
     },
 };
@@ -32,11 +32,15 @@ use mainstay_rpc::verbs::{
 use std::{io, path::Path};
 
 impl Agent {
-    pub(crate) async fn allow_rewind(&self, verb: AllowRewind, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn allow_rewind(
+        &self,
+        verb: AllowRewind,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         let allowing = self.rewinder(&verb.plan)?.set_access(&node, verb.is_allowed);
-        cancellable(&act.progress, "preparing the primary for a rewind", allowing)
+        cancellable(&context.progress, "preparing the primary for a rewind", allowing)
             .await
             .map(|()| Done {})
     }
@@ -44,24 +48,24 @@ impl Agent {
     pub(crate) async fn rewind_node(
         &self,
         verb: RewindNode,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<RebuildResult> {
         let aside = Label::parse(&verb.aside)?;
         let work = Label::parse(&verb.work)?;
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         if let Some(rebuild) = self.registry.get(&verb.plan.id)?.rebuild {
             return Ok(rebuild);
         }
-        let node = self.prepared(&verb.plan).await?;
+        let node = self.prepared_node(&verb.plan).await?;
         let rewound = cancellable(
-            &act.progress,
+            &context.progress,
             "rewinding the old data",
-            self.rewind_files(&verb, node, &act.progress),
+            self.rewind_files(&verb, node, &context.progress),
         )
         .await;
-        let root = self.volumes.own_root(&verb.plan)?;
-        let kept_in =
-            (root.stands(aside.as_str())? == DirectoryState::NonEmpty).then(|| verb.aside.clone());
+        let root = self.volumes.verified_root(&verb.plan)?;
+        let kept_in = (root.dir_state(aside.as_str())? == DirectoryState::NonEmpty)
+            .then(|| verb.aside.clone());
         let rebuild = match rewound {
             Ok(method) => {
                 blocking(move || {
@@ -70,7 +74,7 @@ impl Agent {
                 .await?;
                 RebuildResult { method, reason: None, kept_in }
             }
-            Err(e) if e.is_transient() || act.progress.is_cancelled() => return Err(e),
+            Err(e) if e.is_transient() || context.progress.is_cancelled() => return Err(e),
             Err(e) => {
                 blocking(move || root.discard(work.as_str())).await?;
                 RebuildResult::copy(&e.message, kept_in)
@@ -117,10 +121,10 @@ impl Agent {
     pub(crate) async fn start_rewound(
         &self,
         verb: StartRewound,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<RebuildResult> {
         let aside = Label::parse(&verb.aside)?;
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let rebuild = self
             .registry
             .get(&verb.plan.id)?
@@ -129,9 +133,11 @@ impl Agent {
         if rebuild.method == RebuildMethod::Copy {
             return Ok(rebuild);
         }
-        let failure = match self.start_and_verify(&verb.plan, act).await {
+        let failure = match self.start_and_verify(&verb.plan, context).await {
             Ok(()) => return Ok(rebuild),
-            Err(e) if e.code == ErrorCode::NoLease || act.progress.is_cancelled() => return Err(e),
+            Err(e) if e.code == ErrorCode::NoLease || context.progress.is_cancelled() => {
+                return Err(e);
+            }
             Err(e) => e,
         };
         // A node may hang because the primary is lost. The copy would then delete the last whole
@@ -139,9 +145,9 @@ impl Agent {
         if failure.code == ErrorCode::EngineHangs && rebuild.kept_in.is_some() {
             return Err(failure);
         }
-        self.parts.runtime.stop(&served(&verb.plan.id), StopMode::Kill).await?;
-        let root = self.volumes.own_root(&verb.plan)?;
-        if root.stands(aside.as_str())? == DirectoryState::Missing {
+        self.config.runtime.stop(&instance_id(&verb.plan.id), StopMode::Kill).await?;
+        let root = self.volumes.verified_root(&verb.plan)?;
+        if root.dir_state(aside.as_str())? == DirectoryState::Missing {
             blocking(move || root.rename(DATA, aside.as_str())).await?;
         }
         // Data that was not rewound may have writes that its log did not show.
@@ -153,11 +159,12 @@ impl Agent {
         self.note_rebuild(&verb.plan, RebuildResult::copy(&failure.message, kept_in)).await
     }
 
-    async fn start_and_verify(&self, plan: &NodePlan, act: &CallContext) -> Result<()> {
-        let node = self.complete(plan).await?;
-        act.progress.start_phase(&format!("waiting until {} has caught up", plan.name));
-        self.run(&node, act, is_in_step).await?;
-        cancellable(&act.progress, "checking the data", self.rewinder(plan)?.verify(&node)).await
+    async fn start_and_verify(&self, plan: &NodePlan, context: &CallContext) -> Result<()> {
+        let node = self.initialised_node(plan).await?;
+        context.progress.start_phase(&format!("waiting until {} has caught up", plan.name));
+        self.run(&node, context, is_in_step).await?;
+        cancellable(&context.progress, "checking the data", self.rewinder(plan)?.verify(&node))
+            .await
     }
 
     pub(crate) async fn scan_pages(
@@ -210,13 +217,13 @@ impl Agent {
 
     fn rewinder(&self, plan: &NodePlan) -> Result<&dyn Rewinder> {
         let engine = self.engine(&plan.engine)?;
-        let unable = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoHandOver,
                 format!("{} does not support a rewind", engine.info().title),
             )
         };
-        engine.capabilities().rewind.ok_or_else(unable)
+        engine.capabilities().rewind.ok_or_else(unsupported)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
     node::{
         membership::Start,
         ready::{AwaitedInstance, START_FAILED, is_ready},
-        registry::served,
+        registry::instance_id,
     },
 };
 use mainstay_drivers::{
@@ -26,9 +26,9 @@ impl Agent {
         _: &CallContext,
     ) -> Result<mainstay_rpc::verbs::Done> {
         self.registry.get(&verb.node)?;
-        self.parts
+        self.config
             .runtime
-            .set_limits(&crate::node::registry::served(&verb.node), verb.limits)
+            .set_limits(&crate::node::registry::instance_id(&verb.node), verb.limits)
             .await
             .map(|()| mainstay_rpc::verbs::Done {})
     }
@@ -38,12 +38,12 @@ impl Agent {
         &self,
         engine: &dyn Engine,
         node: &Node,
-        act: &CallContext,
+        context: &CallContext,
         start: Start,
     ) -> Result<ServiceSpec> {
         let record = self.registry.get(&node.plan.id)?;
-        if self.runs(&node.plan.id).await? {
-            return self.launch(engine, node, act, start, false).await;
+        if self.is_running(&node.plan.id).await? {
+            return self.launch(engine, node, context, start, false).await;
         }
         // This is recorded first, because a start that is interrupted may leave the server running.
         let revision = engine.server()?.service_revision();
@@ -51,7 +51,7 @@ impl Agent {
         Box::pin(self.set_rules_and_limits(&node.plan)).await;
         let wanted = node.plan.tuning();
         let before = record.runs_with.filter(|before| *before != wanted);
-        let failed = match self.launch(engine, node, act, start, before.is_some()).await {
+        let failed = match self.launch(engine, node, context, start, before.is_some()).await {
             Ok(service) => {
                 self.registry
                     .change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(wanted), None))
@@ -63,10 +63,10 @@ impl Agent {
         };
         let Some(before) = before else { return Err(failed) };
         tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {failed}", wanted.describe_changes_from(&before));
-        self.parts.runtime.stop(&served(&node.plan.id), StopMode::Kill).await?;
+        self.config.runtime.stop(&instance_id(&node.plan.id), StopMode::Kill).await?;
         let as_before = Node { plan: node.plan.with_tuning(&before), ..node.clone() };
         // If this fails too, the settings were not the cause, and the first error counts.
-        let Ok(service) = self.launch(engine, &as_before, act, start, false).await else {
+        let Ok(service) = self.launch(engine, &as_before, context, start, false).await else {
             return Err(failed);
         };
         let refused = RefusedSettings { refused: wanted, runs_with: before, why: failed.message };
@@ -78,7 +78,7 @@ impl Agent {
         &self,
         engine: &dyn Engine,
         node: &Node,
-        act: &CallContext,
+        context: &CallContext,
         start: Start,
         is_trial: bool,
     ) -> Result<ServiceSpec> {
@@ -90,9 +90,12 @@ impl Agent {
             || server.service(&startable),
             |alone| alone.bootstrap_service(&startable),
         );
-        self.ensure_instance(node, &served(&node.plan.id), &service).await?;
+        self.ensure_instance(node, &instance_id(&node.plan.id), &service).await?;
         self.wait_until(
-            &AwaitedInstance { is_trial, ..AwaitedInstance::served(node, &service, &act.progress) },
+            &AwaitedInstance {
+                is_trial,
+                ..AwaitedInstance::served(node, &service, &context.progress)
+            },
             is_ready,
         )
         .await?;

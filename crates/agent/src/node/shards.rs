@@ -3,8 +3,8 @@
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        heartbeat::going_on,
-        lifecycle::Entry,
+        heartbeat::with_heartbeat,
+        lifecycle::IfUnknown,
         ready::{is_in_step, is_ready},
     },
 };
@@ -24,7 +24,7 @@ use mainstay_rpc::verbs::{
 
 impl Agent {
     pub(crate) fn sharding(&self, plan: &NodePlan) -> Result<&dyn Sharding> {
-        self.ability(plan, "shards", |can| can.sharding)
+        self.capability(plan, "shards", |capabilities| capabilities.sharding)
     }
 
     /// A node that has taken over since it joined stays the primary.
@@ -32,15 +32,15 @@ impl Agent {
         &self,
         node: &Node,
         primary: &ClusterPeer,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        self.run(node, act, is_ready).await?;
+        self.run(node, context, is_ready).await?;
         self.sharding(&node.plan)?.follow(node, primary).await?;
         let has_slots = |seen: &NodeObservation| {
             seen.role == Some(NodeRole::Primary)
                 && seen.shard.as_ref().is_some_and(|s| !s.slots.is_empty())
         };
-        self.run(node, act, |seen| is_in_step(seen) || has_slots(seen)).await.map(|_| Done {})
+        self.run(node, context, |seen| is_in_step(seen) || has_slots(seen)).await.map(|_| Done {})
     }
 
     pub(crate) async fn check_conversion(
@@ -57,13 +57,15 @@ impl Agent {
     pub(crate) async fn prepare_conversion(
         &self,
         verb: PrepareConversion,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.running_node(&verb.plan).await?;
-        self.ability(&verb.plan, "accounts", |can| can.accounts)?.refuse_clients(&node).await?;
-        going_on(
-            &act.progress,
+        self.capability(&verb.plan, "accounts", |capabilities| capabilities.accounts)?
+            .refuse_clients(&node)
+            .await?;
+        with_heartbeat(
+            &context.progress,
             "preparing the data",
             self.sharding(&verb.plan)?.prepare_conversion(&node),
         )
@@ -71,16 +73,20 @@ impl Agent {
         .map(|()| Done {})
     }
 
-    pub(crate) async fn assign_slots(&self, verb: AssignSlots, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn assign_slots(
+        &self,
+        verb: AssignSlots,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         self.sharding(&verb.plan)?
             .assign_slots(&self.running_node(&verb.plan).await?, &verb.slots)
             .await
             .map(|()| Done {})
     }
 
-    pub(crate) async fn meet_nodes(&self, verb: MeetNodes, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn meet_nodes(&self, verb: MeetNodes, context: &CallContext) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         self.sharding(&verb.plan)?
             .meet(&self.running_node(&verb.plan).await?)
             .await
@@ -89,7 +95,7 @@ impl Agent {
 
     /// Needs no generation, as a node's address is not used again while it is remembered.
     pub(crate) async fn forget_nodes(&self, verb: ForgetNodes, _: &CallContext) -> Result<Done> {
-        if self.runs(&verb.plan.id).await? {
+        if self.is_running(&verb.plan.id).await? {
             self.sharding(&verb.plan)?.forget(&self.node(&verb.plan).await?, &verb.leaving).await?;
         }
         Ok(Done {})
@@ -98,12 +104,12 @@ impl Agent {
     pub(crate) async fn take_over_shard(
         &self,
         verb: TakeOverShard,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.running_node(&verb.plan).await?;
-        going_on(
-            &act.progress,
+        with_heartbeat(
+            &context.progress,
             "promoting the node",
             self.sharding(&verb.plan)?.take_over(&node, verb.force),
         )
@@ -119,11 +125,11 @@ impl Agent {
         self.sharding(&verb.plan)?.incoming_slots(&self.running_node(&verb.plan).await?).await
     }
 
-    pub(crate) async fn move_slots(&self, verb: MoveSlots, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn move_slots(&self, verb: MoveSlots, context: &CallContext) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.running_node(&verb.plan).await?;
         self.sharding(&verb.plan)?
-            .move_slots(&node, &verb.target, &verb.slots, &act.progress)
+            .move_slots(&node, &verb.target, &verb.slots, &context.progress)
             .await
             .map(|()| Done {})
     }
@@ -145,8 +151,12 @@ impl Agent {
             .await
     }
 
-    pub(crate) async fn close_slots(&self, verb: CloseSlots, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn close_slots(
+        &self,
+        verb: CloseSlots,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         self.sharding(&verb.plan)?
             .close_slots(&self.running_node(&verb.plan).await?)
             .await

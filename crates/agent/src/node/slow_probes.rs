@@ -55,7 +55,7 @@ impl ResponseTracker {
         limit: Duration,
         probe: impl Future<Output = NodeObservation> + Send + 'static,
     ) -> Result<NodeObservation, Option<Duration>> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut probe = Box::pin(probe);
         if let Ok(seen) = timeout(limit, &mut probe).await {
             self.change(node, |answered| {
@@ -70,7 +70,7 @@ impl ResponseTracker {
                 let is_ready = timeout(PROBE_TIMEOUT, probe)
                     .await
                     .is_ok_and(|seen| seen.state == EngineState::Ready);
-                let late = is_ready.then(|| (Instant::now(), began.elapsed()));
+                let late = is_ready.then(|| (Instant::now(), started_at.elapsed()));
                 answers
                     .change(&node, |answered| (answered.late, answered.is_awaited) = (late, false));
             });

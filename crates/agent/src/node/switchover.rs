@@ -4,8 +4,8 @@
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, refuse_past},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, refuse_stale_read},
         ready::{follows, is_ready},
         registry::DesiredRunState,
     },
@@ -22,19 +22,20 @@ impl Agent {
     /// Changes no data, so it takes no lock.
     pub(crate) async fn prepare_stop(&self, verb: PrepareStop, _: &CallContext) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
-        self.failover(&node)?.prepare_stop(&node).await?;
+        self.failover_control(&node)?.prepare_stop(&node).await?;
         Ok(Done {})
     }
 
     pub(crate) async fn stop_writes(
         &self,
         verb: StopWrites,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<WritesStopped> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        let stop = self.failover(&node)?.stop_writes(&node);
-        let stopped = going_on(&act.progress, "stopping writes on the old primary", stop).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        let stop = self.failover_control(&node)?.stop_writes(&node);
+        let stopped =
+            with_heartbeat(&context.progress, "stopping writes on the old primary", stop).await?;
         // Some engines keep running and refuse writes only in memory. After a power failure they
         // would take writes next to the new primary, so such a node is not started without a
         // request.
@@ -45,12 +46,12 @@ impl Agent {
     pub(crate) async fn resume_writes(
         &self,
         verb: ResumeWrites,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        self.run(&node, act, is_ready).await?;
-        self.failover(&node)?.resume_writes(&node).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        self.run(&node, context, is_ready).await?;
+        self.failover_control(&node)?.resume_writes(&node).await?;
         Ok(Done {})
     }
 
@@ -58,11 +59,11 @@ impl Agent {
     pub(crate) async fn wait_for_position(
         &self,
         verb: WaitForPosition,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
+        refuse_stale_read(&self.registry.get(&verb.plan.id)?, context.generation)?;
         let node = self.node(&verb.plan).await?;
-        self.failover(&node)?
+        self.failover_control(&node)?
             .wait_for_position(&node, &verb.position, Duration::from_millis(verb.timeout_ms))
             .await?;
         Ok(Done {})
@@ -72,29 +73,34 @@ impl Agent {
     pub(crate) async fn salvage_wal(
         &self,
         verb: SalvageWal,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Option<SalvagedWal>> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
         if !self.registry.find(&verb.lost)?.is_some_and(|record| record.fenced) {
             return Ok(None);
         }
         let lost = self.volumes.served(&verb.lost).data;
-        let taking = self.failover(&node)?.salvage_wal(&node, &lost);
-        going_on(&act.progress, "copying the remaining changes from the old primary", taking).await
+        let taking = self.failover_control(&node)?.salvage_wal(&node, &lost);
+        with_heartbeat(
+            &context.progress,
+            "copying the remaining changes from the old primary",
+            taking,
+        )
+        .await
     }
 
     pub(crate) async fn promote_replica(
         &self,
         verb: PromoteReplica,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        going_on(
-            &act.progress,
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        with_heartbeat(
+            &context.progress,
             "promoting the node",
-            self.failover(&node)?.promote(&node, &verb.replicas),
+            self.failover_control(&node)?.promote(&node, &verb.replicas),
         )
         .await?;
         self.registry
@@ -106,16 +112,16 @@ impl Agent {
     pub(crate) async fn follow_primary(
         &self,
         verb: FollowPrimary,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let node = self.complete(&verb.plan).await?;
-        self.failover(&node)?.follow(&node, &verb.upstream).await?;
-        self.run(&node, act, follows).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        self.failover_control(&node)?.follow(&node, &verb.upstream).await?;
+        self.run(&node, context, follows).await?;
         Ok(Done {})
     }
 
-    pub(crate) fn failover(&self, node: &Node) -> Result<&dyn FailoverControl> {
+    pub(crate) fn failover_control(&self, node: &Node) -> Result<&dyn FailoverControl> {
         let engine = self.engine(&node.plan.engine)?;
         engine.capabilities().failover.ok_or_else(|| {
             Error::conflict(

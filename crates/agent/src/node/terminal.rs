@@ -13,17 +13,21 @@ use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::mpsc;
 
 impl Agent {
-    pub(crate) async fn open_console(&self, verb: OpenConsole, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn open_console(
+        &self,
+        verb: OpenConsole,
+        context: &CallContext,
+    ) -> Result<Done> {
         let plan = &verb.plan;
         let engine = self.engine(&verb.plan.engine)?;
         let node = self.running_node(plan).await?;
-        let none = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoTerminal,
                 format!("{} does not support terminals", engine.info().title),
             )
         };
-        let console = engine.capabilities().console.ok_or_else(none)?;
+        let console = engine.capabilities().console.ok_or_else(unsupported)?;
         let late = |_| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
@@ -49,7 +53,7 @@ impl Agent {
             conversation,
             lines: inbox,
             interrupts,
-            out: act.out.clone(),
+            out: context.streams.clone(),
             limits: Limits::default(),
         };
         session.say(ConsoleOutput::Opened(session.conversation.greeting())).await?;

@@ -5,7 +5,7 @@ use crate::{
     agent::{Agent, CallContext},
     node::{
         ready::is_ready,
-        registry::{DesiredRunState, Record, served},
+        registry::{DesiredRunState, Record, instance_id},
     },
 };
 use mainstay_model::{Error, ErrorCode, Result};
@@ -21,7 +21,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<HostedNode>> {
         let hosted = |Record { plan, .. }| {
-            self.leads.shared(&plan.cluster)?.members.nodes.get(&plan.id)?;
+            self.failover.shared(&plan.cluster)?.members.nodes.get(&plan.id)?;
             let has_own_failover = plan.peers.is_some() || plan.shard.is_some();
             let address = (plan.address, plan.port).into();
             Some(HostedNode {
@@ -38,12 +38,12 @@ impl Agent {
     pub(crate) async fn start_node_locally(
         &self,
         verb: StartNodeLocally,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<OpenedNode> {
         let plan = self.find_by_name(&verb.name)?.plan;
-        if !self.runs(&plan.id).await? {
-            let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
-            self.start_unmanaged(&self.registry.get(&plan.id)?, act).await?;
+        if !self.is_running(&plan.id).await? {
+            let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+            self.start_unmanaged(&self.registry.get(&plan.id)?, context).await?;
         }
         let role = self.probe_one(&plan).await.role;
         let url_scheme = self.engine(&plan.engine)?.info().url_scheme.into();
@@ -60,10 +60,10 @@ impl Agent {
         })
     }
 
-    async fn start_unmanaged(&self, record: &Record, act: &CallContext) -> Result<()> {
+    async fn start_unmanaged(&self, record: &Record, context: &CallContext) -> Result<()> {
         let plan = &record.plan;
-        let refuse = |code, why: &str| {
-            Err(Error::conflict(code, format!("{} cannot be started: {why}", plan.name)))
+        let refuse = |code, reason: &str| {
+            Err(Error::conflict(code, format!("{} cannot be started: {reason}", plan.name)))
         };
         if record.fenced {
             return refuse(
@@ -79,35 +79,35 @@ impl Agent {
         }
         if self.claims.is_retired() {
             // Clients that still have this machine's address must not write to the old data.
-            self.parts.endpoint.remove_route(&plan.cluster).await?;
-            self.parts.endpoint.set_gates(&plan.id, &[]).await?;
+            self.config.endpoint.remove_route(&plan.cluster).await?;
+            self.config.endpoint.set_gates(&plan.id, &[]).await?;
         } else if record.wanted == DesiredRunState::Stopped {
             return refuse(
                 ErrorCode::ClusterStopped,
                 "Mainstay has stopped it; use `mainstay cluster start`, or restore a backup",
             );
-        } else if !self.leads.may_run(&plan.id) {
+        } else if !self.failover.may_run(&plan.id) {
             return refuse(
                 ErrorCode::NoLease,
                 "another node may have become the primary; `mainstay status` shows which one",
             );
         }
-        let act = CallContext {
+        let context = CallContext {
             generation: record.generation,
-            progress: act.progress.clone(),
-            out: act.out.clone(),
+            progress: context.progress.clone(),
+            streams: context.streams.clone(),
         };
-        self.run(&self.complete(plan).await?, &act, is_ready).await.map(drop)
+        self.run(&self.initialised_node(plan).await?, &context, is_ready).await.map(drop)
     }
 
     pub(crate) async fn stop_node_locally(
         &self,
         verb: StopNodeLocally,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let plan = self.find_by_name(&verb.name)?.plan;
-        let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
-        self.stop_cleanly(&served(&plan.id), act).await.map(|_| Done {})
+        let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+        self.stop_cleanly(&instance_id(&plan.id), context).await.map(|_| Done {})
     }
 
     /// A cluster that was created after a recovery may have the name of an unknown one.

@@ -88,7 +88,7 @@ impl Findings {
                     tracing::warn!("{name} could not be repaired: {e}");
                     finding.is_repaired = true;
                 }
-                done => finding.is_repaired = done.is_ok(),
+                result => finding.is_repaired = result.is_ok(),
             }
         }
         match timeout(TIMEOUT, upkeep.changed_collations(&node)).await {

@@ -2,7 +2,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::{heartbeat::going_on, lifecycle::Entry},
+    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown},
 };
 use mainstay_drivers::{
     engine::NodePlan,
@@ -20,15 +20,17 @@ use mainstay_rpc::verbs::{
 
 impl Agent {
     fn users(&self, plan: &NodePlan) -> Result<&dyn UserManager> {
-        self.ability(plan, "additional users", |abilities| abilities.users)
+        self.capability(plan, "additional users", |capabilities| capabilities.users)
     }
 
     fn databases(&self, plan: &NodePlan) -> Result<&dyn DatabaseManager> {
-        self.ability(plan, "creating and deleting databases", |abilities| abilities.databases)
+        self.capability(plan, "creating and deleting databases", |capabilities| {
+            capabilities.databases
+        })
     }
 
     fn slots(&self, plan: &NodePlan) -> Result<&dyn SlotManager> {
-        self.ability(plan, "replication slots", |abilities| abilities.slots)
+        self.capability(plan, "replication slots", |capabilities| capabilities.slots)
     }
 
     pub(crate) async fn check_user(
@@ -69,38 +71,47 @@ impl Agent {
     pub(crate) async fn apply_user(
         &self,
         ApplyUser { plan, name }: ApplyUser,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&plan, act, Entry::Known).await?;
-        self.users(&plan)?.apply(&self.complete(&plan).await?, &name).await.map(|()| Done {})
+        let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
+        self.users(&plan)?
+            .apply(&self.initialised_node(&plan).await?, &name)
+            .await
+            .map(|()| Done {})
     }
 
     pub(crate) async fn enforce_user(
         &self,
         EnforceUser { plan, name }: EnforceUser,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&plan, act, Entry::Known).await?;
-        self.users(&plan)?.enforce(&self.complete(&plan).await?, &name).await.map(|()| Done {})
+        let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
+        self.users(&plan)?
+            .enforce(&self.initialised_node(&plan).await?, &name)
+            .await
+            .map(|()| Done {})
     }
 
     pub(crate) async fn disconnect_user(
         &self,
         DisconnectUser { plan, name }: DisconnectUser,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&plan, act, Entry::Known).await?;
-        self.users(&plan)?.disconnect(&self.complete(&plan).await?, &name).await.map(|()| Done {})
+        let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
+        self.users(&plan)?
+            .disconnect(&self.initialised_node(&plan).await?, &name)
+            .await
+            .map(|()| Done {})
     }
 
     /// The lock keeps the node from becoming a replica meanwhile.
     pub(crate) async fn update_replication_rights(
         &self,
         verb: UpdateReplicationRights,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let plan = &verb.plan;
-        let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
+        let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
         let node = self.running_node(plan).await?;
         let users = self.users(plan)?;
         for account in
@@ -139,16 +150,20 @@ impl Agent {
     pub(crate) async fn set_database(
         &self,
         SetDatabase { plan, name, wanted }: SetDatabase,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter(&plan, act, Entry::Known).await?;
-        let node = self.complete(&plan).await?;
+        let _lock = self.lock_node(&plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&plan).await?;
         let databases = self.databases(&plan)?;
         match wanted {
             true => databases.create(&node, &name).await?,
             false => {
-                going_on(&act.progress, "deleting the database", databases.remove(&node, &name))
-                    .await?
+                with_heartbeat(
+                    &context.progress,
+                    "deleting the database",
+                    databases.remove(&node, &name),
+                )
+                .await?
             }
         }
         Ok(Done {})
@@ -166,9 +181,9 @@ impl Agent {
     pub(crate) async fn enable_slot_failover(
         &self,
         EnableSlotFailover { plan }: EnableSlotFailover,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<ReplicationSlot>> {
-        let _held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
+        let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
         let node = self.running_node(&plan).await?;
         let slots = self.slots(&plan)?;
         let kept =

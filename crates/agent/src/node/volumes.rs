@@ -9,7 +9,7 @@
 //! probably not mounted. Then the node is refused, and never initialized again.
 
 use crate::host::{
-    files::{at, own_dir},
+    files::{create_dir_with_mode, error_at},
     owner::Owner,
     tree::has_no_files,
 };
@@ -57,10 +57,10 @@ impl Label {
             && text.bytes().all(|b| inner(&b));
         if !fits || RESERVED.contains(&text) || text.starts_with(IDENTITY) {
             let shown = mainstay_model::error::sanitize(text);
-            let sentence = format!(
+            let message = format!(
                 "\"{shown}\" is not a valid directory name; use lower-case letters, digits, dots and dashes"
             );
-            return Err(Error::invalid("label", sentence).with_code(ErrorCode::InvalidLabel));
+            return Err(Error::invalid("label", message).with_code(ErrorCode::InvalidLabel));
         }
         Ok(Label(text.into()))
     }
@@ -111,7 +111,7 @@ impl Volumes {
             (&data_dir.join("tmp"), 0o700),
             (&sockets_root, 0o711),
         ] {
-            own_dir(dir, mode)?;
+            create_dir_with_mode(dir, mode)?;
         }
         Ok(Volumes { data_dir, sockets_root, installation })
     }
@@ -165,24 +165,24 @@ impl Volumes {
     pub fn root(&self, node: &NodeId) -> Result<Option<Root>> {
         let path = self.root_path(node);
         let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty())
-            .map_err(|e| at(&path, e.into()))?;
+            .map_err(|e| error_at(&path, e.into()))?;
         match rustix::fs::openat(&nodes, node.as_str(), DIRECTORY, Mode::empty()) {
             Ok(fd) => Ok(Some(Root { fd, path, bin: self.data_dir.join("tmp") })),
             Err(Errno::NOENT) => Ok(None),
-            Err(e) => Err(at(&path, e.into())),
+            Err(e) => Err(error_at(&path, e.into())),
         }
     }
 
     /// The directory for WAL that is to be archived.
     pub fn spools(&self) -> Result<Root> {
         let path = self.data_dir.join(SPOOLS);
-        let fd =
-            rustix::fs::open(&path, DIRECTORY, Mode::empty()).map_err(|e| at(&path, e.into()))?;
+        let fd = rustix::fs::open(&path, DIRECTORY, Mode::empty())
+            .map_err(|e| error_at(&path, e.into()))?;
         Ok(Root { fd, path, bin: self.data_dir.join("tmp") })
     }
 
     /// The root of an existing node; an error if it belongs to another one.
-    pub fn own_root(&self, plan: &NodePlan) -> Result<Root> {
+    pub fn verified_root(&self, plan: &NodePlan) -> Result<Root> {
         let missing = || self.refused(plan, "it does not exist; mount the volume that contains it");
         let root = self.root(&plan.id)?.ok_or_else(missing)?;
         self.identify(&root, plan)?;
@@ -235,11 +235,11 @@ impl Volumes {
         owner: Option<&Owner>,
     ) -> Result<NodePaths> {
         let paths = self.beside(&plan.id, label);
-        let root = self.own_root(plan)?;
+        let root = self.verified_root(plan)?;
         let own = format!("beside-{}", label.as_str());
         for parent in ["run", "log"] {
             root.ensure_dir(parent, owner)?;
-            make_dir(&root.open(parent)?, &own, owner).map_err(|e| at(&paths.run, e))?;
+            make_dir(&root.open(parent)?, &own, owner).map_err(|e| error_at(&paths.run, e))?;
         }
         self.prepare_sockets(&paths.sockets, owner)?;
         Ok(paths)
@@ -251,7 +251,7 @@ impl Volumes {
         if let Some(root) = self.root(node)? {
             let own = format!("beside-{}", label.as_str());
             for parent in ["run", "log"] {
-                if root.stands(parent)? != DirectoryState::Missing {
+                if root.dir_state(parent)? != DirectoryState::Missing {
                     Root {
                         fd: root.open(parent)?,
                         path: root.path.join(parent),
@@ -274,7 +274,7 @@ impl Volumes {
                         "its identity file is missing; mount the volume that contains it",
                     ));
                 }
-                None if root.stands(DATA)? == DirectoryState::NonEmpty => {
+                None if root.dir_state(DATA)? == DirectoryState::NonEmpty => {
                     return Err(self.refused(
                         plan,
                         "it contains data, but no identity file; move the data away",
@@ -289,11 +289,11 @@ impl Volumes {
         }
         let path = self.root_path(&plan.id);
         let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty())
-            .map_err(|e| at(&path, e.into()))?;
-        let fd = make_dir(&nodes, plan.id.as_str(), owner).map_err(|e| at(&path, e))?;
+            .map_err(|e| error_at(&path, e.into()))?;
+        let fd = make_dir(&nodes, plan.id.as_str(), owner).map_err(|e| error_at(&path, e))?;
         let root = Root { fd, path, bin: self.data_dir.join("tmp") };
         root.write_identity(&self.identity(plan))?;
-        rustix::fs::fsync(&nodes).map_err(|e| at(&root.path, e.into()))?;
+        rustix::fs::fsync(&nodes).map_err(|e| error_at(&root.path, e.into()))?;
         Ok(root)
     }
 
@@ -347,21 +347,21 @@ impl Volumes {
     /// An error if the complete database is gone.
     pub fn data_is_there(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         let place = root.path.join(DATA);
-        if root.stands(DATA)? == DirectoryState::NonEmpty && !has_no_files(&place) {
+        if root.dir_state(DATA)? == DirectoryState::NonEmpty && !has_no_files(&place) {
             return Ok(());
         }
-        let sentence = format!(
+        let message = format!(
             "the data of {} is missing: {} is empty, or its volume is not mounted",
             plan.name,
             place.display()
         );
-        Err(Error::integrity(sentence).with_code(ErrorCode::DataMissing))
+        Err(Error::integrity(message).with_code(ErrorCode::DataMissing))
     }
 
-    fn refused(&self, plan: &NodePlan, why: &str) -> Error {
+    fn refused(&self, plan: &NodePlan, reason: &str) -> Error {
         let place = self.root_path(&plan.id);
         Error::integrity(format!(
-            "{} is not the data directory of {}: {why}",
+            "{} is not the data directory of {}: {reason}",
             place.display(),
             plan.name
         ))
@@ -371,21 +371,21 @@ impl Volumes {
     fn prepare_sockets(&self, dir: &Path, owner: Option<&Owner>) -> Result<()> {
         let bytes = dir.as_os_str().len() + 1 + SOCKET_NAME_BYTES;
         if bytes > SOCKET_PATH_BYTES {
-            let sentence = format!(
+            let message = format!(
                 "sockets in {} would have paths of {bytes} bytes, but only {SOCKET_PATH_BYTES} are possible",
                 dir.display()
             );
             return Err(Error::failed(
                 ErrorCode::SocketsPathTooLong,
-                format!("{sentence}; choose a shorter XDG_RUNTIME_DIR"),
+                format!("{message}; choose a shorter XDG_RUNTIME_DIR"),
             ));
         }
         // This directory is empty after a reboot.
-        own_dir(&self.sockets_root, 0o711)?;
+        create_dir_with_mode(&self.sockets_root, 0o711)?;
         let parent = rustix::fs::open(&self.sockets_root, DIRECTORY, Mode::empty())
-            .map_err(|e| at(&self.sockets_root, e.into()))?;
+            .map_err(|e| error_at(&self.sockets_root, e.into()))?;
         let name = dir.file_name().unwrap_or_default();
-        make_dir(&parent, name, owner).map(drop).map_err(|e| at(dir, e))
+        make_dir(&parent, name, owner).map(drop).map_err(|e| error_at(dir, e))
     }
 
     /// Deletes everything of a node. A directory with another identity is not deleted.
@@ -396,19 +396,19 @@ impl Volumes {
         let ours = match root.read_identity()? {
             Some(found) => found.node == *node && found.installation == self.installation,
             // Without an identity file, only a root without data was created by us.
-            None => plan.is_some() && root.stands(DATA)? != DirectoryState::NonEmpty,
+            None => plan.is_some() && root.dir_state(DATA)? != DirectoryState::NonEmpty,
         };
         if !ours {
             let place = root.path.display();
-            let sentence = format!(
+            let message = format!(
                 "{place} was not deleted: its identity file is missing or belongs to another node; check the directory and delete it \
                  yourself"
             );
-            return Err(Error::integrity(sentence).with_code(ErrorCode::ForeignDirectory));
+            return Err(Error::integrity(message).with_code(ErrorCode::ForeignDirectory));
         }
         let nodes = self.data_dir.join("nodes");
-        let parent =
-            rustix::fs::open(&nodes, DIRECTORY, Mode::empty()).map_err(|e| at(&nodes, e.into()))?;
+        let parent = rustix::fs::open(&nodes, DIRECTORY, Mode::empty())
+            .map_err(|e| error_at(&nodes, e.into()))?;
         Root { fd: parent, path: nodes, bin: self.data_dir.join("tmp") }.discard(node.as_str())
     }
 
@@ -440,11 +440,11 @@ impl Root {
         let (uid, gid) = owner.ids();
         rustix::fs::fchown(&self.fd, uid, gid)
             .and_then(|()| rustix::fs::fsync(&self.fd))
-            .map_err(|e| at(&self.path, e.into()))
+            .map_err(|e| error_at(&self.path, e.into()))
     }
 
     /// What exists under `name`. An error if it is not a directory.
-    pub fn stands(&self, name: &str) -> Result<DirectoryState> {
+    pub fn dir_state(&self, name: &str) -> Result<DirectoryState> {
         let fd = match rustix::fs::openat(&self.fd, name, DIRECTORY, Mode::empty()) {
             Ok(fd) => fd,
             Err(Errno::NOENT) => return Ok(DirectoryState::Missing),
@@ -461,7 +461,7 @@ impl Root {
 
     /// Creates the directory `name`, or corrects its owner and mode.
     pub fn ensure_dir(&self, name: &str, owner: Option<&Owner>) -> Result<()> {
-        make_dir(&self.fd, name, owner).map(drop).map_err(|e| at(&self.path.join(name), e))
+        make_dir(&self.fd, name, owner).map(drop).map_err(|e| error_at(&self.path.join(name), e))
     }
 
     pub fn open(&self, name: &str) -> Result<OwnedFd> {
@@ -483,7 +483,7 @@ impl Root {
     /// Deletes `name` with its content. Succeeds if it does not exist.
     pub fn discard(&self, name: &str) -> Result<()> {
         let bin = rustix::fs::open(&self.bin, DIRECTORY, Mode::empty())
-            .map_err(|e| at(&self.bin, e.into()))?;
+            .map_err(|e| error_at(&self.bin, e.into()))?;
         let gone = format!("{REMOVED}{:016x}", rand::random::<u64>());
         match rustix::fs::renameat(&self.fd, name, &bin, gone.as_str()) {
             Ok(()) => rustix::fs::fsync(&self.fd).map_err(|e| self.at(name, e))?,
@@ -491,7 +491,7 @@ impl Root {
             // A mount point cannot be renamed, but its content can be deleted.
             Err(Errno::XDEV | Errno::BUSY) => {
                 return files::remove_dir_all(self.path.join(name))
-                    .map_err(|e| at(&self.path.join(name), e));
+                    .map_err(|e| error_at(&self.path.join(name), e));
             }
             Err(e) => return Err(self.at(name, e)),
         }
@@ -509,7 +509,7 @@ impl Root {
         File::from(fd)
             .take(64 * 1024)
             .read_to_string(&mut text)
-            .map_err(|e| at(&self.path.join(IDENTITY), e))?;
+            .map_err(|e| error_at(&self.path.join(IDENTITY), e))?;
         let damaged = |e| {
             Error::integrity(format!("{} is damaged", self.path.join(IDENTITY).display()))
                 .with_internal_detail(e)
@@ -532,7 +532,7 @@ impl Root {
             rustix::fs::renameat(&self.fd, fresh, &self.fd, IDENTITY)?;
             Ok(rustix::fs::fsync(&self.fd)?)
         };
-        write().map_err(|e| at(&path, e))
+        write().map_err(|e| error_at(&path, e))
     }
 
     fn at(&self, name: &str, e: Errno) -> Error {
@@ -549,7 +549,7 @@ impl Root {
                     place.display()
                 ),
             ),
-            e => at(&place, e.into()),
+            e => error_at(&place, e.into()),
         }
     }
 }
@@ -578,9 +578,9 @@ pub(crate) fn make_dir(
 pub(crate) fn remove_tree(path: &Path) -> Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotADirectory => {
-            std::fs::remove_file(path).map_err(|e| at(path, e))
+            std::fs::remove_file(path).map_err(|e| error_at(path, e))
         }
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(at(path, e)),
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(error_at(path, e)),
         _ => Ok(()),
     }
 }

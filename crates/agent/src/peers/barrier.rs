@@ -96,7 +96,11 @@ impl WriteHold for StandIn {
 }
 
 impl Agent {
-    pub(crate) async fn join_barrier(&self, verb: JoinBarrier, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn join_barrier(
+        &self,
+        verb: JoinBarrier,
+        context: &CallContext,
+    ) -> Result<Done> {
         let (orders, mut to_send) = mpsc::unbounded_channel();
         let (answer, answers) = mpsc::unbounded_channel();
         let stand_in = StandIn {
@@ -104,7 +108,8 @@ impl Agent {
             orders,
             answers: Arc::new(answers.into()),
         };
-        let member = self.barriers.join(&verb.barrier, Arc::new(stand_in.clone()), &act.progress);
+        let member =
+            self.barriers.join(&verb.barrier, Arc::new(stand_in.clone()), &context.progress);
         let wait = |until: fn(&dyn BarrierMember) -> Result<()>| {
             let member = member.clone();
             let orders = stand_in.orders.clone();
@@ -113,24 +118,24 @@ impl Agent {
             });
         };
         let listen = async {
-            while let Some(report) = report(&act.out).await {
+            while let Some(report) = report(&context.streams).await {
                 match report {
                     Report::Came => wait(|member| member.wait_until_open()),
                     Report::Passed => {
                         member.report_point_fixed();
                         wait(|member| member.wait_for_all());
                     }
-                    Report::Did(done) => drop(answer.send(done)),
+                    Report::Did(result) => drop(answer.send(result)),
                 }
             }
         };
         let tell = async {
             while let Some(order) = to_send.recv().await {
-                let _ = act.out.send_chunk(json(&order)).await;
+                let _ = context.streams.send_chunk(json(&order)).await;
             }
         };
         tokio::select! { () = listen => {}, () = tell => {} }
-        act.progress.cancel();
+        context.progress.cancel();
         Ok(Done {})
     }
 }
@@ -183,8 +188,10 @@ async fn obey(
     go: std::sync::mpsc::Sender<Result<()>>,
 ) {
     let mut held: Option<Box<dyn WriteHold>> = None;
-    let did = |done| {
-        reports.upgrade().is_some_and(|reports| reports.try_send(json(&Report::Did(done))).is_ok())
+    let did = |result| {
+        reports
+            .upgrade()
+            .is_some_and(|reports| reports.try_send(json(&Report::Did(result))).is_ok())
     };
     while let Some(order) =
         orders.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok())

@@ -234,10 +234,10 @@ fn take_in(
                 file.as_ref()?.push(budget.chunk(&bytes, || progress.is_cancelled())?)
             }
             Frame::End(_) => file.take()?.end(Ok(())),
-            Frame::Unreadable { is_gone, why } => {
+            Frame::Unreadable { is_gone, why: reason } => {
                 file.take()?.end(Err(&io::Error::new(
                     if is_gone { io::ErrorKind::NotFound } else { io::ErrorKind::Other },
-                    why,
+                    reason,
                 )));
             }
             Frame::Finished(facts) => return arrive.send(RelayEvent::Finished(facts)).ok(),

@@ -40,7 +40,7 @@ impl Agent {
     pub(crate) async fn stream_node_data(
         &self,
         verb: StreamNodeData,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         // The time that sums take to compare says nothing of the password.
         let sum = |secret: &Secret| Sha256::digest(secret.reveal());
@@ -52,31 +52,33 @@ impl Agent {
             )
         })?;
         // Servers make one copy at a time.
-        let _held = self
+        let _lock = self
             .locks
             .hold(
                 format!("copy/{}/{}", plan.id, verb.lent.as_deref().unwrap_or_default()),
-                &act.progress,
+                &context.progress,
             )
             .await?;
         let work = async {
             let node = self.node(&plan).await?;
             let source = match (&verb.barrier, &verb.lent) {
-                (Some(barrier), _) => self.member_source(&node, barrier, None, act).await?,
+                (Some(barrier), _) => self.member_source(&node, barrier, None, context).await?,
                 (None, Some(name)) if name == LENT_COPY => self.cold_source(&plan, true).await?,
                 (None, Some(name)) if name == LENT_DATA => self.cold_source(&plan, false).await?,
                 (None, Some(name)) => self.multi_primary(&node)?.serve_files(&node, name).await?,
-                (None, None) => self.backups(&plan.engine)?.capture(&node, &act.progress).await?,
+                (None, None) => {
+                    self.backups(&plan.engine)?.capture(&node, &context.progress).await?
+                }
             };
-            let send = compressing(sender(&act.out), verb.compress);
+            let send = compressing(sender(&context.streams), verb.compress);
             blocking(move || Ok(send_source(source, &send)?)).await
         };
         let abandoned = async {
-            act.out.closed().await;
-            act.progress.cancel();
+            context.streams.closed().await;
+            context.progress.cancel();
             std::future::pending().await
         };
-        tokio::select! { done = work => done.map(|()| Done {}), never = abandoned => never }
+        tokio::select! { result = work => result.map(|()| Done {}), never = abandoned => never }
     }
 
     /// Fills the empty data directory of `node` from `upstream`, which runs on `host`.
@@ -98,9 +100,11 @@ impl Agent {
             compress: false,
         };
         let engine = Arc::clone(self.engine(&node.plan.engine)?);
-        let owner = Owner::of(node.installed.user.as_deref())?;
-        let place = move |captured: &Path| engine.capabilities().backups?.restored_path(captured);
-        let sink = DirectorySink::new(self.volumes.own_root(&node.plan)?.open(DATA)?, owner, place);
+        let owner = Owner::for_user(node.installed.user.as_deref())?;
+        let place =
+            move |snapshot_path: &Path| engine.capabilities().backups?.restored_path(snapshot_path);
+        let sink =
+            DirectorySink::new(self.volumes.verified_root(&node.plan)?.open(DATA)?, owner, place);
         let facts = copy(&peer, &verb, sink, progress).await?;
         let checks = self.backups(&node.plan.engine)?.prepare_restore(node, &facts).await?;
         if let Some(failed) = checks.iter().find(|check| check.failed()) {

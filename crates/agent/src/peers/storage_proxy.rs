@@ -29,7 +29,7 @@ impl Agent {
         &self,
         host: &HostId,
         verb: UseRepository,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let RepositoryTicket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
         let create = rights.store.is_some()
@@ -37,7 +37,7 @@ impl Agent {
                 verb.work,
                 RepositoryCall::Open { create: true, .. } | RepositoryCall::Put { .. }
             );
-        let storages = &self.parts.storages;
+        let storages = &self.config.storages;
         let is_first = matches!(verb.work, RepositoryCall::Open { .. });
         let storage = within(
             STORAGE_TIMEOUT,
@@ -48,7 +48,7 @@ impl Agent {
             },
         )
         .await?;
-        let replies = Replies { out: &act.out, compress: verb.compress_reply };
+        let replies = Replies { streams: &context.streams, compress: verb.compress_reply };
         let work = async {
             match verb.work {
                 RepositoryCall::Open { can_compress, .. } => {
@@ -83,13 +83,13 @@ impl Agent {
                         .await
                 }
                 RepositoryCall::Get { snapshot, compress, skipped } => {
-                    let sending =
-                        RelaySink::new(compressing(sender(&act.out), compress)).except(skipped);
-                    storage.get(&snapshot, Arc::new(sending), &act.progress).await?;
-                    act.out.send_chunk(Frame::Whole.write()?).await
+                    let sending = RelaySink::new(compressing(sender(&context.streams), compress))
+                        .except(skipped);
+                    storage.get(&snapshot, Arc::new(sending), &context.progress).await?;
+                    context.streams.send_chunk(Frame::Whole.write()?).await
                 }
                 RepositoryCall::GetSelection { snapshot } => {
-                    get_selection(&*storage, &snapshot, act).await
+                    get_selection(&*storage, &snapshot, context).await
                 }
                 RepositoryCall::Put { label, base, expected_bytes, deduplicate } => {
                     if rights.store.as_ref() != Some(&label.backup)
@@ -98,15 +98,15 @@ impl Agent {
                         return Err(refused());
                     }
                     // An earlier call, whose connection was lost, may not have ended yet.
-                    let _held = self
+                    let _lock = self
                         .locks
                         .hold(
                             format!("lent/{}/{}", label.backup, repository.storage.id),
-                            &act.progress,
+                            &context.progress,
                         )
                         .await?;
-                    let source = receive(base, expected_bytes, deduplicate, act);
-                    replies.send(&put(&*storage, &label, source, act).await?).await
+                    let source = receive(base, expected_bytes, deduplicate, context);
+                    replies.send(&put(&*storage, &label, source, context).await?).await
                 }
                 RepositoryCall::Delete { snapshots } => {
                     replies.send(&delete(&*storage, &snapshots, &rights).await?).await
@@ -114,24 +114,24 @@ impl Agent {
             }
         };
         let abandoned = async {
-            act.out.closed().await;
-            act.progress.cancel();
+            context.streams.closed().await;
+            context.progress.cancel();
             std::future::pending().await
         };
-        let done = tokio::select! { done = work => done, never = abandoned => never };
+        let result = tokio::select! { result = work => result, never = abandoned => never };
         // Ends the thread that takes the input.
-        act.progress.cancel();
-        done.map(|()| Done {})
+        context.progress.cancel();
+        result.map(|()| Done {})
     }
 
     fn ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
         let opened = self
-            .parts
+            .config
             .sealer
             .decrypt(host.as_str(), RepositoryTicket::KIND, sealed.reveal())
             .map_err(|_| refused())?;
         let ticket: RepositoryTicket = serde_json::from_slice(&opened).map_err(Error::internal)?;
-        if (self.parts.clock)() < ticket.until { Ok(ticket) } else { Err(refused()) }
+        if (self.config.clock)() < ticket.until { Ok(ticket) } else { Err(refused()) }
     }
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn input(out: &CallStreams) -> impl FnMut() -> Option<Vec<u8>> + Send
 }
 
 struct Replies<'a> {
-    out: &'a CallStreams,
+    streams: &'a CallStreams,
     compress: bool,
 }
 
@@ -167,7 +167,7 @@ impl Replies<'_> {
     async fn send(&self, value: &(impl Serialize + Sync)) -> Result<()> {
         for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK) {
             let frame = bytes_frame(0, part);
-            self.out
+            self.streams
                 .send_chunk(if self.compress { relay::compress(frame)? } else { frame })
                 .await?;
         }
@@ -179,26 +179,26 @@ fn receive(
     base: Option<String>,
     expected_bytes: Option<u64>,
     deduplicate: bool,
-    act: &CallContext,
+    context: &CallContext,
 ) -> Box<dyn SnapshotSource> {
-    let next = input(&act.out);
+    let next = input(&context.streams);
     match deduplicate {
         true => Box::new(ReceivedChunks::new(
             next,
-            compressing(sender(&act.out), true),
+            compressing(sender(&context.streams), true),
             base,
             expected_bytes,
-            &act.progress,
+            &context.progress,
         )),
-        false => Box::new(RelayedSource::new(next, base, expected_bytes, &act.progress)),
+        false => Box::new(RelayedSource::new(next, base, expected_bytes, &context.progress)),
     }
 }
 
-async fn get_selection(storage: &dyn Storage, snapshot: &str, act: &CallContext) -> Result<()> {
+async fn get_selection(storage: &dyn Storage, snapshot: &str, context: &CallContext) -> Result<()> {
     /// This is enough if every second chunk of several terabytes differs.
     const MOST_BYTES: usize = 1 << 30;
     let mut json = vec![];
-    while let Some(part) = act.out.read_input().await {
+    while let Some(part) = context.streams.read_input().await {
         json.extend(part);
         if json.len() > MOST_BYTES {
             return Err(Error::malformed("the list of the wanted parts of the backup is too long"));
@@ -209,25 +209,25 @@ async fn get_selection(storage: &dyn Storage, snapshot: &str, act: &CallContext)
         .get_selection(
             snapshot,
             selection,
-            Arc::new(RelaySink::new(compressing(sender(&act.out), true))),
-            &act.progress,
+            Arc::new(RelaySink::new(compressing(sender(&context.streams), true))),
+            &context.progress,
         )
         .await?;
-    act.out.send_chunk(Frame::Whole.write()?).await
+    context.streams.send_chunk(Frame::Whole.write()?).await
 }
 
 async fn put(
     storage: &dyn Storage,
     label: &SnapshotLabel,
     source: Box<dyn SnapshotSource>,
-    act: &CallContext,
+    context: &CallContext,
 ) -> Result<StoredSnapshot> {
-    let put = storage.put(label, source, &act.progress);
+    let put = storage.put(label, source, &context.progress);
     tokio::pin!(put);
     loop {
         tokio::select! {
             stored = &mut put => return stored,
-            () = tokio::time::sleep(Duration::from_secs(1)) => drop(act.out.send_chunk(Frame::Moved(storage.transferred_bytes()).write()?).await),
+            () = tokio::time::sleep(Duration::from_secs(1)) => drop(context.streams.send_chunk(Frame::Moved(storage.transferred_bytes()).write()?).await),
         }
     }
 }

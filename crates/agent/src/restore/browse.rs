@@ -6,8 +6,8 @@ use crate::{
     backup::download::Chunks,
     host::files::blocking,
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         locks::cancelled,
         volumes::Label,
     },
@@ -31,18 +31,19 @@ impl Agent {
     pub(crate) async fn open_staged_data(
         &self,
         verb: OpenStagedData,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
-        drop(self.enter(&verb.plan, act, Entry::Known).await?);
-        let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
+        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let until = Instant::now() + Duration::from_secs(verb.seconds);
-        let work = Box::pin(going_on(
-            &act.progress,
+        let work = Box::pin(with_heartbeat(
+            &context.progress,
             "the backup is open",
-            self.stay_open(&verb.plan, &label, until, act),
+            self.stay_open(&verb.plan, &label, until, context),
         ));
-        let stayed = self.watch_disk(&verb.plan.id, Purpose::Additional, &act.progress, work).await;
+        let stayed =
+            self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
         let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
         stayed?;
         ended.map(|()| Done {})
@@ -53,13 +54,13 @@ impl Agent {
         plan: &NodePlan,
         label: &Label,
         until: Instant,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<()> {
-        act.progress.start_phase("starting the backup in isolation");
-        self.start_restored(plan, label, act).await?;
-        act.progress.start_phase("the backup is open");
+        context.progress.start_phase("starting the backup in isolation");
+        self.start_restored(plan, label, context).await?;
+        context.progress.start_phase("the backup is open");
         while Instant::now() < until {
-            if act.progress.is_cancelled() {
+            if context.progress.is_cancelled() {
                 return Err(cancelled());
             }
             self.opened_node(plan, label).await?;
@@ -72,7 +73,7 @@ impl Agent {
         // While it is checked, it runs too.
         let is_restored = self.markers.get(&plan.id, label)?.is_some_and(|m| m.is_ready());
         if !is_restored
-            || self.parts.runtime.inspect(&isolated(&plan.id, label)).await?.state
+            || self.config.runtime.inspect(&isolated(&plan.id, label)).await?.state
                 != InstanceState::Running
         {
             return Err(Error::conflict(
@@ -120,7 +121,7 @@ impl Agent {
             ));
         }
         let engine = self.engine(&verb.plan.engine)?;
-        let none = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoQueries,
                 format!("{} does not support queries here", engine.info().title),
@@ -129,17 +130,21 @@ impl Agent {
         engine
             .capabilities()
             .assertion_queries
-            .ok_or_else(none)?
+            .ok_or_else(unsupported)?
             .run_query(&source, &verb.query, ANSWER_WITHIN)
             .await
     }
 
     /// The file comes as chunks, as it is written.
-    pub(crate) async fn export_table(&self, verb: ExportTable, act: &CallContext) -> Result<Done> {
+    pub(crate) async fn export_table(
+        &self,
+        verb: ExportTable,
+        context: &CallContext,
+    ) -> Result<Done> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
         let (from, to) = io::pipe()?;
         let (mut from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
-        let mut out = Chunks::new(act.out.clone());
+        let mut out = Chunks::new(context.streams.clone());
         let sending = blocking(move || {
             io::copy(&mut from, &mut out)?;
             Ok(io::Write::flush(&mut out)?)

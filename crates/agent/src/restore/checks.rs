@@ -37,10 +37,10 @@ impl Agent {
     pub(crate) async fn run_assertions(
         &self,
         verb: RunAssertions,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<Check>> {
         let node = self.node(&verb.plan).await?;
-        self.assertions(&node, &verb.assertions, &act.progress).await
+        self.assertions(&node, &verb.assertions, &context.progress).await
     }
 
     /// A query that is slow, or asks about a table that is not there yet, is valid.
@@ -110,7 +110,7 @@ impl Agent {
     /// connect to others.
     async fn apart(&self, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "no_network";
-        if self.parts.runtime.inspect(instance).await?.is_offline {
+        if self.config.runtime.inspect(instance).await?.is_offline {
             return Ok(Check::new(
                 NAME,
                 true,
@@ -170,7 +170,7 @@ impl Agent {
     pub(crate) async fn read_log(&self, engine: &str, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "log";
         let backups = self.backups(engine)?;
-        let lines = self.parts.runtime.logs(instance, LOG_LINES).await?;
+        let lines = self.config.runtime.logs(instance, LOG_LINES).await?;
         let alarms: Vec<String> = lines
             .iter()
             .filter(|line| backups.is_damage_report(line))

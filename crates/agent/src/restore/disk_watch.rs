@@ -76,13 +76,13 @@ impl DiskLimit {
             Purpose::Test => "the data could not be checked, as there is no space for the test",
             _ => "the work was stopped, as there is no space for it",
         };
-        let sentence = format!(
+        let message = format!(
             "{result}: {} had only {} ({free} bytes) free, and {} must stay free; free space there or enlarge the disk, and try again",
             self.dir.display(),
             mib(free),
             mib(self.kept_bytes)
         );
-        Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence)
+        Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message)
     }
 }
 
@@ -101,7 +101,7 @@ impl Agent {
         if free >= needed {
             return Ok(());
         }
-        let sentence = format!(
+        let message = format!(
             "restoring next to the current data needs {} ({needed} bytes), of which {} stay free, but {} has only {} ({free} bytes) free; free {} there",
             mib(needed),
             mib(spare),
@@ -109,7 +109,7 @@ impl Agent {
             mib(free),
             mib(needed - free)
         );
-        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, sentence))
+        Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message))
     }
 
     /// Runs `work`, and stops it and the node's isolated instances when too little space is left.
@@ -124,7 +124,7 @@ impl Agent {
         let (limit, free) = self.disk_limit(node, purpose).await?;
         let free = tokio::select! {
             biased;
-            done = &mut work => return self.blame_disk(&limit, done).await,
+            result = &mut work => return self.blame_disk(&limit, result).await,
             free = self.until_limit(&limit, free) => free,
         };
         progress.cancel();
@@ -140,8 +140,8 @@ impl Agent {
     /// The limit, and the bytes that are free now.
     async fn disk_limit(&self, node: &NodeId, purpose: Purpose) -> Result<(DiskLimit, u64)> {
         let root = self.volumes.root_path(node);
-        let dir = if files::is_dir(&root) { root } else { self.parts.data_dir.clone() };
-        let space = DiskSpace::from(&self.parts.runtime.host_resources(&dir).await?);
+        let dir = if files::is_dir(&root) { root } else { self.config.data_dir.clone() };
+        let space = DiskSpace::from(&self.config.runtime.host_resources(&dir).await?);
         let has_running_nodes = self
             .registry
             .all()
@@ -156,7 +156,7 @@ impl Agent {
         loop {
             let pause_ms = free.saturating_sub(limit.kept_bytes) / FASTEST_BYTES_PER_MS;
             sleep(Duration::from_millis(pause_ms.clamp(SHORTEST_PAUSE_MS, LONGEST_PAUSE_MS))).await;
-            let Ok(host) = self.parts.runtime.host_resources(&limit.dir).await else { continue };
+            let Ok(host) = self.config.runtime.host_resources(&limit.dir).await else { continue };
             free = host.disk_free_bytes;
             if free < limit.kept_bytes {
                 return free;
@@ -165,12 +165,12 @@ impl Agent {
     }
 
     /// An engine that ran out of space between two checks fails as it does with damaged data.
-    async fn blame_disk<T>(&self, limit: &DiskLimit, done: Result<T>) -> Result<T> {
-        let failure = match done {
+    async fn blame_disk<T>(&self, limit: &DiskLimit, result: Result<T>) -> Result<T> {
+        let failure = match result {
             Err(e) if e.kind != ErrorKind::NoSpace && e.code != ErrorCode::Cancelled => e,
-            done => return done,
+            result => return result,
         };
-        match self.parts.runtime.host_resources(&limit.dir).await {
+        match self.config.runtime.host_resources(&limit.dir).await {
             Ok(host) if host.disk_free_bytes < limit.kept_bytes => {
                 Err(limit.error(host.disk_free_bytes).with_internal_detail(failure))
             }

@@ -9,8 +9,8 @@ use crate::{
     agent::{Agent, CallContext},
     host::owner::Owner,
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
@@ -27,14 +27,14 @@ use mainstay_rpc::verbs::{ApplyExtractAction, CheckExtract, CopyExtract, Done};
 impl Agent {
     pub(super) fn extract(&self, engine: &str) -> Result<&dyn Extractor> {
         let engine = self.engine(engine)?;
-        let none = || {
-            let why = format!(
+        let unsupported = || {
+            let reason = format!(
                 "single tables of {} cannot be restored; restore the backup to a new cluster instead",
                 engine.info().title
             );
-            Error::conflict(ErrorCode::NoExtract, why)
+            Error::conflict(ErrorCode::NoExtract, reason)
         };
-        engine.capabilities().extract.ok_or_else(none)
+        engine.capabilities().extract.ok_or_else(unsupported)
     }
 
     pub(crate) async fn check_extract(
@@ -50,11 +50,11 @@ impl Agent {
     pub(crate) async fn copy_extract(
         &self,
         verb: CopyExtract,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<CopiedItem> {
         let label = Label::parse(&verb.label)?;
-        drop(self.enter(&verb.plan, act, Entry::Known).await?);
-        let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
+        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         if !self.markers.get(&verb.plan.id, &label)?.is_some_and(|m| m.is_ready()) {
             return Err(Error::conflict(
                 ErrorCode::NotRestored,
@@ -62,8 +62,9 @@ impl Agent {
             ));
         }
         let target = self.running_node(&verb.target).await?;
-        let work = Box::pin(self.copy_out(&verb, &label, &target, act));
-        let copied = self.watch_disk(&verb.plan.id, Purpose::Additional, &act.progress, work).await;
+        let work = Box::pin(self.copy_out(&verb, &label, &target, context));
+        let copied =
+            self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
         let copied = copied?;
@@ -75,14 +76,14 @@ impl Agent {
         verb: &CopyExtract,
         label: &Label,
         target: &Node,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<CopiedItem> {
-        act.progress.start_phase("starting the backup in isolation");
-        let source = self.start_restored(&verb.plan, label, act).await?;
-        act.progress.start_phase("copying");
+        context.progress.start_phase("starting the backup in isolation");
+        let source = self.start_restored(&verb.plan, label, context).await?;
+        context.progress.start_phase("copying");
         let copy =
-            self.extract(&verb.plan.engine)?.copy(&source, target, &verb.part, &act.progress);
-        going_on(&act.progress, "copying", copy).await
+            self.extract(&verb.plan.engine)?.copy(&source, target, &verb.part, &context.progress);
+        with_heartbeat(&context.progress, "copying", copy).await
     }
 
     /// Starts what was restored as `label`, out of everybody's reach.
@@ -90,10 +91,10 @@ impl Agent {
         &self,
         plan: &NodePlan,
         label: &Label,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Node> {
         let served = self.node(plan).await?;
-        let owner = Owner::of(served.installed.user.as_deref())?;
+        let owner = Owner::for_user(served.installed.user.as_deref())?;
         let paths = self.volumes.prepare_beside(plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         let engine = self.engine(&plan.engine)?;
@@ -106,7 +107,7 @@ impl Agent {
             instance,
             log_file: &service.spec.log_file,
             ready_within: service.ready_within,
-            progress: &act.progress,
+            progress: &context.progress,
             is_trial: false,
         };
         self.wait_until(&awaited, is_ready).await?;

@@ -6,7 +6,7 @@
 //! make space.
 
 use crate::{
-    host::files::{blocking, own_dir, read_json, remove_file, write_json},
+    host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json},
     node::volumes::Label,
 };
 use mainstay_drivers::clones::ClonedData;
@@ -57,7 +57,7 @@ pub(crate) struct Markers(PathBuf);
 
 impl Markers {
     pub fn open(dir: PathBuf) -> Result<Markers> {
-        own_dir(&dir, 0o700)?;
+        create_dir_with_mode(&dir, 0o700)?;
         Ok(Markers(dir))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    node::heartbeat::going_on,
+    node::heartbeat::with_heartbeat,
 };
 use mainstay_drivers::{
     engine::NodePlan,
@@ -50,12 +50,13 @@ impl Agent {
     pub(crate) async fn raise_feature_level(
         &self,
         verb: RaiseFeatureLevel,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let engine = self.engine(&verb.plan.engine)?;
         let Some(upgrades) = engine.capabilities().minor_upgrades else { return Ok(Done {}) };
         let node = self.running_node(&verb.plan).await?;
-        going_on(&act.progress, "raising the feature level", upgrades.raise_level(&node)).await?;
+        with_heartbeat(&context.progress, "raising the feature level", upgrades.raise_level(&node))
+            .await?;
         Ok(Done {})
     }
 }

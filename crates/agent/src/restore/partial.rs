@@ -6,8 +6,8 @@ use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         locks::cancelled,
         volumes::Label,
     },
@@ -70,12 +70,12 @@ impl Agent {
     pub(crate) async fn stage_partial_restore(
         &self,
         verb: StagePartialRestore,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<RestoredFiles> {
         let plan = &verb.restore.plan;
         let label = Label::parse(&verb.restore.label)?;
-        drop(self.enter(plan, act, Entry::Known).await?);
-        let _held = self.locks.hold(beside_key(&plan.id), &act.progress).await?;
+        drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
+        let _lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
         match self.restored_already(&verb.restore, &label)? {
             Some(restored) if is_partial(&restored) => {
                 return Ok(RestoredFiles::Partial { bytes: restored.bytes });
@@ -85,8 +85,8 @@ impl Agent {
             }
             None => self.make_room(plan, &label).await?,
         }
-        let work = Box::pin(self.restore_subset(&verb, &label, act));
-        let outcome = self.watch_disk(&plan.id, Purpose::Additional, &act.progress, work).await;
+        let work = Box::pin(self.restore_subset(&verb, &label, context));
+        let outcome = self.watch_disk(&plan.id, Purpose::Additional, &context.progress, work).await;
         if matches!(outcome, Ok(RestoredFiles::Partial { .. })) {
             return outcome;
         }
@@ -98,13 +98,13 @@ impl Agent {
         &self,
         verb: &StagePartialRestore,
         label: &Label,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<RestoredFiles> {
         let StagePartialRestore { restore, subset } = verb;
         let Some(engine) = self.extract(&restore.plan.engine)?.partial_restores() else {
             return Ok(RestoredFiles::full("this engine needs all files of a backup"));
         };
-        let storage = self.opened(&restore.repository).await?;
+        let storage = self.open_repository(&restore.repository).await?;
         let (_, facts) = storage.metadata(&restore.snapshot).await?;
         if facts.engine != restore.plan.engine {
             return Ok(RestoredFiles::full("another engine made the backup"));
@@ -118,11 +118,12 @@ impl Agent {
                 by_size.insert((size, entry.path));
             }
         }
-        let captured = by_size.into_iter().rev().map(|(_, path)| path).collect();
-        let partial = PartialRestore { engine, subset, storage, facts, files, captured };
+        let snapshot_path = by_size.into_iter().rev().map(|(_, path)| path).collect();
+        let partial =
+            PartialRestore { engine, subset, storage, facts, files, captured: snapshot_path };
         let mut missed = BTreeSet::new();
         for _ in 0..ATTEMPTS {
-            let beside = self.beside(restore, label, act).await?;
+            let beside = self.beside(restore, label, context).await?;
             match self.attempt_partial(&partial, &beside, missed).await? {
                 PartialAttempt::Ended(outcome) => return Ok(outcome),
                 PartialAttempt::Missed(files) => missed = files,
@@ -139,10 +140,10 @@ impl Agent {
         beside: &StagedRestore<'_>,
         missed: BTreeSet<PathBuf>,
     ) -> Result<PartialAttempt> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let plan = &beside.verb.plan;
         self.mark(beside, Stage::Fetching).await?;
-        let root = self.volumes.own_root(plan)?;
+        let root = self.volumes.verified_root(plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         // Only a descriptor from before the first write is told of every write that failed.
         let directory = root.open(beside.label.as_str())?;
@@ -166,7 +167,7 @@ impl Agent {
             "the server needs none of the files that were omitted",
         ));
         let bytes = partial.files.values().sum::<u64>() - omitted.values().sum::<u64>();
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started_at.elapsed().as_secs_f64();
         let reply = StagedData {
             checks,
             facts: partial.facts.clone(),
@@ -194,7 +195,7 @@ impl Agent {
         loop {
             let choosing =
                 partial.engine.choose_files(&beside.node, &partial.facts, partial.subset, &omitted);
-            wanted.extend(going_on(progress, "reading the catalogues", choosing).await?);
+            wanted.extend(with_heartbeat(progress, "reading the catalogues", choosing).await?);
             if wanted.is_empty() {
                 return Ok(omitted);
             }
@@ -218,11 +219,11 @@ impl Agent {
         // Directories are in neither set, and are always restored.
         let skipped: BTreeSet<PathBuf> =
             partial.files.keys().filter(|path| !wanted.contains(*path)).cloned().collect();
-        let place = move |captured: &Path| {
+        let place = move |snapshot_path: &Path| {
             engine
                 .capabilities()
                 .backups?
-                .restored_path(captured)
+                .restored_path(snapshot_path)
                 .filter(|path| !skipped.contains(path))
         };
         let largest = partial
@@ -232,7 +233,8 @@ impl Agent {
             .take(MOST_SKIPPED)
             .cloned()
             .collect();
-        let directory = self.volumes.own_root(&beside.verb.plan)?.open(beside.label.as_str())?;
+        let directory =
+            self.volumes.verified_root(&beside.verb.plan)?.open(beside.label.as_str())?;
         let sink = Arc::new(
             DirectorySink::new(directory, beside.owner.clone(), place)
                 .through(beside.restore.clone()),
@@ -254,16 +256,17 @@ impl Agent {
         beside: &StagedRestore<'_>,
         omitted: &OmittedFiles,
     ) -> Result<(RestoreChecks, BTreeSet<PathBuf>)> {
-        let StagedRestore { verb, node, act, .. } = beside;
+        let StagedRestore { verb, node, act: context, .. } = beside;
         let backups = self.backups(&verb.plan.engine)?;
         let restore = beside.restore.as_deref();
-        act.progress.start_phase("checking the files");
+        context.progress.start_phase("checking the files");
         partial.engine.remove_from_manifest(node, omitted).await?;
         let preparing = restore.map_or_else(
             || backups.prepare_restore(node, &partial.facts),
             |restore| restore.prepare_restore(&partial.facts),
         );
-        let prepared = good(going_on(&act.progress, "checking the files", preparing).await?)?;
+        let prepared =
+            good(with_heartbeat(&context.progress, "checking the files", preparing).await?)?;
         partial.engine.add_placeholders(node, omitted).await?;
         if let Some(replay) = &verb.replay {
             self.fetch_wal(beside, replay).await?;
@@ -273,17 +276,17 @@ impl Agent {
         ran.checks.extend(prepared);
         ensure_checks_passed(&ran.checks)?;
         partial.engine.remove_placeholders(node, omitted).await?;
-        going_on(
-            &act.progress,
+        with_heartbeat(
+            &context.progress,
             "checking every page",
             restore.map_or_else(|| backups.finish_restore(node), RestoreHooks::finish_restore),
         )
         .await?;
 
-        act.progress.start_phase("checking that no file is missing");
-        let running = self.start_restored(&verb.plan, beside.label, act).await?;
+        context.progress.start_phase("checking that no file is missing");
+        let running = self.start_restored(&verb.plan, beside.label, context).await?;
         let missing = partial.engine.missing_files(&running, partial.subset, omitted).await?;
-        self.stop_cleanly(&beside.instance, act).await?;
+        self.stop_cleanly(&beside.instance, context).await?;
         Ok((ran, missing))
     }
 }

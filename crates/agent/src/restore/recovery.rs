@@ -132,7 +132,7 @@ async fn add_backups(
     };
     name(found, &all);
     for (_, backup) in all.iter_mut().filter(|(_, b)| b.error.is_none()) {
-        backup.error = scrubbed.damaged.get(&backup.snapshot).map(|why| clean(why));
+        backup.error = scrubbed.damaged.get(&backup.snapshot).map(|reason| clean(reason));
     }
     found.backups = all.into_iter().map(|(_, backup)| backup).collect();
     damaged
@@ -173,8 +173,8 @@ async fn backups(
         let name = shown(&snapshot.label.cluster_name);
         let tested = tests.remove(&snapshot.label.backup).map(|t| match t {
             TestVerdict::Passed => t,
-            TestVerdict::Damaged(why) => TestVerdict::Damaged(clean(&why)),
-            TestVerdict::Doubtful(why) => TestVerdict::Doubtful(clean(&why)),
+            TestVerdict::Damaged(reason) => TestVerdict::Damaged(clean(&reason)),
+            TestVerdict::Doubtful(reason) => TestVerdict::Doubtful(clean(&reason)),
         });
         all.push((name, DiscoveredBackup { tested, ..backup(&snapshot, described, cluster, now) }));
     }
@@ -227,7 +227,7 @@ fn believable(
             && w.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
     };
     let kind = serde_json::from_value::<BackupKind>(d.label.kind.clone().into());
-    let why = if d.label != snapshot.label {
+    let reason = if d.label != snapshot.label {
         "its record and its label do not match"
     } else if &d.label.cluster != cluster {
         "it belongs to a different cluster than its directory"
@@ -245,7 +245,7 @@ fn believable(
     } else {
         return Ok(d);
     };
-    Err(Error::integrity(why))
+    Err(Error::integrity(reason))
 }
 
 impl Agent {
@@ -254,7 +254,7 @@ impl Agent {
         verb: DiscoverStorage,
         _: &CallContext,
     ) -> Result<Vec<DiscoveredRepository>> {
-        survey(self.parts.storages.as_ref(), &verb.storage, &verb.recovery, (self.parts.clock)())
+        survey(self.config.storages.as_ref(), &verb.storage, &verb.recovery, (self.config.clock)())
             .await
     }
 
@@ -266,7 +266,7 @@ impl Agent {
     ) -> Result<DiscoveredRepository> {
         let r = &verb.repository;
         let by_recovery = reference(&r.storage, &r.project, &r.cluster, &verb.recovery);
-        let storage = self.parts.storages.open(&by_recovery, false).await?;
+        let storage = self.config.storages.open(&by_recovery, false).await?;
         let added = match storage.keys() {
             Some(keys) => keys.add_keys(&r.keys).await,
             None => Ok(()),
@@ -279,13 +279,13 @@ impl Agent {
                 );
                 false
             }
-            done => done.map(|()| true)?,
+            result => result.map(|()| true)?,
         };
         let mut found = list_repository(
-            self.parts.storages.as_ref(),
+            self.config.storages.as_ref(),
             if takes_keys { r } else { &by_recovery },
             true,
-            (self.parts.clock)(),
+            (self.config.clock)(),
         )
         .await;
         found.takes_keys = takes_keys;
@@ -296,7 +296,7 @@ impl Agent {
 
 impl Agent {
     pub(crate) async fn check_key(&self, verb: CheckKey, _: &CallContext) -> Result<Done> {
-        if let Some(keys) = self.opened(&verb.repository).await?.keys() {
+        if let Some(keys) = self.open_repository(&verb.repository).await?.keys() {
             keys.try_key(&verb.repository.keys.own).await?;
         }
         Ok(Done {})
@@ -309,7 +309,7 @@ impl Agent {
         verb: ExportKey,
         _: &CallContext,
     ) -> Result<Option<Secret>> {
-        match self.opened(&verb.repository).await?.keys() {
+        match self.open_repository(&verb.repository).await?.keys() {
             Some(keys) if verb.of_log => keys.export_wal_key().await,
             Some(keys) => keys.export_key().await,
             None => Ok(None),
@@ -355,8 +355,8 @@ mod tests {
             let mut d = described(&s.label);
             change(&mut s, &mut d.facts);
             d.label = s.label.clone();
-            let why = backup(&s, Ok(d), &cluster, Time(0)).error.expect(part);
-            assert!(why.contains(part), "{why}");
+            let reason = backup(&s, Ok(d), &cluster, Time(0)).error.expect(part);
+            assert!(reason.contains(part), "{reason}");
         };
         bad(&|s, _| s.label.cluster = ClusterId::new(), "different cluster");
         bad(&|s, _| s.label.cluster_name = "../etc".into(), "name of its cluster");

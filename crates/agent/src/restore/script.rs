@@ -5,8 +5,8 @@
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
@@ -33,11 +33,11 @@ impl Agent {
     pub(crate) async fn mask_staged_data(
         &self,
         verb: MaskStagedData,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Vec<String>> {
         let label = Label::parse(&verb.label)?;
-        drop(self.enter(&verb.plan, act, Entry::Known).await?);
-        let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
+        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let missing = || {
             Error::conflict(
                 ErrorCode::RestoreUnfinished,
@@ -46,13 +46,13 @@ impl Agent {
         };
         let marker = self.markers.get(&verb.plan.id, &label)?.ok_or_else(missing)?;
         let Stage::Ready { mut reply } = marker.stage else { return Err(missing()) };
-        if let Some(done) = reply.checks.iter().find(|c| c.name == CHECK) {
-            return Ok(done.detail.lines().skip(1).map(String::from).collect());
+        if let Some(result) = reply.checks.iter().find(|c| c.name == CHECK) {
+            return Ok(result.detail.lines().skip(1).map(String::from).collect());
         }
         if verb.is_masked_already {
             reply.checks.push(Check::new(CHECK, true, "the script ran in another copy"));
-            let done = Marker { stage: Stage::Ready { reply }, ..marker };
-            self.markers.put(&verb.plan.id, &label, done).await?;
+            let result = Marker { stage: Stage::Ready { reply }, ..marker };
+            self.markers.put(&verb.plan.id, &label, result).await?;
             return Ok(vec![]);
         }
         let owner = self.owner_of(&verb.plan).await?;
@@ -66,15 +66,16 @@ impl Agent {
             source_settings: verb.source_settings.clone(),
         };
         // Data that a script has changed in part is restored again, so no statement runs twice.
-        let begun = Marker {
+        let started_at = Marker {
             snapshot: marker.snapshot,
             source: marker.source,
             until: marker.until,
             stage: Stage::Checked,
         };
-        self.markers.put(&verb.plan.id, &label, begun.clone()).await?;
-        let work = Box::pin(self.run_script(&node, &instance, &masking, act));
-        let ran = self.watch_disk(&verb.plan.id, Purpose::Additional, &act.progress, work).await;
+        self.markers.put(&verb.plan.id, &label, started_at.clone()).await?;
+        let work = Box::pin(self.run_script(&node, &instance, &masking, context));
+        let ran =
+            self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
         self.clear_isolated_files(&verb.plan.id, &label).await?;
@@ -87,7 +88,7 @@ impl Agent {
         notes.extend(report.notes);
         reply.checks.push(Check::new(CHECK, true, format!("the script ran\n{}", notes.join("\n"))));
         self.markers
-            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..begun })
+            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..started_at })
             .await?;
         Ok(notes)
     }
@@ -103,11 +104,11 @@ impl Agent {
         if !plan.masked || marker.source == plan.cluster || has_run {
             return Ok(());
         }
-        let sentence = format!(
+        let message = format!(
             "{} is a masked copy, and its script has not run to its end on the restored data; abandon the operation if it is stuck, and restore again",
             plan.cluster_name
         );
-        Err(Error::conflict(ErrorCode::RestoreUnfinished, sentence))
+        Err(Error::conflict(ErrorCode::RestoreUnfinished, message))
     }
 
     async fn run_script(
@@ -115,17 +116,17 @@ impl Agent {
         node: &Node,
         instance: &InstanceId,
         masking: &Masking,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<MaskReport> {
         let engine = self.engine(&node.plan.engine)?;
-        let progress = &act.progress;
-        let unable = || {
+        let progress = &context.progress;
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoScripts,
                 format!("{} does not support scripts on restored data", engine.info().title),
             )
         };
-        let scripts: &dyn ScriptRunner = engine.capabilities().scripts.ok_or_else(unable)?;
+        let scripts: &dyn ScriptRunner = engine.capabilities().scripts.ok_or_else(unsupported)?;
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
         self.ensure_instance(node, instance, &service).await?;
@@ -140,8 +141,9 @@ impl Agent {
         self.wait_until(&awaited, is_ready).await?;
         progress.start_phase("running the script on the restored data");
         let running = scripts.mask(node, masking);
-        let report = going_on(progress, "running the script on the restored data", running).await?;
-        self.stop_cleanly(instance, act).await?;
+        let report =
+            with_heartbeat(progress, "running the script on the restored data", running).await?;
+        self.stop_cleanly(instance, context).await?;
         Ok(report)
     }
 }
@@ -151,21 +153,21 @@ fn require_changes(changes: &[RowChange]) -> Result<()> {
     if changes.iter().any(|change| change.rows != Some(0)) {
         return Ok(());
     }
-    let sentence = "the script changed no row, so the copied data is not used; correct the script, \
+    let message = "the script changed no row, so the copied data is not used; correct the script, \
                     or create the copy or its token with --allow-no-changes";
-    Err(Error::failed(ErrorCode::ScriptFailed, sentence).with_field("script"))
+    Err(Error::failed(ErrorCode::ScriptFailed, message).with_field("script"))
 }
 
 /// Returns one sentence for each statement.
 fn describe(changes: &[RowChange]) -> Vec<String> {
     let (listed, others) = changes.split_at(changes.len().min(MAX_LISTED));
-    let sentence = |RowChange { line, keyword, rows }: &RowChange| match rows {
+    let message = |RowChange { line, keyword, rows }: &RowChange| match rows {
         Some(rows) => {
             format!("line {line} of the script ({keyword}) changed {}", pluralize(*rows, "row"))
         }
         None => format!("line {line} of the script ({keyword}) deleted all rows"),
     };
-    let mut sentences: Vec<String> = listed.iter().map(sentence).collect();
+    let mut sentences: Vec<String> = listed.iter().map(message).collect();
     if let Some(first) = others.first() {
         let rows: u64 = others.iter().filter_map(|change| change.rows).sum();
         let changed = pluralize(rows, "row");

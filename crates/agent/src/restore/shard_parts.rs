@@ -44,20 +44,20 @@ impl ShardParts {
     /// Where a captured path belongs; `within` says that for a path inside a part.
     pub fn place(
         &self,
-        captured: &Path,
+        snapshot_path: &Path,
         within: impl Fn(&Path) -> Option<PathBuf>,
     ) -> Option<PathBuf> {
         let (n, (directory, _)) = self
             .0
             .iter()
             .enumerate()
-            .find(|(_, (directory, _))| captured.starts_with(directory))?;
-        let inside = within(captured.strip_prefix(directory).ok()?)?;
+            .find(|(_, (directory, _))| snapshot_path.starts_with(directory))?;
+        let inside = within(snapshot_path.strip_prefix(directory).ok()?)?;
         Some(if n == 0 { inside } else { directory.join(inside) })
     }
 
-    pub fn has(&self, captured: &Path) -> bool {
-        self.0.iter().any(|(directory, _)| captured.starts_with(directory))
+    pub fn has(&self, snapshot_path: &Path) -> bool {
+        self.0.iter().any(|(directory, _)| snapshot_path.starts_with(directory))
     }
 
     pub fn restored_in(&self, data: &Path) -> Vec<RestoredShard> {
@@ -84,8 +84,9 @@ impl Agent {
             match self.sharding(&node.plan)?.query_slot(node, &assertion.query).await {
                 Ok(Some(slot)) if !slots.contains(slot) => {}
                 Ok(None) => {
-                    let queries =
-                        self.ability(&node.plan, "assertions", |can| can.assertion_queries)?;
+                    let queries = self.capability(&node.plan, "assertions", |capabilities| {
+                        capabilities.assertion_queries
+                    })?;
                     let answer = queries
                         .run_query(node, &assertion.query, super::checks::ANSWER_WITHIN)
                         .await;

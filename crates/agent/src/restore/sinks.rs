@@ -76,17 +76,17 @@ impl DirectorySink {
     fn at<T>(
         &self,
         entry: &SnapshotEntry,
-        act: impl FnOnce(&Path) -> io::Result<T>,
+        context: impl FnOnce(&Path) -> io::Result<T>,
     ) -> io::Result<T> {
         let path = (self.place)(&entry.path)
             .ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
-        let done = act(&path);
-        if let Err(e) = done.as_ref().map(drop)
+        let result = context(&path);
+        if let Err(e) = result.as_ref().map(drop)
             && e.kind() == io::ErrorKind::InvalidData
         {
             *self.refused.lock() = Some(e.to_string());
         }
-        done
+        result
     }
 
     pub fn sync(&self) -> io::Result<()> {
@@ -133,9 +133,9 @@ fn plain_names(path: &Path) -> io::Result<Vec<&OsStr>> {
     path.components().filter(|c| *c != Component::CurDir).map(name).collect()
 }
 
-fn unsafe_entry(path: &Path, why: &str) -> io::Error {
+fn unsafe_entry(path: &Path, reason: &str) -> io::Error {
     let name = mainstay_model::error::sanitize(&path.to_string_lossy());
-    io::Error::new(io::ErrorKind::InvalidData, format!("the entry \"{name}\" {why}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("the entry \"{name}\" {reason}"))
 }
 
 impl DirectorySink {
@@ -276,7 +276,7 @@ mod tests {
             let e = file(&s, bad).expect_err(bad);
             assert_eq!(e.kind(), io::ErrorKind::InvalidData, "{bad}: {e}");
         }
-        assert!(s.refused().is_some_and(|why| why.contains("has no name")));
+        assert!(s.refused().is_some_and(|reason| reason.contains("has no name")));
         for target in ["/etc", "../out", "a/../../out", "."] {
             assert!(link(&s, "l", target).is_err(), "{target}");
         }

@@ -6,8 +6,8 @@ use crate::{
     agent::{Agent, CallContext},
     host::{files::blocking, owner::Owner},
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         ready::{AwaitedInstance, is_ready},
         volumes::{DirectoryState, Label},
     },
@@ -91,28 +91,28 @@ impl Agent {
     pub(crate) async fn stage_restore(
         &self,
         verb: StageRestore,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
-        self.restore_from(verb, Start::Empty, act).await
+        self.restore_from(verb, Start::Empty, context).await
     }
 
     pub(super) async fn restore_from(
         &self,
         verb: StageRestore,
         start: Start,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
         if verb.restore_test.is_some() {
-            act.progress.set_background();
+            context.progress.set_background();
         }
-        drop(self.enter(&verb.plan, act, Entry::Known).await?);
-        let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
+        let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         if let Some(reply) = self.restored_already(&verb, &label)? {
             return Ok(reply);
         }
         self.make_room(&verb.plan, &label).await?;
-        let outcome = self.restore(&verb, &label, start, act).await;
+        let outcome = self.restore(&verb, &label, start, context).await;
         if outcome.is_err()
             && let Err(e) = self.clear_beside(&verb.plan, &label).await
         {
@@ -134,8 +134,8 @@ impl Agent {
         let Some(marker) = self.markers.get(&verb.plan.id, label)?.filter(same) else {
             return Ok(None);
         };
-        let there =
-            self.volumes.own_root(&verb.plan)?.stands(label.as_str())? == DirectoryState::NonEmpty;
+        let there = self.volumes.verified_root(&verb.plan)?.dir_state(label.as_str())?
+            == DirectoryState::NonEmpty;
         Ok(match marker.stage {
             Stage::Ready { reply } if there => Some(*reply),
             _ => None,
@@ -145,15 +145,15 @@ impl Agent {
     /// Deletes an unfinished restore with this label. A directory without a marker is something
     /// else and is kept.
     pub(super) async fn make_room(&self, plan: &NodePlan, label: &Label) -> Result<()> {
-        let root = self.volumes.own_root(plan)?;
-        let taken = root.stands(label.as_str())? != DirectoryState::Missing;
+        let root = self.volumes.verified_root(plan)?;
+        let taken = root.dir_state(label.as_str())? != DirectoryState::Missing;
         if taken && self.markers.get(&plan.id, label)?.is_none() {
-            let sentence = format!(
+            let message = format!(
                 "\"{}\" in {} has data that was kept aside; delete it first",
                 label.as_str(),
                 root.path().display()
             );
-            return Err(Error::conflict(ErrorCode::DirectoryExists, sentence));
+            return Err(Error::conflict(ErrorCode::DirectoryExists, message));
         }
         self.clear_beside(plan, label).await
     }
@@ -163,10 +163,10 @@ impl Agent {
         verb: &StageRestore,
         label: &Label,
         start: Start,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
-        let work = Box::pin(self.fetch_and_check(verb, label, start, act));
-        self.watch_disk(&verb.plan.id, Purpose::of_restore(verb), &act.progress, work).await
+        let work = Box::pin(self.fetch_and_check(verb, label, start, context));
+        self.watch_disk(&verb.plan.id, Purpose::of_restore(verb), &context.progress, work).await
     }
 
     async fn fetch_and_check(
@@ -174,14 +174,14 @@ impl Agent {
         verb: &StageRestore,
         label: &Label,
         start: Start,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
-        let begun = Instant::now();
-        let mut beside = self.beside(verb, label, act).await?;
+        let started_at = Instant::now();
+        let mut beside = self.beside(verb, label, context).await?;
         if let Start::Existing(Some(ahead)) = &start {
             beside.restore.clone_from(&ahead.engine);
         }
-        let storage = self.opened(&verb.repository).await?;
+        let storage = self.open_repository(&verb.repository).await?;
         let (_, facts) = storage.metadata(&verb.snapshot).await?;
         if !self.engine(&verb.plan.engine)?.info().reads_backups_of.contains(&facts.engine.as_str())
         {
@@ -202,13 +202,13 @@ impl Agent {
                 }
             };
         let backups = self.backups(&verb.plan.engine)?;
-        act.progress.start_phase("checking the files");
+        context.progress.start_phase("checking the files");
         let restore = beside.restore.as_deref();
         let preparing = restore.map_or_else(
             || backups.prepare_restore(&beside.node, parts.first()),
             |restore| restore.prepare_restore(parts.first()),
         );
-        let prepared = going_on(&act.progress, "checking the files", preparing).await?;
+        let prepared = with_heartbeat(&context.progress, "checking the files", preparing).await?;
         let mut checks = good(prepared)?;
         if let Some(replay) = &verb.replay {
             self.fetch_wal(&beside, replay).await?;
@@ -228,7 +228,7 @@ impl Agent {
         self.mark(&beside, Stage::Checked).await?;
         let settling = restore
             .map_or_else(|| backups.finish_restore(&beside.node), RestoreHooks::finish_restore);
-        going_on(&act.progress, "checking every page", settling).await?;
+        with_heartbeat(&context.progress, "checking every page", settling).await?;
         // A restore test is judged by its caller, together with its proof.
         if !verb.accept_differences && verb.restore_test.is_none() {
             ensure_checks_passed(&checks)?;
@@ -237,7 +237,7 @@ impl Agent {
         // write that another sync has seen.
         blocking(move || Ok(sink.sync()?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started_at.elapsed().as_secs_f64();
         let start_seconds = ran.start_seconds;
         let reply = StagedData {
             checks,
@@ -257,10 +257,10 @@ impl Agent {
         &self,
         verb: &'a StageRestore,
         label: &'a Label,
-        act: &'a CallContext,
+        context: &'a CallContext,
     ) -> Result<StagedRestore<'a>> {
         let served = self.node(&verb.plan).await?;
-        let owner = Owner::of(served.installed.user.as_deref())?;
+        let owner = Owner::for_user(served.installed.user.as_deref())?;
         let paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         // A restore test is judged by the engine's own tools, from the disk.
@@ -276,7 +276,7 @@ impl Agent {
             restore,
             owner,
             instance: isolated(&verb.plan.id, label),
-            act,
+            act: context,
             has_wal_ahead: AtomicBool::new(false),
         })
     }
@@ -311,12 +311,13 @@ impl Agent {
     ) -> Result<Arc<DirectorySink>> {
         let progress = &beside.act.progress;
         self.mark(beside, Stage::Fetching).await?;
-        let root = self.volumes.own_root(&beside.verb.plan)?;
+        let root = self.volumes.verified_root(&beside.verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
         let parts = parts.clone();
-        let place = move |captured: &Path| {
-            parts.place(captured, |inside| engine.capabilities().backups?.restored_path(inside))
+        let place = move |snapshot_path: &Path| {
+            parts
+                .place(snapshot_path, |inside| engine.capabilities().backups?.restored_path(inside))
         };
         let sink = Arc::new(
             DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place)
@@ -366,7 +367,7 @@ impl Agent {
         let mut service = engine.service_for(&beside.node).await?;
         service.spec.restarts = 0;
         service.spec.background = beside.verb.restore_test.is_some();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.ensure_instance(&beside.node, &beside.instance, &service).await?;
         let awaited = AwaitedInstance {
             node: &beside.node,
@@ -377,7 +378,7 @@ impl Agent {
             is_trial: false,
         };
         self.wait_until(&awaited, is_ready).await?;
-        let start_seconds = begun.elapsed().as_secs_f64();
+        let start_seconds = started_at.elapsed().as_secs_f64();
         progress.start_phase("checking the restored database");
         let facts = parts.first();
         let slots = beside.verb.slots.as_ref();
@@ -386,7 +387,8 @@ impl Agent {
         let is_merged = parts.len() > 1 || slots.is_some();
         if is_merged {
             let merging = self.sharding(&beside.verb.plan)?.merge(&beside.node, &parts, slots);
-            checks = good(going_on(progress, "choosing the keys of the shard", merging).await?)?;
+            checks =
+                good(with_heartbeat(progress, "choosing the keys of the shard", merging).await?)?;
         }
         // After WAL was replayed or parts were merged, the numbers from the end of the backup no
         // longer apply.
@@ -398,7 +400,7 @@ impl Agent {
         };
         let facts = if beside.verb.replay.is_some() || is_merged { &gone_on } else { facts };
         let later =
-            going_on(progress, "checking the restored database", self.checked(beside, facts))
+            with_heartbeat(progress, "checking the restored database", self.checked(beside, facts))
                 .await?;
         checks.extend(later.into_iter().filter(|check| !(is_merged && check.compares_counts())));
         let mut proof = vec![];
@@ -428,7 +430,7 @@ impl Agent {
         };
         let goal = ReplayTarget { until: replay.until, is_end: replay.is_end };
         let mut checks = good(vec![
-            self.wal_archive(&beside.verb.plan.engine)?.finish_replay(&beside.node, goal).await?,
+            self.wal_archiver(&beside.verb.plan.engine)?.finish_replay(&beside.node, goal).await?,
         ])?;
         checks.extend(good(backups.check_restore(&beside.node, facts).await?)?);
         Ok(checks)
@@ -448,7 +450,7 @@ impl Agent {
     pub(crate) async fn clear_beside(&self, plan: &NodePlan, label: &Label) -> Result<()> {
         self.end_isolated(&isolated(&plan.id, label), StopMode::Kill).await?;
         if self.volumes.root(&plan.id)?.is_some() {
-            let root = self.volumes.own_root(plan)?;
+            let root = self.volumes.verified_root(plan)?;
             let name = label.clone();
             blocking(move || root.discard(name.as_str())).await?;
         }
@@ -464,13 +466,13 @@ impl Agent {
     }
 
     pub(super) async fn end_isolated(&self, id: &InstanceId, mode: StopMode) -> Result<()> {
-        self.parts.runtime.stop(id, mode).await?;
-        self.parts.runtime.remove(id).await
+        self.config.runtime.stop(id, mode).await?;
+        self.config.runtime.remove(id).await
     }
 
     /// Ends the isolated instances of a node, or all that an earlier agent left.
     pub(crate) async fn end_isolated_of(&self, node: Option<&NodeId>) -> Result<()> {
-        for instance in self.parts.runtime.list().await? {
+        for instance in self.config.runtime.list().await? {
             let Some(of) = isolated_node(&instance.id) else { continue };
             if node.is_none_or(|n| *n == of) {
                 self.end_isolated(&instance.id, StopMode::Kill).await?;
@@ -484,13 +486,13 @@ fn refuse_other_engine(plan: &NodePlan, facts: &BackupMetadata) -> Result<()> {
     if facts.engine == plan.engine {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "the backup was made by {}, but {} uses {}",
         mainstay_model::error::sanitize(&facts.engine),
         plan.name,
         plan.engine
     );
-    Err(Error::conflict(ErrorCode::OtherEngine, sentence))
+    Err(Error::conflict(ErrorCode::OtherEngine, message))
 }
 
 /// The checks, or the error of the first one that failed. Counts are judged last, when everything

@@ -10,7 +10,7 @@ use crate::{
     agent::{Agent, CallContext},
     host::{files::blocking, owner::Owner},
     node::{
-        lifecycle::{Entry, beside_key},
+        lifecycle::{IfUnknown, staging_lock_key},
         registry::Record,
         volumes::{DATA, DirectoryState, Label, Root},
     },
@@ -55,40 +55,40 @@ fn step(data: DirectoryState, comes: DirectoryState, goes: DirectoryState) -> St
 /// Does all remaining steps: `data` becomes `goes`, `comes` becomes `data`.
 fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Result<()> {
     loop {
-        match step(root.stands(DATA)?, root.stands(comes)?, root.stands(goes)?) {
+        match step(root.dir_state(DATA)?, root.dir_state(comes)?, root.dir_state(goes)?) {
             Step::Done => return Ok(()),
             Step::StandIn => root.ensure_dir(DATA, owner)?,
             Step::Clear => root.remove_empty(DATA)?,
             Step::Away => root.rename(DATA, goes)?,
             Step::In => root.rename(comes, DATA)?,
             Step::Missing => {
-                let sentence = format!(
+                let message = format!(
                     "there is no directory \"{comes}\" in {} to replace the data",
                     root.path().display()
                 );
                 return Err(Error::new(
                     mainstay_model::ErrorKind::NotFound,
                     ErrorCode::NoSuchDirectory,
-                    sentence,
+                    message,
                 ));
             }
             Step::Taken => {
-                let sentence = format!(
+                let message = format!(
                     "\"{goes}\" in {} already exists, so the data cannot be moved there",
                     root.path().display()
                 );
-                return Err(Error::conflict(ErrorCode::DirectoryExists, sentence));
+                return Err(Error::conflict(ErrorCode::DirectoryExists, message));
             }
         }
     }
 }
 
 impl Agent {
-    pub(crate) async fn swap_data(&self, verb: SwapData, act: &CallContext) -> Result<Done> {
-        self.leads.note_old_data(&verb.plan.id);
+    pub(crate) async fn swap_data(&self, verb: SwapData, context: &CallContext) -> Result<Done> {
+        self.failover.note_old_data(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         let id = &verb.plan.id;
         let Some(label) = label else {
@@ -99,11 +99,11 @@ impl Agent {
         self.require_masked(&verb.plan, &label)?;
         let marker = self.markers.get(id, &label)?;
         if marker.as_ref().is_some_and(|m| !m.is_ready()) {
-            let sentence = format!(
+            let message = format!(
                 "the restore into \"{}\" did not finish; run it again first",
                 label.as_str()
             );
-            return Err(Error::conflict(ErrorCode::RestoreUnfinished, sentence));
+            return Err(Error::conflict(ErrorCode::RestoreUnfinished, message));
         }
         self.note_aside(id, &aside).await?;
         self.exchanged(root, &verb.plan, &label, &aside).await?;
@@ -122,17 +122,17 @@ impl Agent {
         self.registry.change(id, |r| r.note_aside(aside.as_str())).await
     }
 
-    pub(crate) async fn swap_back(&self, verb: SwapBack, act: &CallContext) -> Result<Done> {
-        self.leads.note_old_data(&verb.plan.id);
+    pub(crate) async fn swap_back(&self, verb: SwapBack, context: &CallContext) -> Result<Done> {
+        self.failover.note_old_data(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         self.require_masked(&verb.plan, &aside)?;
         let id = verb.plan.id.clone();
         match &label {
             Some(label) => {
-                if root.stands(aside.as_str())? != DirectoryState::Missing {
+                if root.dir_state(aside.as_str())? != DirectoryState::Missing {
                     self.note_aside(&id, label).await?;
                 }
                 self.exchanged(root, &verb.plan, &aside, label).await?;
@@ -163,20 +163,20 @@ impl Agent {
         if !self.volumes.root_path(&verb.plan.id).try_exists()? {
             return Ok(false);
         }
-        let root = self.volumes.own_root(&verb.plan)?;
-        Ok(root.stands(aside.as_str())? == DirectoryState::NonEmpty)
+        let root = self.volumes.verified_root(&verb.plan)?;
+        Ok(root.dir_state(aside.as_str())? == DirectoryState::NonEmpty)
     }
 
     pub(crate) async fn remove_inactive_data(
         &self,
         verb: RemoveInactiveData,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
-        self.cancel(&verb.node, &beside_key(&verb.node), act)?;
+        self.cancel_work(&verb.node, &staging_lock_key(&verb.node), context)?;
         // The node is locked only while its record changes, as deleting a large directory takes
         // long.
-        let held = self.enter_by_id(&verb.node, act).await?;
+        let held = self.lock_node_by_id(&verb.node, context).await?;
         let Some(mut record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let plan = record.plan.clone();
         record.asides.remove(label.as_str());
@@ -184,18 +184,18 @@ impl Agent {
         record.held_asides.remove(label.as_str());
         self.registry.put(record).await?;
         drop(held);
-        let _beside = self.locks.hold(beside_key(&verb.node), &act.progress).await?;
+        let _beside = self.locks.hold(staging_lock_key(&verb.node), &context.progress).await?;
         self.clear_beside(&plan, &label).await?;
         Ok(Done {})
     }
 
     /// The root of the node, which must be stopped.
     pub(super) async fn stopped_root(&self, plan: &NodePlan) -> Result<Root> {
-        if self.runs(&plan.id).await? {
-            let sentence = format!("{} is running; stop it before its data is replaced", plan.name);
-            return Err(Error::conflict(ErrorCode::NodeRunning, sentence));
+        if self.is_running(&plan.id).await? {
+            let message = format!("{} is running; stop it before its data is replaced", plan.name);
+            return Err(Error::conflict(ErrorCode::NodeRunning, message));
         }
-        self.volumes.own_root(plan)
+        self.volumes.verified_root(plan)
     }
 
     async fn exchanged(
@@ -215,14 +215,15 @@ impl Agent {
     async fn put_aside(&self, root: Root, plan: &NodePlan, aside: &Label) -> Result<()> {
         let goes = aside.clone();
         let owner = self.owner_of(plan).await?;
-        let emptied = blocking(move || match (root.stands(DATA)?, root.stands(goes.as_str())?) {
-            // `data` is missing: an empty directory takes its place, so that the undo finds it.
-            (DirectoryState::Missing, DirectoryState::Missing) => {
-                root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true)
-            }
-            (_, DirectoryState::Missing) => root.rename(DATA, goes.as_str()).map(|()| true),
-            (data, _) => Ok(data != DirectoryState::NonEmpty),
-        });
+        let emptied =
+            blocking(move || match (root.dir_state(DATA)?, root.dir_state(goes.as_str())?) {
+                // `data` is missing: an empty directory takes its place, so that the undo finds it.
+                (DirectoryState::Missing, DirectoryState::Missing) => {
+                    root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true)
+                }
+                (_, DirectoryState::Missing) => root.rename(DATA, goes.as_str()).map(|()| true),
+                (data, _) => Ok(data != DirectoryState::NonEmpty),
+            });
         if emptied.await? {
             self.registry.change(&plan.id, |r| (r.initialised, r.fenced) = (false, false)).await?;
         }
@@ -233,8 +234,8 @@ impl Agent {
     async fn take_back(&self, root: Root, aside: &Label) -> Result<()> {
         let comes = aside.clone();
         blocking(move || {
-            if root.stands(comes.as_str())? == DirectoryState::Missing {
-                return if root.stands(DATA)? == DirectoryState::Missing {
+            if root.dir_state(comes.as_str())? == DirectoryState::Missing {
+                return if root.dir_state(DATA)? == DirectoryState::Missing {
                     Err(no_data(&root))
                 } else {
                     Ok(())
@@ -247,7 +248,7 @@ impl Agent {
     }
 
     pub(crate) async fn owner_of(&self, plan: &NodePlan) -> Result<Option<Owner>> {
-        Owner::of(self.node(plan).await?.installed.user.as_deref())
+        Owner::for_user(self.node(plan).await?.installed.user.as_deref())
     }
 }
 

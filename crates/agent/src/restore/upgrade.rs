@@ -6,8 +6,8 @@ use crate::{
     host::files::blocking,
     host::tree::tree_bytes,
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         ready::{AwaitedInstance, is_ready},
         volumes::{DirectoryState, Label},
     },
@@ -109,11 +109,11 @@ impl Agent {
     pub(crate) async fn stage_upgrade(
         &self,
         verb: StageUpgrade,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         drop(self.stopped_root(&verb.plan).await?);
         if let Some(reply) = self.upgraded_already(&verb, &label)? {
             return Ok(reply);
@@ -121,8 +121,8 @@ impl Agent {
         self.make_room(&verb.plan, &label).await?;
         let purpose =
             if verb.restore_test.is_some() { Purpose::Test } else { Purpose::Replacement };
-        let work = Box::pin(self.upgrade(&verb, &label, act));
-        let outcome = self.watch_disk(&verb.plan.id, purpose, &act.progress, work).await;
+        let work = Box::pin(self.upgrade(&verb, &label, context));
+        let outcome = self.watch_disk(&verb.plan.id, purpose, &context.progress, work).await;
         if outcome.is_err()
             && let Err(e) = self.clear_beside(&verb.plan, &label).await
         {
@@ -134,8 +134,8 @@ impl Agent {
     /// The result, if an earlier call has already upgraded the data.
     fn upgraded_already(&self, verb: &StageUpgrade, label: &Label) -> Result<Option<StagedData>> {
         let marker = self.markers.get(&verb.plan.id, label)?.filter(|m| m.snapshot == marked(verb));
-        let is_there =
-            self.volumes.own_root(&verb.plan)?.stands(label.as_str())? == DirectoryState::NonEmpty;
+        let is_there = self.volumes.verified_root(&verb.plan)?.dir_state(label.as_str())?
+            == DirectoryState::NonEmpty;
         Ok(match marker.map(|m| m.stage) {
             Some(Stage::Ready { reply }) if is_there => Some(*reply),
             _ => None,
@@ -146,28 +146,28 @@ impl Agent {
         &self,
         verb: &StageUpgrade,
         label: &Label,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let (old, new) = self.old_and_new(verb, label).await?;
         let upgrades = upgrades(self.engine(&verb.plan.engine)?.as_ref())?;
         let bytes = self.refuse_without_copy(&old).await?;
         self.mark_upgrade(verb, label, Stage::Fetching).await?;
-        act.progress.start_phase(&format!(
+        context.progress.start_phase(&format!(
             "upgrading a copy of the data to version {}",
             new.installed.version
         ));
-        upgrades.convert(&old, &new, &act.progress).await?;
+        upgrades.convert(&old, &new, &context.progress).await?;
         let instance = isolated(&verb.plan.id, label);
-        let ran = self.run_upgraded(&new, &instance, verb, act).await;
+        let ran = self.run_upgraded(&new, &instance, verb, context).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
         let UpgradeChecks { checks, proof: test_checks, start_seconds, proof_seconds } = ran?;
         ended?;
-        let data = self.volumes.own_root(&verb.plan)?.open(label.as_str())?;
+        let data = self.volumes.verified_root(&verb.plan)?.open(label.as_str())?;
         blocking(move || Ok(rustix::fs::syncfs(&data).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
-        let seconds = begun.elapsed().as_secs_f64() - proof_seconds;
+        let seconds = started_at.elapsed().as_secs_f64() - proof_seconds;
         let reply = StagedData {
             checks,
             facts: BackupMetadata::default(),
@@ -200,12 +200,12 @@ impl Agent {
         let data = node.paths.data.clone();
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         let needed = bytes.saturating_add(bytes / 10).saturating_add(OWN_FILES_BYTES);
-        let free = self.parts.runtime.host_resources(&self.parts.data_dir).await?.disk_free_bytes;
+        let free = self.config.runtime.host_resources(&self.config.data_dir).await?.disk_free_bytes;
         if free >= needed {
             return Ok(bytes);
         }
-        let place = self.parts.data_dir.display();
-        let sentence = format!(
+        let place = self.config.data_dir.display();
+        let message = format!(
             "an upgrade needs space for a copy of the data, {}, but {place} has only {} free",
             mib(needed),
             mib(free)
@@ -213,7 +213,7 @@ impl Agent {
         Err(Error::new(
             ErrorKind::NoSpace,
             ErrorCode::NoSpace,
-            format!("{sentence}; free {} there", mib(needed - free)),
+            format!("{message}; free {} there", mib(needed - free)),
         ))
     }
 
@@ -222,14 +222,14 @@ impl Agent {
         node: &Node,
         instance: &InstanceId,
         verb: &StageUpgrade,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<UpgradeChecks> {
         let engine = self.engine(&node.plan.engine)?;
-        let progress = &act.progress;
+        let progress = &context.progress;
         progress.start_phase("starting the new version in isolation");
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.ensure_instance(node, instance, &service).await?;
         let awaited = AwaitedInstance {
             node,
@@ -240,9 +240,9 @@ impl Agent {
             is_trial: false,
         };
         self.wait_until(&awaited, is_ready).await?;
-        let start_seconds = begun.elapsed().as_secs_f64();
+        let start_seconds = started_at.elapsed().as_secs_f64();
         progress.start_phase("gathering statistics");
-        let checks = going_on(
+        let checks = with_heartbeat(
             progress,
             "gathering statistics",
             upgrades(engine.as_ref())?.finish(node, progress),
@@ -257,7 +257,7 @@ impl Agent {
         };
         if verb.restore_test.is_some() {
             proof.extend(
-                going_on(
+                with_heartbeat(
                     progress,
                     "trying the new version",
                     upgrades(engine.as_ref())?.test_compatibility(node),
@@ -266,7 +266,7 @@ impl Agent {
             );
         }
         let proof_seconds = proving.elapsed().as_secs_f64();
-        self.stop_cleanly(instance, act).await?;
+        self.stop_cleanly(instance, context).await?;
         if verb.restore_test.is_some() {
             proof.push(self.read_log(&node.plan.engine, instance).await?);
         }
@@ -291,10 +291,10 @@ fn marked(verb: &StageUpgrade) -> String {
 
 fn upgrades(engine: &dyn Engine) -> Result<&dyn Upgrades> {
     let title = engine.info().title;
-    let sentence = format!(
+    let message = format!(
         "{title} cannot be upgraded in place to this version; create a cluster with it and import the data"
     );
-    engine.capabilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, sentence))
+    engine.capabilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, message))
 }
 
 /// The settings that `version` has too, and a warning for each of the others.

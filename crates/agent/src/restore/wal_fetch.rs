@@ -78,16 +78,16 @@ impl Agent {
         })
         .await?;
         let working = async {
-            let done = work.await;
-            if done.is_err() {
+            let result = work.await;
+            if result.is_err() {
                 download.progress.cancel();
             }
             download.show();
-            done
+            result
         };
-        let (done, downloaded) =
+        let (result, downloaded) =
             futures::join!(working, Box::pin(self.download_wal(beside, &download)));
-        let value = done?;
+        let value = result?;
         downloaded?;
         beside.has_wal_ahead.store(true, Ordering::Relaxed);
         Ok(value)
@@ -99,7 +99,7 @@ impl Agent {
         beside: &StagedRestore<'_>,
         replay: &WalReplay,
     ) -> Result<()> {
-        let archiver = self.wal_archive(&beside.verb.plan.engine)?;
+        let archiver = self.wal_archiver(&beside.verb.plan.engine)?;
         let paths = &beside.node.paths;
         let download = Download::new(replay, &paths.data);
         if beside.has_wal_ahead.swap(false, Ordering::Relaxed) {
@@ -124,7 +124,7 @@ impl Agent {
         if shown.is_background() {
             own.set_background();
         }
-        let storage = self.opened(&download.replay.repository).await?;
+        let storage = self.open_repository(&download.replay.repository).await?;
         let mut running = FuturesUnordered::new();
         let mut waiting = 0..download.replay.parts.len();
         let mut failure = None;
@@ -159,14 +159,15 @@ impl Agent {
         number: usize,
     ) -> Result<()> {
         let snapshot = &download.replay.parts[number];
-        let root = self.volumes.own_root(&beside.verb.plan)?;
+        let root = self.volumes.verified_root(&beside.verb.plan)?;
         let below = download
             .dir
             .strip_prefix(root.path())
             .map_err(Error::internal)?
             .join(number.to_string());
-        let place =
-            move |captured: &Path| captured.starts_with(SEGMENTS_DIR).then(|| below.join(captured));
+        let place = move |snapshot_path: &Path| {
+            snapshot_path.starts_with(SEGMENTS_DIR).then(|| below.join(snapshot_path))
+        };
         let sink = Arc::new(DirectorySink::new(root.open(".")?, beside.owner.clone(), place));
         let got = storage
             .get(snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &download.progress)

@@ -1,6 +1,6 @@
-//! Archives a cluster's WAL. A separate process receives the WAL and writes it to a directory next
-//! to the nodes, the spool. From there it is stored in parts, in the same repositories as the
-//! backups. The process continues while the agent is stopped.
+//! Archives a cluster's WAL. A separate process, the receiver, writes the WAL to a directory next
+//! to the nodes, the spool. From there the WAL is stored in parts, in the same repositories as the
+//! backups. The receiver keeps running while the agent is stopped.
 //!
 //! If a storage does not respond, the spool grows up to a limit, or until the disk is almost full.
 //! Then the oldest WAL is deleted, which leaves a gap in that storage's archive. The engine limits
@@ -13,7 +13,7 @@ use crate::{
         copies::{STORAGE_TIMEOUT, moving, within},
     },
     host::owner::Owner,
-    node::lifecycle::refuse_past,
+    node::lifecycle::refuse_stale_read,
     wal::spool::{self, SpooledChain},
 };
 use mainstay_drivers::{
@@ -36,46 +36,56 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The instance that receives the WAL of a cluster.
-pub(crate) fn keeper(cluster: &ClusterId) -> InstanceId {
+/// Returns the ID of the instance that receives the WAL of a cluster.
+pub(crate) fn receiver_id(cluster: &ClusterId) -> InstanceId {
     InstanceId(format!("{cluster}.log"))
 }
 
-pub(crate) fn key(cluster: &ClusterId) -> String {
+pub(crate) fn wal_lock_key(cluster: &ClusterId) -> String {
     format!("log/{cluster}")
 }
 
 impl Agent {
-    pub(crate) fn wal_archive(&self, engine: &str) -> Result<&dyn WalArchiver> {
+    pub(crate) fn wal_archiver(&self, engine: &str) -> Result<&dyn WalArchiver> {
         let engine = self.engine(engine)?;
-        let none = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NoPointInTime,
                 format!("{} does not support point-in-time recovery", engine.info().title),
             )
         };
-        engine.capabilities().wal_archive.ok_or_else(none)
+        engine.capabilities().wal_archive.ok_or_else(unsupported)
     }
 
-    pub(crate) async fn spool_wal(&self, verb: SpoolWal, act: &CallContext) -> Result<SpoolStatus> {
+    pub(crate) async fn spool_wal(
+        &self,
+        verb: SpoolWal,
+        context: &CallContext,
+    ) -> Result<SpoolStatus> {
         let cluster = &verb.plan.cluster;
-        let _held = self.locks.hold(key(cluster), &act.progress).await?;
-        let node = self.running(&verb.plan, act).await?;
-        let segments = self.wal_archive(&verb.plan.engine)?;
-        let spool = self.keeping(&verb, &node, segments).await?;
-        let reach = segments.spool_end(&node, &spool).await?;
-        trim(segments, &spool, reach.position.bytes, verb.trim_before, verb.limit_bytes)?;
+        let _lock = self.locks.hold(wal_lock_key(cluster), &context.progress).await?;
+        let node = self.running_wal_source(&verb.plan, context).await?;
+        let archiver = self.wal_archiver(&verb.plan.engine)?;
+        let spool = self.ensure_receiver(&verb, &node, archiver).await?;
+        let end = archiver.spool_end(&node, &spool).await?;
+        trim_segments(archiver, &spool, end.position.bytes, verb.trim_before, verb.limit_bytes)?;
         Ok(SpoolStatus {
-            position: reach.position,
-            at: reach.at,
-            broken: reach.broken,
-            spool_bytes: size(&spool)?,
+            position: end.position,
+            at: end.at,
+            broken: end.broken,
+            spool_bytes: spool_size(&spool)?,
         })
     }
 
-    pub(crate) async fn running(&self, plan: &NodePlan, act: &CallContext) -> Result<Node> {
-        refuse_past(&self.registry.get(&plan.id)?, act.generation)?;
-        if !self.runs(&plan.id).await? {
+    /// Returns the node that the WAL is received from. Fails if the call is stale or the node is
+    /// not running.
+    pub(crate) async fn running_wal_source(
+        &self,
+        plan: &NodePlan,
+        context: &CallContext,
+    ) -> Result<Node> {
+        refuse_stale_read(&self.registry.get(&plan.id)?, context.generation)?;
+        if !self.is_running(&plan.id).await? {
             return Err(Error::unavailable(
                 ErrorCode::NodeNotRunning,
                 format!("{} is not running; its WAL is archived when it runs", plan.name),
@@ -84,41 +94,46 @@ impl Agent {
         self.node(plan).await
     }
 
-    /// Starts the process with a spool for this line. A spool with another line is emptied first.
-    async fn keeping(
+    /// Starts the receiver for the verb's WAL chain, and returns the path of the spool. A spool
+    /// that holds another chain is emptied first.
+    async fn ensure_receiver(
         &self,
         verb: &SpoolWal,
         node: &Node,
-        segments: &dyn WalArchiver,
+        archiver: &dyn WalArchiver,
     ) -> Result<PathBuf> {
         let cluster = &verb.plan.cluster;
-        let instance = keeper(&verb.plan.cluster);
-        let wanted = SpooledChain { line: verb.chain.clone(), node: verb.plan.id.clone() };
-        let known = self.spools.get(cluster)?;
-        let fresh = known.as_ref().is_none_or(|s| s.line != wanted.line);
-        let owner = Owner::of(node.installed.user.as_deref())?;
+        let instance = receiver_id(&verb.plan.cluster);
+        let wanted = SpooledChain { chain: verb.chain.clone(), node: verb.plan.id.clone() };
+        let recorded = self.spools.get(cluster)?;
+        let is_new_chain = recorded.as_ref().is_none_or(|s| s.chain != wanted.chain);
+        let owner = Owner::for_user(node.installed.user.as_deref())?;
         let has_other_user = owner
             .as_ref()
             .zip(spool::path(&self.volumes.spools()?, cluster)?)
             .is_some_and(|(owner, dir)| !owner.owns(&dir));
-        if known.as_ref() != Some(&wanted) || has_other_user {
-            // It receives from a node that is no longer the primary, follows an old history, or
-            // runs as the node's previous user.
-            self.parts.runtime.stop(&instance, StopMode::Graceful).await?;
-            self.let_go(&verb.others).await?;
+        if recorded.as_ref() != Some(&wanted) || has_other_user {
+            // The receiver reads from a node that is no longer the primary, follows an old history,
+            // or runs as the node's previous user.
+            self.config.runtime.stop(&instance, StopMode::Graceful).await?;
+            self.release_retained_wal(&verb.others).await?;
         }
-        if fresh {
+        if is_new_chain {
             spool::clear(self.volumes.spools()?, cluster).await?;
         }
         let spool = spool::ensure(self.volumes.spools()?, cluster, owner).await?;
-        if let Some(keeper) = segments.ensure_archiving(node, &spool, fresh).await? {
-            let runs = self.parts.runtime.inspect(&instance).await?.state == InstanceState::Running;
-            if !runs {
-                node.put_files(keeper.files).await?;
+        if let Some(receiver) = archiver.ensure_archiving(node, &spool, is_new_chain).await? {
+            let is_running =
+                self.config.runtime.inspect(&instance).await?.state == InstanceState::Running;
+            if !is_running {
+                node.put_files(receiver.files).await?;
             }
-            self.parts.runtime.ensure_running(&instance, &keeper.spec.with_access(&spool)).await?;
+            self.config
+                .runtime
+                .ensure_running(&instance, &receiver.spec.with_access(&spool))
+                .await?;
         }
-        if known.as_ref() != Some(&wanted) {
+        if recorded.as_ref() != Some(&wanted) {
             self.spools.put(cluster, wanted).await?;
         }
         Ok(spool)
@@ -127,81 +142,100 @@ impl Agent {
     pub(crate) async fn store_wal_part(
         &self,
         verb: StoreWalPart,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StoredWalPart> {
         let cluster = &verb.plan.cluster;
-        let _held = self
+        let _lock = self
             .locks
-            .hold(format!("{}/{}", key(cluster), verb.repository.storage.id), &act.progress)
+            .hold(
+                format!("{}/{}", wal_lock_key(cluster), verb.repository.storage.id),
+                &context.progress,
+            )
             .await?;
         let storage =
-            within(STORAGE_TIMEOUT, self.parts.storages.open(&verb.repository, true)).await?;
+            within(STORAGE_TIMEOUT, self.config.storages.open(&verb.repository, true)).await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
-        let ours = self.spools.get(cluster)?.is_some_and(|s| s.line == verb.chain);
-        let spool = spool.filter(|_| ours).ok_or_else(|| {
+        let has_chain = self.spools.get(cluster)?.is_some_and(|s| s.chain == verb.chain);
+        let spool = spool.filter(|_| has_chain).ok_or_else(|| {
             Error::conflict(
                 ErrorCode::LineEnded,
                 "the WAL on this host does not match the WAL archive",
             )
         })?;
-        let pieces =
-            self.wal_archive(&verb.plan.engine)?.list_segments(&spool, verb.from, verb.to.bytes)?;
-        if pieces.iter().all(|p| p.range.is_none()) {
+        let segments = self.wal_archiver(&verb.plan.engine)?.list_segments(
+            &spool,
+            verb.from,
+            verb.to.bytes,
+        )?;
+        if segments.iter().all(|segment| segment.range.is_none()) {
             return Err(Error::unavailable(
                 ErrorCode::LogMissing,
                 "the WAL on this host does not contain the part to archive",
             ));
         }
-        let source = Box::new(SpoolSource::new(&verb, pieces));
-        let stored = moving(&act.progress, storage.put(&verb.label, source, &act.progress)).await?;
-        stored_part(stored, remove(&*storage, &verb).await)
+        let source = Box::new(SpoolSource::new(&verb, segments));
+        let stored =
+            moving(&context.progress, storage.put(&verb.label, source, &context.progress)).await?;
+        stored_part(stored, delete_superseded_parts(&*storage, &verb).await)
     }
 
-    pub(crate) async fn release_wal(&self, verb: ReleaseWal, act: &CallContext) -> Result<Done> {
-        let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
-        self.parts.runtime.stop(&keeper(&verb.cluster), StopMode::Graceful).await?;
-        self.parts.runtime.remove(&keeper(&verb.cluster)).await?;
-        self.let_go(&verb.nodes).await?;
+    pub(crate) async fn release_wal(
+        &self,
+        verb: ReleaseWal,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.locks.hold(wal_lock_key(&verb.cluster), &context.progress).await?;
+        self.config.runtime.stop(&receiver_id(&verb.cluster), StopMode::Graceful).await?;
+        self.config.runtime.remove(&receiver_id(&verb.cluster)).await?;
+        self.release_retained_wal(&verb.nodes).await?;
         spool::clear(self.volumes.spools()?, &verb.cluster).await?;
         self.spools.remove(&verb.cluster).await?;
         Ok(Done {})
     }
 
-    /// Lets the nodes delete WAL that was kept for the archive. A stopped node does this at its
-    /// next start as a replica, or with the next line.
-    async fn let_go(&self, nodes: &[NodePlan]) -> Result<()> {
+    /// Lets the nodes delete WAL that they retained for the archive. A stopped node does this at
+    /// its next start as a replica, or when the next chain begins.
+    async fn release_retained_wal(&self, nodes: &[NodePlan]) -> Result<()> {
         for plan in nodes {
-            if self.registry.find(&plan.id)?.is_some() && self.runs(&plan.id).await? {
-                self.wal_archive(&plan.engine)?.release_wal(&self.node(plan).await?).await?;
+            if self.registry.find(&plan.id)?.is_some() && self.is_running(&plan.id).await? {
+                self.wal_archiver(&plan.engine)?.release_wal(&self.node(plan).await?).await?;
             }
         }
         Ok(())
     }
 
-    /// Ends the process if it receives WAL from this node.
-    pub(crate) async fn end_keeper_of(&self, node: &NodeId, cluster: &ClusterId) -> Result<()> {
+    /// Stops the receiver and deletes the spool, if the WAL comes from this node.
+    pub(crate) async fn remove_spool_of_node(
+        &self,
+        node: &NodeId,
+        cluster: &ClusterId,
+    ) -> Result<()> {
         if self.spools.get(cluster)?.is_some_and(|s| s.node == *node) {
-            self.end_spool(cluster).await?;
+            self.remove_spool(cluster).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn end_spool(&self, cluster: &ClusterId) -> Result<()> {
-        self.parts.runtime.stop(&keeper(cluster), StopMode::Graceful).await?;
-        self.parts.runtime.remove(&keeper(cluster)).await?;
+    /// Stops the receiver, and deletes the spool and its record.
+    pub(crate) async fn remove_spool(&self, cluster: &ClusterId) -> Result<()> {
+        self.config.runtime.stop(&receiver_id(cluster), StopMode::Graceful).await?;
+        self.config.runtime.remove(&receiver_id(cluster)).await?;
         spool::clear(self.volumes.spools()?, cluster).await?;
         self.spools.remove(cluster).await
     }
 }
 
-/// Deletes the parts that the new one replaces. An error does not affect the new part; `None` means
-/// that they still exist.
-async fn remove(storage: &dyn Storage, verb: &StoreWalPart) -> Option<DeleteOutcome> {
+/// Deletes the parts that the new one replaces. Returns `None` if that fails, which does not affect
+/// the new part.
+async fn delete_superseded_parts(
+    storage: &dyn Storage,
+    verb: &StoreWalPart,
+) -> Option<DeleteOutcome> {
     if verb.garbage.is_empty() {
         return Some(DeleteOutcome::default());
     }
     match deleted(within(STORAGE_TIMEOUT, delete(storage, &verb.garbage, false)).await) {
-        Ok(deleted) => Some(deleted),
+        Ok(outcome) => Some(outcome),
         Err(e) => {
             tracing::warn!(
                 inside = e.internal_detail,
@@ -213,33 +247,34 @@ async fn remove(storage: &dyn Storage, verb: &StoreWalPart) -> Option<DeleteOutc
     }
 }
 
-/// Deletes WAL that all storages have, then the oldest if the spool is still too large. The newest
-/// file stays, as the process continues from it.
-pub(crate) fn trim(
-    segments: &dyn WalArchiver,
+/// Deletes the segments that all storages have, which end at or before `archived_until`. Then it
+/// deletes the oldest ones while the spool is too large. The newest segment stays, as the receiver
+/// continues from it.
+pub(crate) fn trim_segments(
+    archiver: &dyn WalArchiver,
     spool: &Path,
-    reach: u64,
-    before: u64,
+    spool_end: u64,
+    archived_until: u64,
     limit_bytes: u64,
 ) -> Result<()> {
-    let pieces: Vec<WalSegment> = segments
-        .list_segments(spool, 0, reach)?
+    let segments: Vec<WalSegment> = archiver
+        .list_segments(spool, 0, spool_end)?
         .into_iter()
-        .filter(|p| p.range.is_some())
+        .filter(|segment| segment.range.is_some())
         .collect();
-    let mut total: u64 = pieces.iter().map(|p| p.size).sum();
-    for piece in pieces.iter().take(pieces.len().saturating_sub(1)) {
-        let (_, end) = piece.range.unwrap_or_default();
-        if end > before && total <= limit_bytes {
+    let mut total: u64 = segments.iter().map(|segment| segment.size).sum();
+    for segment in segments.iter().take(segments.len().saturating_sub(1)) {
+        let (_, end) = segment.range.unwrap_or_default();
+        if end > archived_until && total <= limit_bytes {
             break;
         }
-        files::remove_file(&piece.path)?;
-        total -= piece.size;
+        files::remove_file(&segment.path)?;
+        total -= segment.size;
     }
     Ok(())
 }
 
-fn size(spool: &Path) -> Result<u64> {
+fn spool_size(spool: &Path) -> Result<u64> {
     let mut total = 0;
     for entry in files::read_dir(spool)? {
         total += entry?.metadata().map_or(0, |m| m.len());
@@ -247,7 +282,8 @@ fn size(spool: &Path) -> Result<u64> {
     Ok(total)
 }
 
-/// The stored part, from this call or from an earlier one whose reply was lost.
+/// Builds the reply from the snapshot's metadata, as an earlier call whose reply was lost may have
+/// stored the part.
 fn stored_part(
     stored: mainstay_drivers::storage::StoredSnapshot,
     superseded_deletion: Option<DeleteOutcome>,
@@ -271,25 +307,33 @@ fn stored_part(
     Ok(StoredWalPart { from, to, until, first, last, segments, stored, superseded_deletion })
 }
 
-/// The files of one part.
+/// The files of one part of the WAL archive.
 struct SpoolSource {
+    /// The first entry, `None`, stands for the directory of the segments.
     entries: std::vec::IntoIter<Option<WalSegment>>,
     facts: BackupMetadata,
     bytes: u64,
-    at: Time,
+    mtime: Time,
 }
 
 impl SpoolSource {
-    fn new(verb: &StoreWalPart, pieces: Vec<WalSegment>) -> SpoolSource {
-        let ranged: Vec<&WalSegment> = pieces.iter().filter(|p| p.range.is_some()).collect();
-        let from =
-            ranged.iter().filter_map(|p| p.range).map(|(from, _)| from).min().unwrap_or_default();
-        let name = |p: Option<&&WalSegment>| p.map(|p| p.name.clone()).unwrap_or_default();
+    fn new(verb: &StoreWalPart, segments: Vec<WalSegment>) -> SpoolSource {
+        let with_wal: Vec<&WalSegment> =
+            segments.iter().filter(|segment| segment.range.is_some()).collect();
+        let from = with_wal
+            .iter()
+            .filter_map(|segment| segment.range)
+            .map(|(from, _)| from)
+            .min()
+            .unwrap_or_default();
+        let name = |segment: Option<&&WalSegment>| {
+            segment.map(|segment| segment.name.clone()).unwrap_or_default()
+        };
         let names = [
             (KEY_FROM, from.to_string()),
             (KEY_UNTIL, verb.until.to_string()),
-            (KEY_FIRST_SEGMENT, name(ranged.first())),
-            (KEY_LAST_SEGMENT, name(ranged.last())),
+            (KEY_FIRST_SEGMENT, name(with_wal.first())),
+            (KEY_LAST_SEGMENT, name(with_wal.last())),
             (KEY_CHAIN, verb.chain.clone()),
         ];
         let facts = BackupMetadata {
@@ -297,18 +341,18 @@ impl SpoolSource {
             engine_version: verb.plan.version.clone(),
             history: verb.to.history.clone(),
             stop: Some(verb.to.clone()),
-            exact: [(KEY_SEGMENT_COUNT.to_string(), ranged.len() as u64)].into(),
-            names: names.into_iter().map(|(k, v)| (k.to_string(), v)).collect(),
+            exact: [(KEY_SEGMENT_COUNT.to_string(), with_wal.len() as u64)].into(),
+            names: names.into_iter().map(|(key, value)| (key.to_string(), value)).collect(),
             node: verb.plan.name.clone(),
             stopped_at: Some(verb.until),
             ..BackupMetadata::default()
         };
-        let bytes = pieces.iter().map(|p| p.size).sum();
-        let mut pieces = pieces;
-        pieces.sort_by(|a, b| a.name.cmp(&b.name));
-        let entries: Vec<_> = std::iter::once(None).chain(pieces.into_iter().map(Some)).collect();
+        let bytes = segments.iter().map(|segment| segment.size).sum();
+        let mut segments = segments;
+        segments.sort_by(|a, b| a.name.cmp(&b.name));
+        let entries: Vec<_> = std::iter::once(None).chain(segments.into_iter().map(Some)).collect();
         debug_assert_eq!(verb.label.kind, WAL_KIND);
-        SpoolSource { entries: entries.into_iter(), facts, bytes, at: verb.label.created_at }
+        SpoolSource { entries: entries.into_iter(), facts, bytes, mtime: verb.label.created_at }
     }
 }
 
@@ -316,9 +360,9 @@ impl SnapshotSource for SpoolSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let (path, kind) = match self.entries.next()? {
             None => (SEGMENTS_DIR.into(), SourceEntryKind::Dir),
-            Some(piece) => (Path::new(SEGMENTS_DIR).join(&piece.name), file(piece)),
+            Some(segment) => (Path::new(SEGMENTS_DIR).join(&segment.name), segment_entry(segment)),
         };
-        Some(Ok(SourceEntry { path, mode: 0o700, mtime: self.at, kind }))
+        Some(Ok(SourceEntry { path, mode: 0o700, mtime: self.mtime, kind }))
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
         Ok(self.facts.clone())
@@ -328,19 +372,20 @@ impl SnapshotSource for SpoolSource {
     }
 }
 
-/// Bytes beyond the end of the WAL are replaced by zeros, as they may still change.
-fn file(piece: WalSegment) -> SourceEntryKind {
-    let size = piece.size;
-    let valid = piece.valid_bytes;
+/// Returns the snapshot entry of a segment. Bytes beyond the end of the WAL are replaced by zeros,
+/// as they may still change.
+fn segment_entry(segment: WalSegment) -> SourceEntryKind {
+    let size = segment.size;
+    let valid_bytes = segment.valid_bytes;
     let open = move || {
-        let opened = match (files::open(&piece.path), &piece.completed) {
+        let opened = match (files::open(&segment.path), &segment.completed) {
             (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => {
                 files::open(completed)?
             }
             (opened, _) => opened?,
         };
-        let log = ExactReader { inner: opened, left: valid };
-        Ok(Box::new(log.chain(io::repeat(0).take(size - valid))) as Box<dyn Read + Send>)
+        let wal = ExactReader { inner: opened, remaining: valid_bytes };
+        Ok(Box::new(wal.chain(io::repeat(0).take(size - valid_bytes))) as Box<dyn Read + Send>)
     };
     SourceEntryKind::File {
         size: Some(size),
@@ -350,23 +395,23 @@ fn file(piece: WalSegment) -> SourceEntryKind {
     }
 }
 
-/// Reads exactly this many bytes; an error if there are fewer.
+/// Reads exactly `remaining` bytes, and fails if the file has fewer.
 struct ExactReader {
     inner: File,
-    left: u64,
+    remaining: u64,
 }
 
 impl Read for ExactReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let room = usize::try_from(self.left).unwrap_or(usize::MAX).min(into.len());
-        let n = self.inner.read(&mut into[..room])?;
-        if n == 0 && room > 0 {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wanted = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buffer.len());
+        let read = self.inner.read(&mut buffer[..wanted])?;
+        if read == 0 && wanted > 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
                 "a WAL file was truncated while it was read",
             ));
         }
-        self.left -= n as u64;
-        Ok(n)
+        self.remaining -= read as u64;
+        Ok(read)
     }
 }

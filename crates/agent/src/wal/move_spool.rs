@@ -1,4 +1,5 @@
-//! Moves a spool to the host of a new primary, so that the archive goes on there without a gap.
+//! Moves a spool to the host of a new primary, so that the WAL archive continues there without a
+//! gap.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -10,7 +11,7 @@ use crate::{
     },
     restore::sinks::DirectorySink,
     wal::{
-        archive::{keeper, key},
+        archive::{receiver_id, wal_lock_key},
         spool::{self, SpooledChain},
     },
 };
@@ -24,32 +25,33 @@ use mainstay_rpc::verbs::{Done, ReceiveSpool, SendSpool};
 use std::{io::Read, path::Path};
 
 impl Agent {
-    pub(crate) async fn send_spool(&self, verb: SendSpool, act: &CallContext) -> Result<Done> {
-        let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
-        let ours = self.spools.get(&verb.cluster)?.is_some_and(|s| s.line == verb.chain);
-        let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| ours);
+    pub(crate) async fn send_spool(&self, verb: SendSpool, context: &CallContext) -> Result<Done> {
+        let _lock = self.locks.hold(wal_lock_key(&verb.cluster), &context.progress).await?;
+        let has_chain = self.spools.get(&verb.cluster)?.is_some_and(|s| s.chain == verb.chain);
+        let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| has_chain);
         let spool = spool.ok_or_else(|| {
             Error::conflict(
                 ErrorCode::LineEnded,
                 "the host of the previous primary does not have the latest WAL",
             )
         })?;
-        self.parts.runtime.stop(&keeper(&verb.cluster), StopMode::Graceful).await?;
-        let sink = RelaySink::new(sender(&act.out));
+        self.config.runtime.stop(&receiver_id(&verb.cluster), StopMode::Graceful).await?;
+        let sink = RelaySink::new(sender(&context.streams));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
-        act.out.send_chunk(Frame::Whole.write()?).await.map(|()| Done {})
+        context.streams.send_chunk(Frame::Whole.write()?).await.map(|()| Done {})
     }
 
-    /// The record is written last: without it, what is in the directory is no spool.
+    /// Writes the files that [`Agent::send_spool`] sends. The record is written last, as a
+    /// directory without a record does not count as a spool.
     pub(crate) async fn receive_spool(
         &self,
         verb: ReceiveSpool,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let cluster = &verb.plan.cluster;
-        let _held = self.locks.hold(key(cluster), &act.progress).await?;
-        let owner = Owner::of(self.node(&verb.plan).await?.installed.user.as_deref())?;
-        self.parts.runtime.stop(&keeper(cluster), StopMode::Graceful).await?;
+        let _lock = self.locks.hold(wal_lock_key(cluster), &context.progress).await?;
+        let owner = Owner::for_user(self.node(&verb.plan).await?.installed.user.as_deref())?;
+        self.config.runtime.stop(&receiver_id(cluster), StopMode::Graceful).await?;
         self.spools.remove(cluster).await?;
         spool::clear(self.volumes.spools()?, cluster).await?;
         spool::ensure(self.volumes.spools()?, cluster, owner.clone()).await?;
@@ -57,36 +59,38 @@ impl Agent {
             DirectorySink::new(self.volumes.spools()?.open(cluster.as_str())?, owner, |path| {
                 Some(path.into())
             });
-        let mut next = input(&act.out);
-        blocking(move || relay::write_all(|| Ok(next()), &sink).and_then(|()| Ok(sink.sync()?)))
-            .await?;
+        let mut next_message = input(&context.streams);
+        blocking(move || {
+            relay::write_all(|| Ok(next_message()), &sink).and_then(|()| Ok(sink.sync()?))
+        })
+        .await?;
         self.spools
-            .put(cluster, SpooledChain { line: verb.chain, node: verb.plan.id })
+            .put(cluster, SpooledChain { chain: verb.chain, node: verb.plan.id })
             .await
             .map(|()| Done {})
     }
 }
 
-/// A spool has only plain files.
+/// Sends the files of a spool, which has no subdirectories.
 fn send_files(spool: &Path, sink: &dyn SnapshotSink) -> std::io::Result<()> {
     let mut chunk = vec![0; CHUNK];
-    for found in files::read_dir(spool)? {
-        let found = found?;
-        if !found.metadata()?.is_file() {
+    for entry in files::read_dir(spool)? {
+        let entry = entry?;
+        if !entry.metadata()?.is_file() {
             continue;
         }
-        let mut file = files::open(found.path())?;
+        let mut file = files::open(entry.path())?;
         let kind = SnapshotEntryKind::File { size: file.metadata()?.len() };
-        let mut to = sink.create_file(&SnapshotEntry {
-            path: found.file_name().into(),
+        let mut writer = sink.create_file(&SnapshotEntry {
+            path: entry.file_name().into(),
             mode: 0o600,
             mtime: Time(0),
             kind,
         })?;
         while let read @ 1.. = file.read(&mut chunk)? {
-            to.write(&chunk[..read])?;
+            writer.write(&chunk[..read])?;
         }
-        to.finish()?;
+        writer.finish()?;
     }
     Ok(())
 }

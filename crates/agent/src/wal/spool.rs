@@ -1,9 +1,9 @@
-//! Directories for WAL that is to be archived, one for each cluster. They belong to the engine's
-//! user; their records are with the agent's own.
+//! Spools: one directory for each cluster, with the WAL that is not archived yet. A spool belongs
+//! to the engine's user, so its record is stored in the agent's own directory.
 
 use crate::{
     host::{
-        files::{blocking, own_dir, read_json, remove_file, write_json},
+        files::{blocking, create_dir_with_mode, read_json, remove_file, write_json},
         owner::Owner,
     },
     node::volumes::{DirectoryState, Root},
@@ -12,18 +12,20 @@ use mainstay_model::{ClusterId, NodeId, Result};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// The line in a spool, and the node that it comes from.
+/// The record of a spool: the WAL chain that it holds, and the node that the WAL comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SpooledChain {
-    pub line: String,
+    #[serde(rename = "line")]
+    pub chain: String,
     pub node: NodeId,
 }
 
+/// The directory with the records of all spools.
 pub(crate) struct Spools(PathBuf);
 
 impl Spools {
     pub fn open(dir: PathBuf) -> Result<Spools> {
-        own_dir(&dir, 0o700)?;
+        create_dir_with_mode(&dir, 0o700)?;
         Ok(Spools(dir))
     }
 
@@ -61,10 +63,10 @@ pub(crate) async fn ensure(
     .await
 }
 
-/// `None` if there is no such directory.
+/// Returns the path of the cluster's spool, or `None` if the directory does not exist.
 pub(crate) fn path(spools: &Root, cluster: &ClusterId) -> Result<Option<PathBuf>> {
-    let there = spools.stands(cluster.as_str())? != DirectoryState::Missing;
-    Ok(there.then(|| spools.path().join(cluster.as_str())))
+    let exists = spools.dir_state(cluster.as_str())? != DirectoryState::Missing;
+    Ok(exists.then(|| spools.path().join(cluster.as_str())))
 }
 
 pub(crate) async fn clear(spools: Root, cluster: &ClusterId) -> Result<()> {

@@ -274,7 +274,7 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     let mut bench = Bench::new();
     bench.repositories.truncate(1);
     bench.faults.switch("storage.stalls.a", true);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let results = bench.capture(Dies::Never, 1).await.unwrap();
     let e = results[0].as_ref().unwrap_err();
     assert!(e.code == "storage_stalled", "{e:?}");
@@ -282,7 +282,7 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     assert!(e.message.contains("storage a accepted no data for 1 s"), "{e:?}");
     mainstay_testkit::assert_fast(
         "giving up a stalled storage",
-        begun.elapsed(),
+        started_at.elapsed(),
         Duration::from_secs(10),
     );
     bench.faults.switch("storage.stalls.a", false);

@@ -197,9 +197,9 @@ impl Session<'_> {
             && self.conversation.is_destructive(statement)
             && !self.confirm_deletion().await?
         {
-            let why = format!("not run: the name {} was not confirmed", self.cluster);
+            let reason = format!("not run: the name {} was not confirmed", self.cluster);
             return self
-                .say(ConsoleOutput::refused(why))
+                .say(ConsoleOutput::refused(reason))
                 .await
                 .map(|()| false)
                 .map_err(|_| closed());
@@ -234,7 +234,7 @@ impl Session<'_> {
         tokio::pin!(running, limit);
         let mut cancelled = None;
         loop {
-            let why = tokio::select! {
+            let reason = tokio::select! {
                 end = &mut running => return (end, cancelled),
                 () = client.closed(), if cancelled.is_none() => Cancelled::ClientGone,
                 () = &mut limit => Cancelled::TooLong,
@@ -242,7 +242,7 @@ impl Session<'_> {
             if cancelled.is_some() {
                 return (Err(Error::timed_out("the statement could not be cancelled")), cancelled);
             }
-            cancelled = Some(why);
+            cancelled = Some(reason);
             limit.as_mut().reset(tokio::time::Instant::now() + self.limits.cancel);
             let _ = interrupter.interrupt().await;
         }

@@ -14,8 +14,8 @@ use mainstay_model::{Error, ErrorCode, Result};
 impl Agent {
     fn live_clones(&self, engine: &str) -> Result<&dyn LiveClones> {
         self.backups(engine)?.live_clones().ok_or_else(|| {
-            let sentence = format!("a running node of {engine} cannot be cloned; copy a backup");
-            Error::conflict(ErrorCode::NotSupported, sentence)
+            let message = format!("a running node of {engine} cannot be cloned; copy a backup");
+            Error::conflict(ErrorCode::NotSupported, message)
         })
     }
 }

@@ -2,10 +2,10 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    host::files::{at, blocking},
+    host::files::{blocking, error_at},
     node::{
-        heartbeat::going_on,
-        lifecycle::{Entry, beside_key},
+        heartbeat::with_heartbeat,
+        lifecycle::{IfUnknown, staging_lock_key},
         volumes::Label,
     },
     restore::{
@@ -40,31 +40,31 @@ impl Agent {
     pub(crate) async fn stage_clone(
         &self,
         verb: StageClone,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
         let StageClone { restore, source, reference } = verb;
         let plan = &restore.plan;
         if plan.masked {
             // A damaged page can hide rows from the script, and the kept files are not masked.
-            let sentence = format!(
+            let message = format!(
                 "{} is a masked copy, so it takes only verified data; copy a backup",
                 plan.cluster_name
             );
-            return Err(Error::conflict(ErrorCode::NotVerified, sentence));
+            return Err(Error::conflict(ErrorCode::NotVerified, message));
         }
         let label = Label::parse(&restore.label)?;
         let kept_label = Label::parse(UNVERIFIED_LABEL)?;
-        drop(self.enter(plan, act, Entry::Known).await?);
-        let _held = self.locks.hold(beside_key(&plan.id), &act.progress).await?;
+        drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
+        let _lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
         if let Some(reply) = self.restored_already(&restore, &label)? {
             return Ok(reply);
         }
         // What a failed call leaves is deleted here by the next one, or together with the node.
         self.make_room(plan, &label).await?;
         self.make_room(plan, &kept_label).await?;
-        let beside = self.beside(&restore, &label, act).await?;
+        let beside = self.beside(&restore, &label, context).await?;
         let work = Box::pin(self.clone_and_check(&beside, &source, &reference, &kept_label));
-        self.watch_disk(&plan.id, Purpose::Additional, &act.progress, work).await
+        self.watch_disk(&plan.id, Purpose::Additional, &context.progress, work).await
     }
 
     async fn clone_and_check(
@@ -74,7 +74,7 @@ impl Agent {
         reference: &BackupMetadata,
         kept_label: &Label,
     ) -> Result<StagedData> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let plan = &beside.verb.plan;
         let progress = &beside.act.progress;
         self.mark(beside, Stage::Fetching).await?;
@@ -86,7 +86,7 @@ impl Agent {
 
         let clones = self.live_clones(&plan.engine)?;
         let preparing = clones.prepare_clone(&beside.node, &facts);
-        let mut checks = good(going_on(progress, "checking the WAL", preparing).await?)?;
+        let mut checks = good(with_heartbeat(progress, "checking the WAL", preparing).await?)?;
         let parts = ShardParts::of(&facts, None)?;
         let started = match self.check_running(beside, &parts).await {
             Err(e) => Err(self.broke_off(&plan.engine, &beside.instance, e).await),
@@ -106,7 +106,7 @@ impl Agent {
             checks,
             facts,
             bytes,
-            seconds: begun.elapsed().as_secs_f64(),
+            seconds: started_at.elapsed().as_secs_f64(),
             start_seconds: ran.start_seconds,
             test_checks: ran.proof,
             answers: ran.answers,
@@ -118,7 +118,7 @@ impl Agent {
 
     /// Creates the directory of `beside`, and returns a sink that lays a backup out in it.
     fn clone_sink(&self, beside: &StagedRestore<'_>) -> Result<DirectorySink> {
-        let root = self.volumes.own_root(&beside.verb.plan)?;
+        let root = self.volumes.verified_root(&beside.verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         let place = self.placing(&beside.verb.plan)?;
         Ok(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place))
@@ -130,7 +130,7 @@ impl Agent {
         plan: &NodePlan,
     ) -> Result<impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static + use<>> {
         let engine = Arc::clone(self.engine(&plan.engine)?);
-        Ok(move |captured: &Path| engine.capabilities().backups?.restored_path(captured))
+        Ok(move |snapshot_path: &Path| engine.capabilities().backups?.restored_path(snapshot_path))
     }
 
     async fn clone_source(
@@ -147,7 +147,7 @@ impl Agent {
         progress.start_phase(DOING);
         let cloning =
             self.live_clones(&source.engine)?.clone_files(&node, reference, sink, progress);
-        let mut cloned = going_on(progress, DOING, cloning).await?;
+        let mut cloned = with_heartbeat(progress, DOING, cloning).await?;
         cloned.facts.builds = build_ids(&source.version).into_iter().map(String::from).collect();
         Ok(cloned)
     }
@@ -178,11 +178,10 @@ impl Agent {
         let cloned = blocking(move || {
             for entry in &cloned.files {
                 let Some(path) = place(&entry.path).map(|path| staged.join(path)) else { continue };
-                let file = files::open(&path).map_err(|e| at(&path, e))?;
+                let file = files::open(&path).map_err(|e| error_at(&path, e))?;
                 if sink.create_file(entry)?.reflink_from(&file)?.is_none() {
-                    let sentence =
-                        format!("the disk blocks of {} cannot be shared", path.display());
-                    return Err(Error::failed(ErrorCode::NotShared, sentence));
+                    let message = format!("the disk blocks of {} cannot be shared", path.display());
+                    return Err(Error::failed(ErrorCode::NotShared, message));
                 }
             }
             Ok(cloned)

@@ -7,7 +7,7 @@
 use super::{chunks::ChunkComparer, stage::file_size};
 use crate::{
     agent::{Agent, CallContext},
-    host::files::{at, blocking},
+    host::files::{blocking, error_at},
     node::{locks::cancelled, volumes::Label},
     restore::markers::{Marker, Stage},
 };
@@ -47,23 +47,23 @@ impl Agent {
     pub(crate) async fn verify_clone(
         &self,
         verb: VerifyClone,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Option<String>> {
         let VerifyClone { plan, reference } = verb;
         let label = Label::parse(UNVERIFIED_LABEL)?;
-        act.progress.set_background();
+        context.progress.set_background();
         let key = format!("{}/{UNVERIFIED_LABEL}", plan.id);
-        let _held = self.locks.hold(key, &act.progress).await?;
+        let _lock = self.locks.hold(key, &context.progress).await?;
         let missing = || {
-            let sentence =
+            let message =
                 format!("{} no longer has the files that the copy started from", plan.name);
-            Error::conflict(ErrorCode::DataMissing, sentence)
+            Error::conflict(ErrorCode::DataMissing, message)
         };
         let marker = self.markers.get(&plan.id, &label)?.ok_or_else(missing)?;
         let damage = match marker.stage {
             Stage::Verified { damage } => damage,
             Stage::Unverified { cloned } => {
-                let verifier = self.verifier(&plan, &label, *cloned, &act.progress)?;
+                let verifier = self.verifier(&plan, &label, *cloned, &context.progress)?;
                 let verifier = self.compare_with_backup(verifier, &reference).await?;
                 let damage = blocking(move || verifier.finish()).await?;
                 // The reply may be lost, so the result is recorded before the files are deleted.
@@ -73,7 +73,7 @@ impl Agent {
             }
             _ => return Err(missing()),
         };
-        let root = self.volumes.own_root(&plan)?;
+        let root = self.volumes.verified_root(&plan)?;
         blocking(move || root.discard(UNVERIFIED_LABEL)).await?;
         Ok(damage)
     }
@@ -107,7 +107,7 @@ impl Agent {
         mut verifier: Verifier,
         reference: &ReferenceBackup,
     ) -> Result<Verifier> {
-        let storage = self.opened(&reference.repository).await?;
+        let storage = self.open_repository(&reference.repository).await?;
         let settled = reference.began_at.plus_seconds(-GRAIN_SECONDS);
         let mut entries = storage.entries(&reference.snapshot).await?;
         entries.retain(|old| {
@@ -116,13 +116,13 @@ impl Agent {
             })
         });
         let unchanged: BTreeSet<PathBuf> = entries.into_iter().map(|entry| entry.path).collect();
-        let (done, lists) = sync_channel::<ChunkList>(LISTS_AHEAD);
+        let (sender, lists) = sync_channel::<ChunkList>(LISTS_AHEAD);
         let wanted = verifier.unread.keys().cloned().collect();
-        let sink = Arc::new(ChunkLists { wanted, done });
+        let sink = Arc::new(ChunkLists { wanted, sender });
         let progress = verifier.progress.clone();
         let comparing = blocking(move || {
-            for (captured, chunks) in lists {
-                verifier.verify(&captured, &chunks, unchanged.contains(&captured))?;
+            for (snapshot_path, chunks) in lists {
+                verifier.verify(&snapshot_path, &chunks, unchanged.contains(&snapshot_path))?;
             }
             Ok(verifier)
         });
@@ -152,11 +152,11 @@ impl Verifier {
     /// Without `chunks`, only the pages are checked.
     fn verify(
         &mut self,
-        captured: &Path,
+        snapshot_path: &Path,
         chunks: &[ChunkChecksum],
         is_unchanged: bool,
     ) -> Result<()> {
-        let Some((path, entry)) = self.unread.remove(captured) else { return Ok(()) };
+        let Some((path, entry)) = self.unread.remove(snapshot_path) else { return Ok(()) };
         if let Some(problem) = self.first_problem(&path, file_size(&entry), chunks, is_unchanged)? {
             self.damage.push(format!("{} {problem}", sanitize(&path.to_string_lossy())));
         }
@@ -173,7 +173,7 @@ impl Verifier {
         let clones = self.engine.capabilities().backups.and_then(|backups| backups.live_clones());
         let clones = clones.ok_or_else(|| Error::internal("the engine has no live clones"))?;
         let full = self.root.join(path);
-        let mut reader = DirectReader::open(&full).map_err(|e| at(&full, e))?;
+        let mut reader = DirectReader::open(&full).map_err(|e| error_at(&full, e))?;
         let mut comparer = ChunkComparer::new(chunks);
         let is_compared = |start: u64, part: &[u8]| {
             is_unchanged || clones.is_unchanged(&self.cloned, path, start, part)
@@ -186,7 +186,9 @@ impl Verifier {
             let bytes = match reader.read(offset..end) {
                 Ok(bytes) if bytes.len() as u64 == end - offset => bytes,
                 // Btrfs reports a wrong checksum of its own as an I/O error.
-                Err(e) if Errno::from_io_error(&e) != Some(Errno::IO) => return Err(at(&full, e)),
+                Err(e) if Errno::from_io_error(&e) != Some(Errno::IO) => {
+                    return Err(error_at(&full, e));
+                }
                 _ => return Ok(Some(format!("cannot be read after byte {offset}"))),
             };
             if let Some(page) = clones.find_damaged_page(&self.cloned, path, offset, bytes) {
@@ -202,8 +204,8 @@ impl Verifier {
 
     /// Verifies the files that are left, and describes all damage.
     fn finish(mut self) -> Result<Option<String>> {
-        while let Some(captured) = self.unread.keys().next().cloned() {
-            self.verify(&captured, &[], false)?;
+        while let Some(snapshot_path) = self.unread.keys().next().cloned() {
+            self.verify(&snapshot_path, &[], false)?;
         }
         let count = self.damage.len();
         if count > MAX_NAMED {
@@ -217,7 +219,7 @@ impl Verifier {
 /// Receives the checksums of the wanted files from a storage.
 struct ChunkLists {
     wanted: BTreeSet<PathBuf>,
-    done: SyncSender<ChunkList>,
+    sender: SyncSender<ChunkList>,
 }
 
 impl SnapshotSink for ChunkLists {
@@ -231,15 +233,19 @@ impl SnapshotSink for ChunkLists {
         Ok(())
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let captured = entry.path.clone();
-        Ok(Box::new(ChunkListSink { captured, bytes: vec![], done: self.done.clone() }))
+        let snapshot_path = entry.path.clone();
+        Ok(Box::new(ChunkListSink {
+            captured: snapshot_path,
+            bytes: vec![],
+            sender: self.sender.clone(),
+        }))
     }
 }
 
 struct ChunkListSink {
     captured: PathBuf,
     bytes: Vec<u8>,
-    done: SyncSender<ChunkList>,
+    sender: SyncSender<ChunkList>,
 }
 
 impl FileSink for ChunkListSink {
@@ -249,6 +255,6 @@ impl FileSink for ChunkListSink {
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
         let chunks = ChunkChecksum::parse_list(&self.bytes);
-        self.done.send((self.captured, chunks)).map_err(io::Error::other)
+        self.sender.send((self.captured, chunks)).map_err(io::Error::other)
     }
 }

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        lifecycle::{Entry, beside_key},
+        lifecycle::{IfUnknown, staging_lock_key},
         volumes::{DATA, DirectoryState, Label},
     },
 };
@@ -39,14 +39,14 @@ impl Agent {
     pub(crate) async fn compare_ahead(
         &self,
         verb: CompareAhead,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
         let CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes } = verb;
-        drop(self.enter(&plan, act, Entry::Known).await?);
-        let _beside = self.locks.hold(beside_key(&plan.id), &act.progress).await?;
+        drop(self.lock_node(&plan, context, IfUnknown::Refuse).await?);
+        let _beside = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
         self.comparisons.discard(&plan.id);
-        let root = self.volumes.own_root(&plan)?;
-        if root.stands(DATA)? != DirectoryState::NonEmpty {
+        let root = self.volumes.verified_root(&plan)?;
+        if root.dir_state(DATA)? != DirectoryState::NonEmpty {
             return Ok(Done {});
         }
         let chunks = match ChunkStore::create(root.open(DATA)?, prefetch_bytes) {
@@ -58,10 +58,11 @@ impl Agent {
         };
         let served = self.node(&plan).await?;
         let backups = self.backups(&plan.engine)?;
-        let storage = self.opened(&repository).await?;
+        let storage = self.open_repository(&repository).await?;
         let entries = storage.entries(&snapshot).await?;
-        let layout =
-            Layout::new(&served.paths.data, entries, |captured| backups.restored_path(captured))?;
+        let layout = Layout::new(&served.paths.data, entries, |snapshot_path| {
+            backups.restored_path(snapshot_path)
+        })?;
         let has_buffered_writes = backups.has_buffered_writes(&served);
         // The engine's checks end after the stop, in the directory that the files have then.
         let restored = if is_replica {
@@ -71,8 +72,11 @@ impl Agent {
             Node { paths, exposure: Exposure::Isolated, ..served }
         };
         let engine = backups.begin_restore(&restored);
-        let comparer =
-            Arc::new(Comparer { layout, engine: engine.clone(), progress: act.progress.clone() });
+        let comparer = Arc::new(Comparer {
+            layout,
+            engine: engine.clone(),
+            progress: context.progress.clone(),
+        });
         let clock = ClockWatch::start()?;
         let files =
             compare_and_fetch(&comparer, storage.as_ref(), &snapshot, &chunks, has_buffered_writes)
@@ -88,9 +92,9 @@ impl Agent {
     pub(crate) async fn discard_comparison(
         &self,
         verb: DiscardComparison,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<Done> {
-        let _held = self.enter_by_id(&verb.node, act).await?;
+        let _lock = self.lock_node_by_id(&verb.node, context).await?;
         self.comparisons.discard(&verb.node);
         Ok(Done {})
     }
@@ -108,26 +112,26 @@ async fn compare_and_fetch(
     comparer.progress.start_phase("comparing the files with the backup");
     comparer.progress.set_total(comparer.layout.bytes());
     let own = store.clone();
-    let work = move |comparer: &Comparer, captured: &Path, chunks: &[ChunkChecksum]| {
-        compare(comparer, captured, chunks, &own, has_buffered_writes)
+    let work = move |comparer: &Comparer, snapshot_path: &Path, chunks: &[ChunkChecksum]| {
+        compare(comparer, snapshot_path, chunks, &own, has_buffered_writes)
     };
     let found = for_each_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
     let mut files = BTreeMap::new();
     let mut wanted = BTreeMap::new();
     let mut slots: BTreeMap<PathBuf, Range<u64>> = BTreeMap::new();
-    for (captured, (compared, Reservation { ranges, slot })) in found {
+    for (snapshot_path, (compared, Reservation { ranges, slot })) in found {
         if !ranges.is_empty() {
-            wanted.insert(captured.clone(), ranges);
-            slots.insert(captured.clone(), slot);
+            wanted.insert(snapshot_path.clone(), ranges);
+            slots.insert(snapshot_path.clone(), slot);
         }
         if let Some(compared) = compared {
-            files.insert(captured, compared);
+            files.insert(snapshot_path, compared);
         }
     }
     if !wanted.is_empty() {
         let store = store.clone();
-        let open = move |captured: &Path| -> io::Result<Box<dyn FileSink>> {
-            Ok(Box::new(store.writer(slots.get(captured).cloned().unwrap_or_default())?))
+        let open = move |snapshot_path: &Path| -> io::Result<Box<dyn FileSink>> {
+            Ok(Box::new(store.writer(slots.get(snapshot_path).cloned().unwrap_or_default())?))
         };
         let sink = Arc::new(Files { comparer: comparer.clone(), open });
         let selection = ContentSelection::Ranges(wanted);
@@ -139,12 +143,12 @@ async fn compare_and_fetch(
 /// A file that is being written is compared too, as what differs now will differ after the stop.
 fn compare(
     comparer: &Comparer,
-    captured: &Path,
+    snapshot_path: &Path,
     chunks: &[ChunkChecksum],
     store: &ChunkStore,
     has_buffered_writes: bool,
 ) -> Result<(Option<ComparedFile>, Reservation)> {
-    let file = comparer.layout.file(captured)?;
+    let file = comparer.layout.file(snapshot_path)?;
     check_size(file, chunks)?;
     let path = comparer.layout.root.join(&file.path);
     let stamp = Stamp::before_reading(&path, stamp::now(), has_buffered_writes);
@@ -178,9 +182,9 @@ async fn check_all(
     mut files: ComparedFiles,
 ) -> Result<ComparedFiles> {
     let mut unchecked = BTreeMap::new();
-    for (captured, file) in &files {
+    for (snapshot_path, file) in &files {
         if !file.is_checked {
-            unchecked.insert(captured.clone(), (file.stamp, file.differing.clone()));
+            unchecked.insert(snapshot_path.clone(), (file.stamp, file.differing.clone()));
         }
     }
     if unchecked.is_empty() {
@@ -188,15 +192,17 @@ async fn check_all(
     }
     comparer.progress.start_phase("checking the files that differ");
     let store = store.clone();
-    let work =
-        move |comparer: &Comparer, captured: &Path, chunks: &[ChunkChecksum]| -> Result<bool> {
-            let Some((stamp, differing)) = unchecked.get(captured) else { return Ok(true) };
-            let file = comparer.layout.file(captured)?;
-            check_patched(comparer, file, *stamp, &chunks_in(chunks, differing), &store)
-        };
+    let work = move |comparer: &Comparer,
+                     snapshot_path: &Path,
+                     chunks: &[ChunkChecksum]|
+          -> Result<bool> {
+        let Some((stamp, differing)) = unchecked.get(snapshot_path) else { return Ok(true) };
+        let file = comparer.layout.file(snapshot_path)?;
+        check_patched(comparer, file, *stamp, &chunks_in(chunks, differing), &store)
+    };
     let checked = for_each_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
-    for (captured, file) in &mut files {
-        file.is_checked |= checked.get(captured) == Some(&true);
+    for (snapshot_path, file) in &mut files {
+        file.is_checked |= checked.get(snapshot_path) == Some(&true);
     }
     Ok(files)
 }

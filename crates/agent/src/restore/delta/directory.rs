@@ -60,8 +60,8 @@ impl Differences {
     ) -> Result<Differences> {
         comparer.progress.start_phase("comparing the files with the backup");
         comparer.progress.set_total(comparer.layout.bytes());
-        let work = move |comparer: &Comparer, captured: &Path, chunks: &[ChunkChecksum]| {
-            compare_file(comparer, captured, chunks, ahead.as_ref())
+        let work = move |comparer: &Comparer, snapshot_path: &Path, chunks: &[ChunkChecksum]| {
+            compare_file(comparer, snapshot_path, chunks, ahead.as_ref())
         };
         let compared = for_each_list(&comparer, storage, snapshot, work).await?;
         let mut all = Differences {
@@ -73,9 +73,9 @@ impl Differences {
             compared_ahead_bytes: 0,
         };
         let mut compared = compared.unwrap_or_default();
-        for (captured, file) in &comparer.layout.files {
+        for (snapshot_path, file) in &comparer.layout.files {
             // A file differs as a whole unless it was compared.
-            let found = compared.remove(captured).unwrap_or_else(|| FileDifferences {
+            let found = compared.remove(snapshot_path).unwrap_or_else(|| FileDifferences {
                 missing: std::iter::once(0..file.size).collect(),
                 is_checked: false,
                 prefetched_bytes: 0,
@@ -84,10 +84,10 @@ impl Differences {
             all.prefetched_bytes += found.prefetched_bytes;
             all.compared_ahead_bytes += found.compared_ahead_bytes;
             if !found.is_checked {
-                all.unchecked.push(captured.clone());
+                all.unchecked.push(snapshot_path.clone());
             }
             if !found.missing.is_empty() {
-                all.ranges.insert(captured.clone(), found.missing);
+                all.ranges.insert(snapshot_path.clone(), found.missing);
             }
         }
         Ok(all)
@@ -106,7 +106,7 @@ impl Differences {
         let open = {
             let this = this.clone();
             let received = received.clone();
-            move |captured: &Path| this.patch(captured, received.clone())
+            move |snapshot_path: &Path| this.patch(snapshot_path, received.clone())
         };
         let sink = Arc::new(Files { comparer: this.comparer.clone(), open });
         match this.has_sums {
@@ -133,8 +133,8 @@ impl Differences {
         progress.start_phase("checking the changed files");
         blocking(move || {
             let comparer = &this.comparer;
-            in_parallel(this.unchecked.iter(), &comparer.progress, |captured| {
-                comparer.check_changed(comparer.layout.file(captured)?)
+            in_parallel(this.unchecked.iter(), &comparer.progress, |snapshot_path| {
+                comparer.check_changed(comparer.layout.file(snapshot_path)?)
             })?;
             let fetched_bytes = fetched_bytes + this.prefetched_bytes;
             Ok(DeltaBytes {
@@ -147,27 +147,31 @@ impl Differences {
         .await
     }
 
-    fn patch(&self, captured: &Path, received: Arc<AtomicU64>) -> io::Result<Box<dyn FileSink>> {
+    fn patch(
+        &self,
+        snapshot_path: &Path,
+        received: Arc<AtomicU64>,
+    ) -> io::Result<Box<dyn FileSink>> {
         let layout = &self.comparer.layout;
-        let file = layout.edit(layout.file(captured)?)?;
+        let file = layout.edit(layout.file(snapshot_path)?)?;
         if !self.has_sums {
             // After a failed write, the cache has what the disk lacks.
             rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
         }
-        let ranges = self.ranges.get(captured).cloned().unwrap_or_default().into();
+        let ranges = self.ranges.get(snapshot_path).cloned().unwrap_or_default().into();
         Ok(Box::new(Patch { file, ranges, skips_equal: !self.has_sums, received }))
     }
 }
 
 fn compare_file(
     comparer: &Comparer,
-    captured: &Path,
+    snapshot_path: &Path,
     chunks: &[ChunkChecksum],
     ahead: Option<&Comparison>,
 ) -> Result<FileDifferences> {
-    let file = comparer.layout.file(captured)?;
+    let file = comparer.layout.file(snapshot_path)?;
     let known = ahead
-        .and_then(|ahead| ahead.files.get(captured))
+        .and_then(|ahead| ahead.files.get(snapshot_path))
         .filter(|known| known.list_hash == list_hash(chunks));
     let differing = match known {
         Some(known) => comparer.advance(file.size).map(|()| known.differing.clone())?,
@@ -201,9 +205,13 @@ pub(super) async fn for_each_list<O: Send + 'static>(
     snapshot: &str,
     work: impl Fn(&Comparer, &Path, &[ChunkChecksum]) -> Result<O> + Send + Sync + 'static,
 ) -> Result<Option<BTreeMap<PathBuf, O>>> {
-    let (done, lists) = sync_channel(LISTS_AHEAD);
-    let open = move |captured: &Path| -> io::Result<Box<dyn FileSink>> {
-        Ok(Box::new(SumList { captured: captured.into(), bytes: vec![], done: done.clone() }))
+    let (sender, lists) = sync_channel(LISTS_AHEAD);
+    let open = move |snapshot_path: &Path| -> io::Result<Box<dyn FileSink>> {
+        Ok(Box::new(SumList {
+            captured: snapshot_path.into(),
+            bytes: vec![],
+            sender: sender.clone(),
+        }))
     };
     let sink = Arc::new(Files { comparer: comparer.clone(), open });
     let own = comparer.clone();
@@ -211,9 +219,9 @@ pub(super) async fn for_each_list<O: Send + 'static>(
         in_parallel(
             lists.into_iter(),
             &own.progress,
-            |(captured, chunks): (PathBuf, Vec<ChunkChecksum>)| {
-                let result = work(&own, &captured, &chunks)?;
-                Ok((captured, result))
+            |(snapshot_path, chunks): (PathBuf, Vec<ChunkChecksum>)| {
+                let result = work(&own, &snapshot_path, &chunks)?;
+                Ok((snapshot_path, result))
             },
         )
     });
@@ -254,7 +262,7 @@ impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink f
 struct SumList {
     captured: PathBuf,
     bytes: Vec<u8>,
-    done: SyncSender<(PathBuf, Vec<ChunkChecksum>)>,
+    sender: SyncSender<(PathBuf, Vec<ChunkChecksum>)>,
 }
 
 impl FileSink for SumList {
@@ -263,7 +271,7 @@ impl FileSink for SumList {
         Ok(())
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
-        self.done
+        self.sender
             .send((self.captured, ChunkChecksum::parse_list(&self.bytes)))
             .map_err(io::Error::other)
     }

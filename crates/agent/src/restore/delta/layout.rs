@@ -2,7 +2,7 @@
 
 use super::parallel::in_parallel;
 use crate::{
-    host::{files::at, owner::Owner},
+    host::{files::error_at, owner::Owner},
     node::volumes::make_dir,
 };
 use mainstay_drivers::{
@@ -72,9 +72,9 @@ impl Layout {
         self.files.values().map(|file| file.size).sum()
     }
 
-    pub fn file(&self, captured: &Path) -> io::Result<&PlacedFile> {
+    pub fn file(&self, snapshot_path: &Path) -> io::Result<&PlacedFile> {
         self.files
-            .get(captured)
+            .get(snapshot_path)
             .ok_or_else(|| io::Error::other("the storage sent a file that was not asked for"))
     }
 
@@ -87,18 +87,19 @@ impl Layout {
         owner: Option<&Owner>,
         progress: &Progress,
     ) -> Result<()> {
-        self.prune(Path::new("")).map_err(|e| at(&self.root, e))?;
+        self.prune(Path::new("")).map_err(|e| error_at(&self.root, e))?;
         for directory in &self.directories {
             let Some((parent, name)) = directory.parent().zip(directory.file_name()) else {
                 continue;
             };
             let made = files::open(self.root.join(parent))
                 .and_then(|parent| make_dir(&parent.into(), name, owner));
-            made.map_err(|e| at(&self.root.join(directory), e))?;
+            made.map_err(|e| error_at(&self.root.join(directory), e))?;
         }
         let ensure = |file: &PlacedFile| {
             progress.add(file.size);
-            self.ensure_file(file, basis, owner).map_err(|e| at(&self.root.join(&file.path), e))
+            self.ensure_file(file, basis, owner)
+                .map_err(|e| error_at(&self.root.join(&file.path), e))
         };
         in_parallel(self.files.values(), progress, ensure).map(drop)
     }
@@ -154,7 +155,10 @@ fn is_own_file(found: &Metadata) -> bool {
     found.is_file() && found.nlink() == 1
 }
 
-fn unsafe_entry(path: &Path, why: &str) -> Error {
-    Error::invalid("snapshot", format!("the entry \"{}\" {why}", sanitize(&path.to_string_lossy())))
-        .with_code(ErrorCode::UnsafeArchive)
+fn unsafe_entry(path: &Path, reason: &str) -> Error {
+    Error::invalid(
+        "snapshot",
+        format!("the entry \"{}\" {reason}", sanitize(&path.to_string_lossy())),
+    )
+    .with_code(ErrorCode::UnsafeArchive)
 }

@@ -4,7 +4,7 @@ use super::{compare::Comparer, directory::Differences, verbs::move_data};
 use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
-    node::{heartbeat::going_on, lifecycle::Entry, registry::Record, volumes::DATA},
+    node::{heartbeat::with_heartbeat, lifecycle::IfUnknown, registry::Record, volumes::DATA},
     restore::disk_watch::Purpose,
 };
 use mainstay_drivers::{delta::ReplicasFromBackups, engine::NodePlan, files};
@@ -13,8 +13,12 @@ use mainstay_rpc::verbs::{Done, ReserveWal, RestoreReplica};
 use std::sync::Arc;
 
 impl Agent {
-    pub(crate) async fn reserve_wal(&self, verb: ReserveWal, act: &CallContext) -> Result<Done> {
-        let _held = self.enter(&verb.plan, act, Entry::Known).await?;
+    pub(crate) async fn reserve_wal(
+        &self,
+        verb: ReserveWal,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         self.replicas_from_backups(&verb.plan)?
             .reserve_wal(&self.node(&verb.plan).await?, &verb.upstream)
             .await?;
@@ -24,36 +28,43 @@ impl Agent {
     pub(crate) async fn restore_replica(
         &self,
         verb: RestoreReplica,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<DeltaBytes> {
         let RestoreReplica { plan, upstream, repository, snapshot } = &verb;
-        let _held = self.enter(plan, act, Entry::Known).await?;
+        let _lock = self.lock_node(plan, context, IfUnknown::Refuse).await?;
         let replicas = self.replicas_from_backups(plan)?;
         let backups = self.backups(&plan.engine)?;
         let root = self.stopped_root(plan).await?;
-        let storage = self.opened(repository).await?;
+        let storage = self.open_repository(repository).await?;
         let (_, facts) = storage.metadata(snapshot).await?;
         let ahead = self.comparisons.take(plan, true).await?;
-        self.leads.note_old_data(&plan.id);
+        self.failover.note_old_data(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
         blocking(move || move_data(&root, DATA)).await?;
-        let node = self.prepared(plan).await?;
+        let node = self.prepared_node(plan).await?;
         let directory = files::open(&node.paths.data)?;
         let engine = match &ahead {
             Some(ahead) => ahead.engine.clone(),
             None => backups.begin_restore(&node),
         };
-        let layout = self.arrange(&node, storage.as_ref(), snapshot, None, &act.progress).await?;
-        let comparer =
-            Arc::new(Comparer { layout, engine: engine.clone(), progress: act.progress.clone() });
+        let layout =
+            self.arrange(&node, storage.as_ref(), snapshot, None, &context.progress).await?;
+        let comparer = Arc::new(Comparer {
+            layout,
+            engine: engine.clone(),
+            progress: context.progress.clone(),
+        });
         let differences = Differences::find(comparer, storage.as_ref(), snapshot, ahead).await?;
         let fetching = Box::pin(differences.fetch(storage.as_ref(), snapshot));
-        let delta = self.watch_disk(&plan.id, Purpose::Overwrite, &act.progress, fetching).await?;
+        let delta =
+            self.watch_disk(&plan.id, Purpose::Overwrite, &context.progress, fetching).await?;
         let preparing = engine.as_deref().map_or_else(
             || backups.prepare_restore(&node, &facts),
             |engine| engine.prepare_restore(&facts),
         );
-        ensure_checks_passed(&going_on(&act.progress, "checking the files", preparing).await?)?;
+        ensure_checks_passed(
+            &with_heartbeat(&context.progress, "checking the files", preparing).await?,
+        )?;
         replicas.make_replica(&node, upstream).await?;
         blocking(move || Ok(rustix::fs::syncfs(&directory).map_err(std::io::Error::from)?)).await?;
         self.registry.change(&plan.id, |record| record.initialised = true).await?;
@@ -61,13 +72,13 @@ impl Agent {
     }
 
     fn replicas_from_backups(&self, plan: &NodePlan) -> Result<&dyn ReplicasFromBackups> {
-        let unable = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NotSupported,
                 format!("a replica of {} cannot begin with a backup", plan.engine),
             )
         };
-        self.backups(&plan.engine)?.replicas_from_backups().ok_or_else(unable)
+        self.backups(&plan.engine)?.replicas_from_backups().ok_or_else(unsupported)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
     host::files::blocking,
     host::tree::tree_bytes,
     node::{
-        lifecycle::{Entry, beside_key},
+        lifecycle::{IfUnknown, staging_lock_key},
         volumes::{DATA, DirectoryState, Label, Root},
     },
     restore::{
@@ -58,8 +58,8 @@ impl Agent {
             .zip(verb.facts.as_ref())
             .is_some_and(|(clones, facts)| clones.can_verify_with(facts));
         let root = self.volumes.root_path(&verb.plan.id);
-        let disk = if files::is_dir(&root) { root.clone() } else { self.parts.data_dir.clone() };
-        let space = DiskSpace::from(&self.parts.runtime.host_resources(&disk).await?);
+        let disk = if files::is_dir(&root) { root.clone() } else { self.config.data_dir.clone() };
+        let space = DiskSpace::from(&self.config.runtime.host_resources(&disk).await?);
         let has_incremental_backups =
             self.engine(&verb.plan.engine)?.capabilities().incremental.is_some();
         blocking(move || {
@@ -90,7 +90,7 @@ impl Agent {
     pub(crate) async fn restore_delta(
         &self,
         verb: RestoreDelta,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
         let RestoreDelta { restore, basis } = verb;
         let compares = self.backups(&restore.plan.engine)?.delta_method()
@@ -98,10 +98,11 @@ impl Agent {
             && restore.slots.is_none();
         match basis {
             DeltaBasis::Clone(node) if compares => {
-                self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), act).await
+                self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), context)
+                    .await
             }
-            DeltaBasis::Clone(_) => self.restore_from(restore, Start::Empty, act).await,
-            DeltaBasis::Overwrite => self.overwrite(&restore, compares, act).await,
+            DeltaBasis::Clone(_) => self.restore_from(restore, Start::Empty, context).await,
+            DeltaBasis::Overwrite => self.overwrite(&restore, compares, context).await,
         }
     }
 
@@ -109,16 +110,16 @@ impl Agent {
         &self,
         verb: &StageRestore,
         compares: bool,
-        act: &CallContext,
+        context: &CallContext,
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
-        let held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
+        let held = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await?;
         let ahead = self.comparisons.take(&verb.plan, false).await?;
         // The marker comes first: a directory without one would count as complete.
-        self.mark(&self.beside(verb, &label, act).await?, Stage::Fetching).await?;
+        self.mark(&self.beside(verb, &label, context).await?, Stage::Fetching).await?;
         let name = label.clone();
         blocking(move || {
             move_data(&root, name.as_str())?;
@@ -127,7 +128,7 @@ impl Agent {
         .await?;
         drop(held);
         let start = if compares { Start::Existing(ahead) } else { Start::Empty };
-        self.restore(verb, &label, start, act).await
+        self.restore(verb, &label, start, context).await
     }
 
     /// Deletes the files of an abandoned delta restore.
@@ -156,7 +157,7 @@ impl Agent {
         let verb = beside.verb;
         let progress = beside.act.progress.clone();
         self.mark(beside, Stage::Fetching).await?;
-        let root = self.volumes.own_root(&verb.plan)?;
+        let root = self.volumes.verified_root(&verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, None, |_| None));
         let layout = self.arrange(&beside.node, storage, &verb.snapshot, basis, &progress).await?;
@@ -188,9 +189,10 @@ impl Agent {
         progress: &Progress,
     ) -> Result<Layout> {
         let backups = self.backups(&node.plan.engine)?;
-        let layout = Layout::new(&node.paths.data, storage.entries(snapshot).await?, |captured| {
-            backups.restored_path(captured)
-        })?;
+        let layout =
+            Layout::new(&node.paths.data, storage.entries(snapshot).await?, |snapshot_path| {
+                backups.restored_path(snapshot_path)
+            })?;
         let owner = self.owner_of(&node.plan).await?;
         let progress = progress.clone();
         progress.start_phase("preparing the files");
@@ -206,14 +208,14 @@ impl Agent {
 /// do: incremental backups recognize a data directory by its inode, and must not take the restored
 /// data for the earlier one.
 pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
-    if root.stands(DATA)? == DirectoryState::NonEmpty {
+    if root.dir_state(DATA)? == DirectoryState::NonEmpty {
         root.discard(MOVING)?;
         if to != DATA {
             root.discard(to)?;
         }
         root.rename(DATA, MOVING)?;
     }
-    if root.stands(MOVING)? == DirectoryState::Missing {
+    if root.dir_state(MOVING)? == DirectoryState::Missing {
         return Ok(());
     }
     root.ensure_dir(to, None)?;
