@@ -6,7 +6,7 @@ use crate::{
         claim_state::Claims,
         engine_cache::InstalledEngines,
         files,
-        firewall_inputs::{self, Guard},
+        firewall_inputs::{self, ClusterFirewall},
         installation::Installation,
     },
     inspect::samplers::Samplers,
@@ -108,9 +108,9 @@ pub struct Agent {
     /// Nodes on other hosts whose addresses the gateway listens on.
     pub(crate) remote_nodes: Mutex<Vec<OutboundTunnel>>,
     /// The firewall state of each cluster. It is locked while a cluster's rules are set.
-    pub(crate) firewalls: tokio::sync::Mutex<BTreeMap<ClusterId, Guard>>,
+    pub(crate) firewalls: tokio::sync::Mutex<BTreeMap<ClusterId, ClusterFirewall>>,
     pub(crate) kernel_reports: Mutex<BTreeMap<NodeId, KernelReport>>,
-    pub(crate) last_contact: crate::host::last_contact::Calls,
+    pub(crate) last_contact: crate::host::last_contact::ContactTracker,
     pub(crate) claims: Claims,
     pub(crate) started_at: tokio::time::Instant,
     /// The client of the first host's agent. It is not set on the first host itself.
@@ -161,8 +161,8 @@ impl Agent {
             response_tracker: Default::default(),
             plan_cache: Default::default(),
             samplers: Samplers::new(agent_dir.join("queries")),
-            remote_nodes: Mutex::new(firewall_inputs::saved_far_nodes(&config.data_dir)),
-            firewalls: tokio::sync::Mutex::new(firewall_inputs::saved_guards(&config.data_dir)),
+            remote_nodes: Mutex::new(firewall_inputs::saved_remote_nodes(&config.data_dir)),
+            firewalls: tokio::sync::Mutex::new(firewall_inputs::saved_firewalls(&config.data_dir)),
             kernel_reports: Mutex::default(),
             last_contact: Default::default(),
             claims: Claims::open(&config.data_dir),

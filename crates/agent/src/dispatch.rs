@@ -31,7 +31,7 @@ impl VerbHandler for Agent {
     ) -> Result<String> {
         let context = CallContext { generation: call.generation, progress, streams };
         if self.is_from_leading_control_plane(&call) {
-            self.last_contact.note();
+            self.last_contact.record_call();
         }
         let result = perform(self, &call, &context)
             .await

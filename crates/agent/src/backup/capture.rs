@@ -151,7 +151,7 @@ impl Agent {
         source: Box<dyn SnapshotSource>,
         context: &CallContext,
     ) -> Result<()> {
-        let packages = self.packages_of(&verb.plan.version);
+        let packages = self.package_paths(&verb.plan.version);
         let source =
             super::annotate::with_plan(source, &verb.plan, packages, verb.provenance.clone());
         let Some(limits) = &verb.lag_limits else {

@@ -14,10 +14,11 @@ use mainstay_model::{
 use mainstay_rpc::verbs::{Done, ResolveBuild, SearchBuilds, ShareBuilds};
 use std::collections::BTreeMap;
 
-/// One at a time, as each keeps a copy of the channel's index on the disk.
+/// Serializes work with the channel, as each search stores a copy of the channel's index on the
+/// disk.
 const LOCK: &str = "channel";
-/// How many builds of backups stay known without being installed.
-const FROM_BACKUPS: usize = 16;
+/// How many builds that backups name are remembered without being installed.
+const MAX_BUILDS_FROM_BACKUPS: usize = 16;
 
 impl Agent {
     pub(crate) async fn search_builds(
@@ -25,7 +26,7 @@ impl Agent {
         verb: SearchBuilds,
         context: &CallContext,
     ) -> Result<Vec<BuildSearch>> {
-        let builds = verb.ids.iter().map(|id| self.build(id)).collect::<Result<Vec<_>>>()?;
+        let builds = verb.ids.iter().map(|id| self.find_build(id)).collect::<Result<Vec<_>>>()?;
         let _lock = self.locks.hold(LOCK, &context.progress).await?;
         let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         channel.search(&builds, verb.checks_packages).await
@@ -37,14 +38,14 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.locks.hold(LOCK, &context.progress).await?;
-        if self.build(&verb.id).is_ok() {
+        if self.find_build(&verb.id).is_ok() {
             return Ok(Done {});
         }
         let channel = Channel::new(&self.config.catalogue, &self.installs, &context.progress)?;
         let build = channel.resolve(&verb.id, &verb.packages).await?;
-        let mut known = self.builds_from_backups.lock();
-        known.insert(0, build);
-        known.truncate(FROM_BACKUPS);
+        let mut from_backups = self.builds_from_backups.lock();
+        from_backups.insert(0, build);
+        from_backups.truncate(MAX_BUILDS_FROM_BACKUPS);
         Ok(Done {})
     }
 
@@ -56,16 +57,17 @@ impl Agent {
         let cache = self.installs.cache.clone();
         let found = verb.found.clone();
         blocking(move || cache.set_found(&found)).await?;
-        let mut known = self.builds_from_backups.lock();
-        known.retain(|build| verb.found.iter().all(|found| found.id != build.id));
-        Ok(known.iter().filter(|build| self.installs.has(build)).cloned().collect())
+        let mut from_backups = self.builds_from_backups.lock();
+        from_backups.retain(|build| verb.found.iter().all(|found| found.id != build.id));
+        Ok(from_backups.iter().filter(|build| self.installs.has(build)).cloned().collect())
     }
 
-    /// For a backup: the paths in the channel of the packages of each build that the version names.
-    pub(crate) fn packages_of(&self, version: &str) -> BTreeMap<String, Vec<String>> {
+    /// Returns the package paths in the channel for each build that `version` names. A backup
+    /// records them.
+    pub(crate) fn package_paths(&self, version: &str) -> BTreeMap<String, Vec<String>> {
         let builds = build::build_ids(version)
             .into_iter()
-            .filter_map(|id| self.build(id).ok())
+            .filter_map(|id| self.find_build(id).ok())
             .filter(|build| !build.is_archive);
         builds
             .map(|build| (build.id, build.files.into_iter().map(|file| file.path).collect()))

@@ -27,17 +27,17 @@ use std::{io::Read, time::Duration};
 const LOCK: &str = "builds";
 
 impl Agent {
-    /// The catalogue in its order, then what was found in the channel, and then what was uploaded
-    /// or came from another catalogue.
+    /// Lists the builds for this architecture: the catalogue in its order, then those found in the
+    /// channel, then those that were uploaded or came from another catalogue.
     fn known_builds(&self) -> Vec<Build> {
         let mut known = self.config.catalogue.builds.clone();
-        let of_backups = self.builds_from_backups.lock().clone();
+        let from_backups = self.builds_from_backups.lock().clone();
         for build in self
             .installs
             .cache
             .found()
             .into_iter()
-            .chain(of_backups)
+            .chain(from_backups)
             .chain(self.installs.cache.entries())
         {
             if known.iter().all(|listed| listed.id != build.id) {
@@ -66,14 +66,14 @@ impl Agent {
         )
     }
 
-    pub(crate) fn build(&self, id: &str) -> Result<Build> {
+    pub(crate) fn find_build(&self, id: &str) -> Result<Build> {
         self.known_builds().into_iter().find(|build| build.id == id).ok_or_else(|| {
             let hint = "install it with `mainstay engine install --from FILE`, or use the version of Mainstay that lists it";
             Error::not_found("build", id).with_hint(hint)
         })
     }
 
-    fn archive_of(&self, build: &Build) -> Result<Option<VendorArchive>> {
+    fn vendor_archive(&self, build: &Build) -> Result<Option<VendorArchive>> {
         match build.is_archive {
             true => self
                 .engine(&build.name)?
@@ -99,7 +99,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<String>> {
         let archive =
-            self.archive_of(&self.entry_for(&verb.id, false, &Progress::default()).await?)?;
+            self.vendor_archive(&self.look_up_build(&verb.id, false, &Progress::default()).await?)?;
         Ok(archive
             .map_or(vec![], |archive| (archive.missing_builds)(&self.engine_dirs()))
             .into_iter()
@@ -115,17 +115,18 @@ impl Agent {
         let missing = self.missing_builds(&verb.version);
         for id in &missing {
             refuse_unsupported(
-                &self.entry_for(id, false, &context.progress).await?,
+                &self.look_up_build(id, false, &context.progress).await?,
                 self.installs.dir(),
             )?;
         }
         if missing.is_empty() {
-            self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?;
+            self.installed_engine(self.engine(&verb.engine)?.as_ref(), &verb.version).await?;
         }
         Ok(Done {})
     }
 
-    /// What the engine needs comes before the engine.
+    /// Lists the builds that `version` names and this host lacks, with dependencies before the
+    /// engine.
     fn missing_builds<'a>(&self, version: &'a str) -> Vec<&'a str> {
         let mut ids = build::build_ids(version);
         if !ids.is_empty() {
@@ -135,8 +136,8 @@ impl Agent {
         ids.into_iter().rev().collect()
     }
 
-    /// Installs what a node of this version lacks here. A failure says nothing about the node's
-    /// data.
+    /// Installs the builds that a node of this version needs and this host lacks. A failure says
+    /// nothing about the node's data.
     pub(crate) async fn ensure_builds(&self, version: &str, progress: &Progress) -> Result<()> {
         for id in self.missing_builds(version) {
             self.ensure_build(id, false, progress).await.map_err(|e| match e.code {
@@ -155,34 +156,36 @@ impl Agent {
         self.ensure_build(&verb.id, true, &context.progress).await
     }
 
+    /// Installs the build if it is missing, or with `repair` if its files have changed. Returns the
+    /// number of changed files.
     async fn ensure_build(&self, id: &str, repair: bool, progress: &Progress) -> Result<u64> {
         progress.start_phase("waiting for another install");
         let _lock = self.locks.hold(LOCK, progress).await?;
         progress.start_phase("checking the engine");
-        let build = self.entry_for(id, false, progress).await?;
+        let build = self.look_up_build(id, false, progress).await?;
         let installs = self.installs.clone();
-        let same = build.clone();
-        let is_there = self.installs.has(&build);
-        let changed = if is_there && repair {
-            blocking(move || installs.differences(&same)).await?.len()
+        let owned_build = build.clone();
+        let is_installed = self.installs.has(&build);
+        let changed = if is_installed && repair {
+            blocking(move || installs.differences(&owned_build)).await?.len()
         } else {
             0
         };
-        if is_there && changed == 0 {
+        if is_installed && changed == 0 {
             return Ok(0);
         }
         let installed = self.install(&build, progress).await;
-        self.engine_cache.forget();
+        self.engine_cache.invalidate();
         if let Err(e) = &installed
             && !self.installs.has(&build)
         {
-            let is_useless = build.is_archive
+            let is_unusable = build.is_archive
                 && (e.kind == ErrorKind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
             let installs = self.installs.clone();
             blocking(move || {
                 installs
                     .discard(&build)
-                    .and_then(|()| if is_useless { installs.cache.forget(&build) } else { Ok(()) })
+                    .and_then(|()| if is_unusable { installs.cache.forget(&build) } else { Ok(()) })
             })
             .await?;
         }
@@ -190,54 +193,57 @@ impl Agent {
     }
 
     async fn install(&self, build: &Build, progress: &Progress) -> Result<()> {
-        let archive = self.archive_of(build)?;
+        let archive = self.vendor_archive(build)?;
         let dirs = self.engine_dirs();
-        if let Some(lacking @ [_, ..]) =
+        if let Some(missing @ [_, ..]) =
             archive.map(|archive| (archive.missing_builds)(&dirs)).as_deref()
         {
-            let message = format!("{} needs {} on this host", build.label(), lacking.join(" and "));
-            let hint = format!("run `mainstay engine install {} --host HOST`", lacking.join(" "));
+            let message = format!("{} needs {} on this host", build.label(), missing.join(" and "));
+            let hint = format!("run `mainstay engine install {} --host HOST`", missing.join(" "));
             return Err(Error::conflict(ErrorCode::EngineNotInstalled, message).with_hint(hint));
         }
         let installs = self.installs.clone();
-        let same = build.clone();
-        blocking(move || installs.cache.drop_damaged(&same).and_then(|()| installs.admit(&same)))
-            .await?;
-        self.get_packages(build, progress).await?;
+        let owned_build = build.clone();
+        blocking(move || {
+            installs.cache.drop_damaged(&owned_build).and_then(|()| installs.admit(&owned_build))
+        })
+        .await?;
+        self.fetch_packages(build, progress).await?;
         let installs = self.installs.clone();
-        let same = build.clone();
-        let counted = progress.clone();
-        blocking(move || installs.unpack(&same, archive.as_ref(), &counted)).await?;
+        let owned_build = build.clone();
+        let unpack_progress = progress.clone();
+        blocking(move || installs.unpack(&owned_build, archive.as_ref(), &unpack_progress)).await?;
         let home = self.installs.home(build);
         if let Some(prepare) =
             archive.and_then(|archive| (archive.prepare)(&home.join(archive.home), &dirs))
         {
             progress.start_phase(&format!("preparing {}", build.label()));
-            self.run_for(build, prepare).await?;
+            self.run_build_tool(build, prepare).await?;
         }
         progress.start_phase(&format!("checking {}", build.label()));
         self.check_build(build).await?;
         let installs = self.installs.clone();
-        let same = build.clone();
-        blocking(move || installs.mark(&same)).await
+        let owned_build = build.clone();
+        blocking(move || installs.mark(&owned_build)).await
     }
 
-    /// Runs the build's program as engines run, and looks whether its engine finds it.
+    /// Runs the build's check program with the rights of an engine, and checks that the engine
+    /// discovers the build.
     async fn check_build(&self, build: &Build) -> Result<()> {
         if let [program, args @ ..] = build.check.as_slice() {
             let user = self.config.engine_user.clone().or(Some("nobody".into()));
             crate::host::owner::Owner::for_user(user.as_deref())?
-                .map_or(Ok(()), |owner| owner.reaches(self.installs.dir()))?;
-            let exec = ToolCommand::new(self.installs.home(build).join(program), args);
+                .map_or(Ok(()), |owner| owner.check_access(self.installs.dir()))?;
+            let command = ToolCommand::new(self.installs.home(build).join(program), args);
             let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
-            self.run_for(
+            self.run_build_tool(
                 build,
                 ToolCommand {
                     user,
                     env,
                     sandbox: self.sandbox(),
                     timeout: Duration::from_secs(60),
-                    ..exec
+                    ..command
                 },
             )
             .await?;
@@ -246,7 +252,7 @@ impl Agent {
         let mut builds = self.installed_builds();
         builds.push(build.clone());
         if self
-            .discover(engine.as_ref(), &builds)
+            .discover_versions(engine.as_ref(), &builds)
             .await
             .iter()
             .any(|found| build::build_ids(&found.version).contains(&build.id.as_str()))
@@ -261,16 +267,18 @@ impl Agent {
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, message))
     }
 
-    async fn run_for(&self, build: &Build, exec: ToolCommand) -> Result<()> {
-        let program = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let reason = match self.config.runtime.exec(exec).await {
-            Ok(out) if out.status == 0 => return Ok(()),
-            Ok(out) => {
-                let said = format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr);
+    async fn run_build_tool(&self, build: &Build, command: ToolCommand) -> Result<()> {
+        let program =
+            command.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let reason = match self.config.runtime.exec(command).await {
+            Ok(output) if output.status == 0 => return Ok(()),
+            Ok(output) => {
+                let printed =
+                    format!("{}\n{}", String::from_utf8_lossy(&output.stdout), output.stderr);
                 format!(
                     "{program} ended with {}: {}",
-                    out.status,
-                    said.trim().lines().last().unwrap_or_default()
+                    output.status,
+                    printed.trim().lines().last().unwrap_or_default()
                 )
             }
             Err(e) => e.message,
@@ -282,13 +290,15 @@ impl Agent {
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, message).with_hint(hint))
     }
 
-    async fn entry_for(&self, id: &str, install: bool, progress: &Progress) -> Result<Build> {
-        match (self.build(id), self.first_host.get()) {
+    /// Finds a build, and asks the first host for one that is unknown here. With `install`, the
+    /// first host also installs it.
+    async fn look_up_build(&self, id: &str, install: bool, progress: &Progress) -> Result<Build> {
+        match (self.find_build(id), self.first_host.get()) {
             (Ok(known), _) if !install => Ok(known),
-            (_, Some(first)) => {
-                first
-                    .perform("", 0, &ProvideBuild { id: id.into(), install }, |seen| {
-                        progress.mirror(&seen)
+            (_, Some(first_host)) => {
+                first_host
+                    .perform("", 0, &ProvideBuild { id: id.into(), install }, |sample| {
+                        progress.mirror(&sample)
                     })
                     .await
             }
@@ -296,9 +306,10 @@ impl Agent {
         }
     }
 
-    async fn get_packages(&self, build: &Build, progress: &Progress) -> Result<()> {
+    /// Puts the build's missing packages into the cache, from the channel or from the first host.
+    async fn fetch_packages(&self, build: &Build, progress: &Progress) -> Result<()> {
         let cache = &self.installs.cache;
-        let Some(first) = self.first_host.get() else {
+        let Some(first_host) = self.first_host.get() else {
             return mainstay_builds::download(
                 build,
                 cache,
@@ -310,12 +321,12 @@ impl Agent {
         if cache.missing(build).is_empty() {
             return Ok(());
         }
-        self.entry_for(&build.id, true, progress).await?;
+        self.look_up_build(&build.id, true, progress).await?;
         progress.start_phase(&format!("copying {} from the first host", build.label()));
         progress.set_total(cache.missing_bytes(build));
         for package in cache.missing(build) {
             let mut chunks =
-                first.call_streaming(&SendPackage { sha256: package.sha256.clone() }).await?;
+                first_host.call_streaming(&SendPackage { sha256: package.sha256.clone() }).await?;
             let mut file = cache.begin()?;
             while let Some(chunk) = next(&mut chunks, progress).await? {
                 file.write(&chunk)?;
@@ -331,15 +342,15 @@ impl Agent {
         verb: ProvideBuild,
         context: &CallContext,
     ) -> Result<Build> {
-        let build = self.build(&verb.id)?;
+        let build = self.find_build(&verb.id)?;
         if verb.install {
             self.ensure_build(&verb.id, false, &context.progress).await?;
             // Packages may have been lost since the install.
             let _lock = self.locks.hold(LOCK, &context.progress).await?;
             let cache = self.installs.cache.clone();
-            let same = build.clone();
-            blocking(move || cache.drop_damaged(&same)).await?;
-            self.get_packages(&build, &context.progress).await?;
+            let owned_build = build.clone();
+            blocking(move || cache.drop_damaged(&owned_build)).await?;
+            self.fetch_packages(&build, &context.progress).await?;
         }
         Ok(build)
     }
@@ -369,7 +380,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<String>> {
         let installs = self.installs.clone();
-        let build = self.build(&verb.id)?;
+        let build = self.find_build(&verb.id)?;
         blocking(move || installs.differences(&build)).await
     }
 
@@ -379,7 +390,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let _lock = self.locks.hold(LOCK, &context.progress).await?;
-        let Ok(build) = self.build(&verb.id) else { return Ok(Done {}) };
+        let Ok(build) = self.find_build(&verb.id) else { return Ok(Done {}) };
         let node = self
             .registry
             .all()
@@ -398,7 +409,7 @@ impl Agent {
         let removed =
             blocking(move || installs.discard(&build).and_then(|()| installs.cache.forget(&build)))
                 .await;
-        self.engine_cache.forget();
+        self.engine_cache.invalidate();
         removed.map(|()| Done {})
     }
 
@@ -406,9 +417,9 @@ impl Agent {
         let file = self.installs.cache.upload(&verb.upload)?;
         let installs = self.installs.clone();
         blocking(move || {
-            let fits = installs.require_space("the upload", verb.data.len() as u64);
-            let written =
-                fits.and_then(|()| crate::host::files::write_part(&file, verb.offset, &verb.data));
+            let space_check = installs.require_space("the upload", verb.data.len() as u64);
+            let written = space_check
+                .and_then(|()| crate::host::files::write_part(&file, verb.offset, &verb.data));
             written.inspect_err(|_| drop(std::fs::remove_file(&file))).map(|()| Done {})
         })
         .await

@@ -36,8 +36,8 @@ impl Agent {
         Ok(())
     }
 
-    /// On a full disk the claim holds only until the agent restarts, and the next call brings it
-    /// again.
+    /// Makes `claim` the highest known claim, and saves it. On a full disk the claim holds only
+    /// until the agent restarts, and the next call brings it again.
     pub async fn set_claim(&self, claim: LeadershipClaim) {
         if claim == self.claims.highest.get() {
             return;
@@ -58,8 +58,8 @@ impl Agent {
         Ok(self.claims.highest.get())
     }
 
-    /// Cuts this host off from the others, which know another machine by its identity. Call it in
-    /// place of [`Agent::set_mode`].
+    /// Cuts this host off from the other hosts, which now know another machine under this host's
+    /// identity. Call it in place of [`Agent::run_failover`].
     pub async fn retire(&self) -> Result<()> {
         self.claims.retire();
         if self.failover.setup.lock().coordination.hosts.len() < 2 {

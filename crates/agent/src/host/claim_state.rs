@@ -1,4 +1,4 @@
-//! The highest claim that this host knows, and whether its own control plane was replaced.
+//! Stores the highest claim that this host knows, and whether its own control plane was replaced.
 
 use crate::host::files::read_json;
 use mainstay_rpc::SharedClaim;
@@ -7,19 +7,20 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-/// In the data directory of a host that knows of a recovery.
+/// The file with the highest claim, relative to the data directory. It exists on a host that knows
+/// of a recovery.
 pub const CLAIM: &str = "agent/claim.json";
 
 pub(crate) struct Claims {
     pub highest: SharedClaim,
-    /// Held while a higher claim is taken.
+    /// Locked while a higher claim is saved.
     pub saving: tokio::sync::Mutex<()>,
     is_retired: AtomicBool,
 }
 
 impl Claims {
-    /// A damaged file must not keep the nodes from their agent. The next call of the control plane
-    /// replaces it.
+    /// Reads the saved claim. A damaged file must not stop the agent from managing its nodes, so it
+    /// is ignored; the next call of the control plane replaces it.
     pub fn open(data_dir: &Path) -> Claims {
         let saved = read_json(&data_dir.join(CLAIM))
             .inspect_err(|e| tracing::warn!("the claim of the control plane is unknown: {e}"));

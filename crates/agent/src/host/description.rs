@@ -26,11 +26,11 @@ use std::{
     time::Duration,
 };
 
-/// How many ports are tried.
+/// How many ports after the requested one are tried.
 const PORTS_TRIED: u16 = 100;
 /// How long the list of installed engines is cached. If a version is missing, the engine is
 /// searched again at once.
-const LISTED_FOR: Duration = Duration::from_secs(30);
+const ENGINE_CACHE_MAX_AGE: Duration = Duration::from_secs(30);
 
 impl Agent {
     pub(crate) fn engine(&self, name: &str) -> Result<&Arc<dyn Engine>> {
@@ -38,21 +38,22 @@ impl Agent {
         found.ok_or_else(|| Error::not_found("engine", name))
     }
 
-    /// `what` is what users want it for.
+    /// Returns one capability of the node's engine, or an error that names the unsupported
+    /// `feature`.
     pub(crate) fn capability<'a, T>(
         &'a self,
         plan: &NodePlan,
-        what: &str,
-        get: impl FnOnce(Capabilities<'a>) -> Option<T>,
+        feature: &str,
+        select: impl FnOnce(Capabilities<'a>) -> Option<T>,
     ) -> Result<T> {
         let engine = self.engine(&plan.engine)?;
-        let missing = || {
+        let unsupported = || {
             Error::conflict(
                 ErrorCode::NotSupported,
-                format!("Mainstay does not support {what} for {}", engine.info().title),
+                format!("Mainstay does not support {feature} for {}", engine.info().title),
             )
         };
-        get(engine.capabilities()).ok_or_else(missing)
+        select(engine.capabilities()).ok_or_else(unsupported)
     }
 
     pub(crate) async fn describe_agent(
@@ -61,9 +62,12 @@ impl Agent {
         _: &CallContext,
     ) -> Result<AgentDescription> {
         let builds = self.build_entries();
-        let here = Distribution::detect();
+        let distribution = Distribution::detect();
         let engines = futures::future::join_all(
-            self.config.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here)),
+            self.config
+                .engines
+                .iter()
+                .map(|engine| self.engine_entry(engine.as_ref(), &builds, distribution)),
         )
         .await;
         Ok(AgentDescription {
@@ -80,22 +84,22 @@ impl Agent {
                 .config
                 .engines
                 .iter()
-                .map(|e| (e.info().name.into(), facts(&**e)))
+                .map(|engine| (engine.info().name.into(), engine_properties(&**engine)))
                 .collect(),
         })
     }
 
-    async fn entry(
+    async fn engine_entry(
         &self,
         engine: &dyn Engine,
         builds: &[EngineBuild],
-        here: Option<Distribution>,
+        distribution: Option<Distribution>,
     ) -> EngineEntry {
         let info = engine.info();
-        let installed = self.installed_of(engine, LISTED_FOR).await;
+        let installed = self.installed_versions(engine, ENGINE_CACHE_MAX_AGE).await;
         let builds: Vec<EngineBuild> =
             builds.iter().filter(|build| build.name == info.name).cloned().collect();
-        let advice = info.install_advice(here, !builds.is_empty());
+        let advice = info.install_advice(distribution, !builds.is_empty());
         let newest = installed
             .first()
             .map(|found| &found.version)
@@ -128,7 +132,7 @@ impl Agent {
                 .backups
                 .and_then(|backups| backups.caveat())
                 .map(Into::into),
-            capabilities: capabilities(engine),
+            capabilities: capability_names(engine),
             migration: engine.capabilities().migration.map(|_| (info.migration)()),
             default_port: info.default_port,
             parameters: engine.parameters(newest.map_or("", String::as_str)),
@@ -137,7 +141,8 @@ impl Agent {
         }
     }
 
-    /// An engine without user accounts uses the cluster's name.
+    /// Returns the names of a new cluster's user and database. An engine without user accounts uses
+    /// the cluster's name.
     pub(crate) async fn name_accounts(
         &self,
         verb: NameAccounts,
@@ -146,8 +151,8 @@ impl Agent {
         let Some(accounts) = self.engine(&verb.engine)?.capabilities().accounts else {
             return Ok(AccountNames { user: verb.cluster.identifier(), database: None });
         };
-        let named = accounts.credentials_for(&verb.cluster, Secret::new(""));
-        Ok(AccountNames { user: named.user, database: named.database })
+        let credentials = accounts.credentials_for(&verb.cluster, Secret::new(""));
+        Ok(AccountNames { user: credentials.user, database: credentials.database })
     }
 
     pub(crate) async fn check_restore_target(
@@ -167,14 +172,15 @@ impl Agent {
     }
 
     pub(crate) async fn find_port(&self, verb: FindPort, _: &CallContext) -> Result<FoundPort> {
-        match self.own_port(&verb).await? {
+        match self.current_port(&verb).await? {
             Some(port) => Ok(FoundPort { port, holder: None }),
-            None => blocking(move || find_port(verb.address, verb.port)).await,
+            None => blocking(move || find_free_port(verb.address, verb.port)).await,
         }
     }
 
-    /// The port that the node or endpoint already uses, so that it does not count as taken.
-    async fn own_port(&self, verb: &FindPort) -> Result<Option<u16>> {
+    /// Returns the port that the node or endpoint already uses, so that the port does not count as
+    /// taken.
+    async fn current_port(&self, verb: &FindPort) -> Result<Option<u16>> {
         if let Some(node) = &verb.node
             && let Some(record) = self.registry.find(node)?
             && record.plan.address == verb.address
@@ -182,19 +188,22 @@ impl Agent {
         {
             return Ok(Some(record.plan.port));
         }
-        let asked = SocketAddr::new(verb.address, verb.port);
+        let requested = SocketAddr::new(verb.address, verb.port);
         if self
             .remote_nodes
             .lock()
             .iter()
-            .any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked)
+            .any(|tunnel| Some(&tunnel.node) == verb.node.as_ref() && tunnel.address == requested)
         {
             return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };
         let routes = self.config.endpoint.route_statuses().await?;
-        let ours = routes.get(cluster.as_str()).into_iter().flat_map(|r| &r.listens);
-        Ok(ours.filter(|at| at.host == verb.address.to_string()).map(|at| at.port).next())
+        let listeners = routes.get(cluster.as_str()).into_iter().flat_map(|r| &r.listens);
+        Ok(listeners
+            .filter(|listener| listener.host == verb.address.to_string())
+            .map(|listener| listener.port)
+            .next())
     }
 
     pub(crate) async fn get_agent_records(
@@ -202,18 +211,18 @@ impl Agent {
         _: GetAgentRecords,
         _: &CallContext,
     ) -> Result<AgentRecords> {
-        let all = self.registry.all();
+        let records = self.registry.all();
         Ok(AgentRecords {
-            generation: all
+            generation: records
                 .iter()
                 .map(|r| r.generation)
                 .fold(self.last_backup_generation.get().await, i64::max),
-            nodes: all.into_iter().map(|r| (r.plan.id.to_string(), r.plan.name)).collect(),
+            nodes: records.into_iter().map(|r| (r.plan.id.to_string(), r.plan.name)).collect(),
         })
     }
 }
 
-fn capabilities(engine: &dyn Engine) -> Vec<String> {
+fn capability_names(engine: &dyn Engine) -> Vec<String> {
     let supported = [
         ("failover", engine.capabilities().failover.is_some()),
         ("synchronous", engine.capabilities().synchronous.is_some()),
@@ -247,7 +256,7 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("scripts", engine.capabilities().scripts.is_some()),
         ("migration", engine.capabilities().migration.is_some()),
         ("shards", engine.capabilities().sharding.is_some()),
-        ("quorum", votes(engine)),
+        ("quorum", needs_quorum(engine)),
         ("auto_upgrade", engine.info().patch_numbers.is_some()),
         ("attached", engine.capabilities().attached.is_some()),
     ];
@@ -255,23 +264,25 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
     supported
         .into_iter()
         .chain(objects)
-        .filter(|(_, supported)| *supported)
+        .filter(|(_, is_supported)| *is_supported)
         .map(|(name, _)| name.to_string())
         .collect()
 }
 
-/// The user of every cluster, unless it is named after the cluster.
+/// Returns the user that all clusters of the engine have, or `None` if the user is named after the
+/// cluster.
 fn fixed_user(engine: &dyn Engine) -> Option<String> {
     let cluster = ClusterName::parse("any-cluster").ok()?;
     Some(engine.capabilities().accounts?.credentials_for(&cluster, Secret::new("")).user)
         .filter(|user| *user != cluster.identifier())
 }
 
-fn votes(engine: &dyn Engine) -> bool {
+/// Whether the engine's nodes elect their leader by a majority vote.
+fn needs_quorum(engine: &dyn Engine) -> bool {
     engine.capabilities().multi_primary.is_some_and(|members| members.bootstrap().is_none())
 }
 
-fn facts(engine: &dyn Engine) -> EngineProperties {
+fn engine_properties(engine: &dyn Engine) -> EngineProperties {
     let info = engine.info();
     let replication_settings =
         engine.capabilities().slots.map_or(&[][..], |slots| slots.required_settings());
@@ -293,7 +304,7 @@ fn facts(engine: &dyn Engine) -> EngineProperties {
             .collect(),
         shared_settings: info.shared_settings.iter().map(|name| name.to_string()).collect(),
         has_write_barrier: engine.capabilities().write_barrier.is_some(),
-        needs_quorum: votes(engine),
+        needs_quorum: needs_quorum(engine),
         has_peer_ports: info.peer_ports.is_some(),
         extra_endpoint: info.extra_endpoint.as_ref().map(|extra| ExtraEndpointProperties {
             title: extra.title.into(),
@@ -324,31 +335,31 @@ fn facts(engine: &dyn Engine) -> EngineProperties {
     }
 }
 
-fn find_port(address: IpAddr, wished: u16) -> Result<FoundPort> {
+fn find_free_port(address: IpAddr, requested: u16) -> Result<FoundPort> {
     let mut holder = None;
-    for port in wished..=wished.saturating_add(PORTS_TRIED) {
-        // With the same socket options as engines, so that the result is valid for them.
+    for port in requested..=requested.saturating_add(PORTS_TRIED) {
+        // This binds with the same socket options as engines, so that the result is valid for them.
         match TcpListener::bind((address, port)) {
             Ok(_) => return Ok(FoundPort { port, holder }),
             Err(e) if e.kind() == ErrorKind::AddrInUse => {
-                if port == wished {
-                    holder = holder_of(SocketAddr::new(address, port));
+                if port == requested {
+                    holder = describe_port_holder(SocketAddr::new(address, port));
                 }
             }
-            Err(e) => return Err(unusable(address, port, &e)),
+            Err(e) => return Err(bind_error(address, port, &e)),
         }
     }
-    let by = holder.map(|h| format!(" ({wished} by {h})")).unwrap_or_default();
-    let last = wished.saturating_add(PORTS_TRIED);
+    let held_by = holder.map(|h| format!(" ({requested} by {h})")).unwrap_or_default();
+    let last = requested.saturating_add(PORTS_TRIED);
     Err(Error::conflict(
         ErrorCode::PortInUse,
         format!(
-            "every port from {wished} to {last} at {address} is in use{by}; choose another one"
+            "every port from {requested} to {last} at {address} is in use{held_by}; choose another one"
         ),
     ))
 }
 
-fn unusable(address: IpAddr, port: u16, e: &std::io::Error) -> Error {
+fn bind_error(address: IpAddr, port: u16, e: &std::io::Error) -> Error {
     match e.kind() {
         ErrorKind::AddrNotAvailable => {
             Error::invalid("address", format!("{address} is not an address of this host"))
@@ -361,7 +372,7 @@ fn unusable(address: IpAddr, port: u16, e: &std::io::Error) -> Error {
     }
 }
 
-fn holder_of(address: SocketAddr) -> Option<String> {
+fn describe_port_holder(address: SocketAddr) -> Option<String> {
     mainstay_gateway::holder_of(address)
         .map(|(pid, name)| format!("{} (pid {pid})", text::clean(&name)))
 }
@@ -379,13 +390,13 @@ mod tests {
                 .unwrap();
         let held = TcpListener::bind((address, 0)).unwrap();
         let port = held.local_addr().unwrap().port();
-        let found = find_port(address, port).unwrap();
+        let found = find_free_port(address, port).unwrap();
         assert_ne!(found.port, port);
         assert!(found.holder.unwrap().ends_with(&format!("(pid {})", std::process::id())));
         drop(held);
-        assert_eq!(find_port(address, port).unwrap().port, port);
+        assert_eq!(find_free_port(address, port).unwrap().port, port);
         assert_eq!(
-            find_port("203.0.113.1".parse().unwrap(), port).unwrap_err().field.as_deref(),
+            find_free_port("203.0.113.1".parse().unwrap(), port).unwrap_err().field.as_deref(),
             Some("address")
         );
     }

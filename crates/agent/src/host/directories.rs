@@ -18,50 +18,52 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let data_dir = self.config.data_dir.clone();
-        blocking(move || admit(&verb, &data_dir)).await.map(|()| Done {})
+        blocking(move || check_path(&verb, &data_dir)).await.map(|()| Done {})
     }
 }
 
-fn admit(asked: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
-    let path = real(&asked.path);
-    let shown = asked.path.display();
+fn check_path(request: &CheckStorageDirectory, data_dir: &Path) -> Result<()> {
+    let path = resolve_links(&request.path);
+    let shown = request.path.display();
     let refuse =
         |reason: String| Err(Error::invalid("path", reason).with_code(ErrorCode::PathNotAllowed));
-    let own = real(data_dir);
-    if overlap(&path, &own) && !below(&path, &own.join(STORAGES)) {
+    let own_dir = resolve_links(data_dir);
+    if overlaps(&path, &own_dir) && !is_below(&path, &own_dir.join(STORAGES)) {
         return refuse(format!(
             "{shown} contains Mainstay's own files or is inside their directory; choose a separate folder for backups"
         ));
     }
-    if !asked.roots.is_empty() && !asked.roots.iter().any(|root| below(&path, &real(root))) {
-        let roots: Vec<_> = asked.roots.iter().map(|root| root.display().to_string()).collect();
+    if !request.roots.is_empty()
+        && !request.roots.iter().any(|root| is_below(&path, &resolve_links(root)))
+    {
+        let roots: Vec<_> = request.roots.iter().map(|root| root.display().to_string()).collect();
         return refuse(format!(
             "{shown} is not inside {}; an administrator can add a storage elsewhere, or allow other folders with `mainstay up \
              --storage-root`",
             roots.join(" or ")
         ));
     }
-    for taken in &asked.taken {
-        if overlap(&path, &real(taken)) {
+    for taken in &request.taken {
+        if overlaps(&path, &resolve_links(taken)) {
             return refuse(format!("{shown} is used by another project; choose another folder"));
         }
     }
     Ok(())
 }
 
-fn below(path: &Path, root: &Path) -> bool {
+fn is_below(path: &Path, root: &Path) -> bool {
     path != root && path.starts_with(root)
 }
 
-fn overlap(one: &Path, other: &Path) -> bool {
-    one.starts_with(other) || other.starts_with(one)
+fn overlaps(path: &Path, other: &Path) -> bool {
+    path.starts_with(other) || other.starts_with(path)
 }
 
 /// Resolves the symbolic links of the existing part of the path.
-fn real(path: &Path) -> PathBuf {
-    for there in path.ancestors() {
-        if let Ok(found) = there.canonicalize() {
-            return found.join(path.strip_prefix(there).unwrap_or(Path::new("")));
+fn resolve_links(path: &Path) -> PathBuf {
+    for ancestor in path.ancestors() {
+        if let Ok(resolved) = ancestor.canonicalize() {
+            return resolved.join(path.strip_prefix(ancestor).unwrap_or(Path::new("")));
         }
     }
     path.into()
@@ -75,18 +77,18 @@ mod tests {
     fn backups_go_where_they_may() {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().join(path);
-        for made in ["data/storages/local", "data/nodes", "disk/theirs", "elsewhere"] {
-            std::fs::create_dir_all(at(made)).unwrap();
+        for subdirectory in ["data/storages/local", "data/nodes", "disk/theirs", "elsewhere"] {
+            std::fs::create_dir_all(at(subdirectory)).unwrap();
         }
         std::os::unix::fs::symlink(at("elsewhere"), at("disk/link")).unwrap();
         std::os::unix::fs::symlink(at("disk"), at("mount")).unwrap();
         let code = |path: &str, roots: &[&str], taken: &[&str]| {
-            let asked = CheckStorageDirectory {
+            let request = CheckStorageDirectory {
                 path: at(path),
                 roots: roots.iter().map(|r| at(r)).collect(),
                 taken: taken.iter().map(|t| at(t)).collect(),
             };
-            admit(&asked, &at("data")).err().map(|e| e.code.to_string())
+            check_path(&request, &at("data")).err().map(|e| e.code.to_string())
         };
         // Without roots, as for an administrator, every directory except Mainstay's own is allowed.
         for good in ["elsewhere/new", "disk/link/x", "data/storages/second"] {

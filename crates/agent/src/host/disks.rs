@@ -1,5 +1,5 @@
-//! Measures disks, and reserves some space: when the disk is full, a database needs some to start,
-//! and a user needs some to delete data.
+//! Measures disks, and keeps a reserve file. On a full disk, the reserve provides the space that a
+//! database needs to start and that a user needs to delete data.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -19,22 +19,23 @@ use std::{
     time::Duration,
 };
 
-/// A network drive may never answer.
-const WAIT: Duration = Duration::from_secs(5);
-const LEAST_RESERVE: u64 = 32 << 20;
-const MOST_RESERVE: u64 = 256 << 20;
-/// How much of the reserve is released at a time, and in all, so that Mainstay can delete something
-/// by itself.
-const SPACE_TO_DELETE: u64 = 2 << 20;
-const MOST_TO_DELETE: u64 = 16 << 20;
-/// Space is reserved if more than this part of the disk is free.
-const FREE_PART: f64 = 0.3;
+/// The time limit for finding the disks of storage directories, as a network drive may never
+/// answer.
+const MOUNT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_RESERVE_BYTES: u64 = 32 << 20;
+const MAX_RESERVE_BYTES: u64 = 256 << 20;
+/// How much of the reserve is released at a time, so that Mainstay can delete something.
+const RELEASE_STEP_BYTES: u64 = 2 << 20;
+/// How much of the reserve Mainstay may release in all without a user's request.
+const MAX_AUTOMATIC_RELEASE_BYTES: u64 = 16 << 20;
+/// The reserve is allocated only if more than this fraction of the disk stays free.
+const MIN_FREE_FRACTION: f64 = 0.3;
 
-/// What is on a disk.
+/// The user of a directory on a disk.
 enum DiskOccupant {
     Node(NodeId),
-    Place(PathBuf),
-    Own,
+    Storage(PathBuf),
+    DataDir,
 }
 
 impl Agent {
@@ -48,13 +49,14 @@ impl Agent {
             .all()
             .into_iter()
             .map(|r| (self.volumes.root_path(&r.plan.id), DiskOccupant::Node(r.plan.id)));
-        let own = nodes.chain([(self.config.data_dir.clone(), DiskOccupant::Own)]).collect();
-        let mut found = blocking(move || Ok(mounts(own))).await?;
-        found.extend(self.mounts_of_places(verb.places).await);
+        let directories =
+            nodes.chain([(self.config.data_dir.clone(), DiskOccupant::DataDir)]).collect();
+        let mut mounts = blocking(move || Ok(mount_points(directories))).await?;
+        mounts.extend(self.storage_mount_points(verb.places).await);
         let mut disks: Vec<DiskStatus> = vec![];
-        for (mount, item) in found {
+        for (mount, occupant) in mounts {
             let disk = match disks.iter().position(|d| d.path == mount) {
-                Some(known) => &mut disks[known],
+                Some(index) => &mut disks[index],
                 None => {
                     let Ok(host) = self.config.runtime.host_resources(&mount).await else {
                         continue;
@@ -73,30 +75,32 @@ impl Agent {
                     &mut disks[last]
                 }
             };
-            match item {
+            match occupant {
                 DiskOccupant::Node(node) => disk.nodes.push(node),
-                DiskOccupant::Place(place) => disk.places.push(place),
-                DiskOccupant::Own => disk.reserve_bytes = kept(&self.reserve()),
+                DiskOccupant::Storage(path) => disk.places.push(path),
+                DiskOccupant::DataDir => disk.reserve_bytes = allocated_bytes(&self.reserve_file()),
             }
         }
         Ok(disks)
     }
 
-    async fn mounts_of_places(&self, places: Vec<PathBuf>) -> Vec<(PathBuf, DiskOccupant)> {
-        let Ok(turn) = self.directory_check_lock.0.clone().try_lock_owned() else { return vec![] };
-        let look = blocking(move || {
-            let _turn = turn;
-            Ok(mounts(
-                places
-                    .into_iter()
-                    .map(|place| (place.clone(), DiskOccupant::Place(place)))
-                    .collect(),
+    /// Returns nothing if a disk does not answer in time, or if an earlier lookup still hangs.
+    async fn storage_mount_points(&self, paths: Vec<PathBuf>) -> Vec<(PathBuf, DiskOccupant)> {
+        let Ok(guard) = self.directory_check_lock.0.clone().try_lock_owned() else { return vec![] };
+        let lookup = blocking(move || {
+            let _guard = guard;
+            Ok(mount_points(
+                paths.into_iter().map(|path| (path.clone(), DiskOccupant::Storage(path))).collect(),
             ))
         });
-        tokio::time::timeout(WAIT, look).await.ok().and_then(Result::ok).unwrap_or_default()
+        tokio::time::timeout(MOUNT_LOOKUP_TIMEOUT, lookup)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default()
     }
 
-    fn reserve(&self) -> PathBuf {
+    fn reserve_file(&self) -> PathBuf {
         self.config.data_dir.join("agent/reserve")
     }
 
@@ -105,16 +109,16 @@ impl Agent {
         _: AllocateReserve,
         _: &CallContext,
     ) -> Result<Done> {
-        let file = self.reserve();
+        let file = self.reserve_file();
         let host = self.config.runtime.host_resources(&self.config.data_dir).await?;
-        let wanted = wanted_reserve(host.disk_total_bytes);
-        if file.metadata().is_ok_and(|found| found.len() >= wanted) {
+        let wanted = reserve_size(host.disk_total_bytes);
+        if file.metadata().is_ok_and(|metadata| metadata.len() >= wanted) {
             return Ok(Done {});
         }
-        let is_free = host.disk_free_bytes.saturating_sub(wanted) as f64
-            > host.disk_total_bytes as f64 * FREE_PART;
-        if is_free {
-            blocking(move || keep(&file, wanted)).await?;
+        let has_room = host.disk_free_bytes.saturating_sub(wanted) as f64
+            > host.disk_total_bytes as f64 * MIN_FREE_FRACTION;
+        if has_room {
+            blocking(move || allocate(&file, wanted)).await?;
         }
         Ok(Done {})
     }
@@ -124,47 +128,55 @@ impl Agent {
         verb: ReleaseReserve,
         _: &CallContext,
     ) -> Result<ReleasedBytes> {
-        let file = self.reserve();
-        blocking(move || give(&file, verb.bytes).map(|bytes| ReleasedBytes { bytes })).await
+        let file = self.reserve_file();
+        blocking(move || release(&file, verb.bytes).map(|bytes| ReleasedBytes { bytes })).await
     }
 
-    /// Deleting logs or replaced data needs some space itself. On a full disk it comes from the
-    /// reserve, of which most is left for the user unless the user has asked.
-    pub(crate) async fn make_room_to_delete(&self, is_asked_for: bool) -> Result<()> {
-        let file = self.reserve();
+    /// Releases a part of the reserve on a full disk, as deleting logs or replaced data needs some
+    /// space itself. Most of the reserve is left for the user, unless the user has requested the
+    /// deletion.
+    pub(crate) async fn make_room_to_delete(&self, is_requested: bool) -> Result<()> {
+        let file = self.reserve_file();
         let space =
             DiskSpace::from(&self.config.runtime.host_resources(&self.config.data_dir).await?);
-        let may_take =
-            is_asked_for || kept(&file) + MOST_TO_DELETE > wanted_reserve(space.total_bytes);
-        if space.is_full() && may_take {
-            blocking(move || give(&file, Some(SPACE_TO_DELETE))).await?;
+        let may_release = is_requested
+            || allocated_bytes(&file) + MAX_AUTOMATIC_RELEASE_BYTES
+                > reserve_size(space.total_bytes);
+        if space.is_full() && may_release {
+            blocking(move || release(&file, Some(RELEASE_STEP_BYTES))).await?;
         }
         Ok(())
     }
 }
 
-fn wanted_reserve(total_bytes: u64) -> u64 {
-    (total_bytes / 100).clamp(LEAST_RESERVE, MOST_RESERVE)
+fn reserve_size(total_bytes: u64) -> u64 {
+    (total_bytes / 100).clamp(MIN_RESERVE_BYTES, MAX_RESERVE_BYTES)
 }
 
-/// The mount points of these paths. Missing paths are ignored.
-fn mounts(all: Vec<(PathBuf, DiskOccupant)>) -> Vec<(PathBuf, DiskOccupant)> {
-    all.into_iter().filter_map(|(path, item)| Some((mount(&path)?, item))).collect()
+/// Replaces each path by its mount point. Missing paths are left out.
+fn mount_points(directories: Vec<(PathBuf, DiskOccupant)>) -> Vec<(PathBuf, DiskOccupant)> {
+    directories
+        .into_iter()
+        .filter_map(|(path, occupant)| Some((mount_point(&path)?, occupant)))
+        .collect()
 }
 
-fn mount(path: &Path) -> Option<PathBuf> {
+fn mount_point(path: &Path) -> Option<PathBuf> {
     let path = path.canonicalize().ok()?;
     let device = |p: &Path| p.metadata().map(|m| m.dev()).ok();
-    let own = device(&path)?;
-    path.ancestors().take_while(|above| device(above) == Some(own)).last().map(Path::to_path_buf)
+    let own_device = device(&path)?;
+    path.ancestors()
+        .take_while(|ancestor| device(ancestor) == Some(own_device))
+        .last()
+        .map(Path::to_path_buf)
 }
 
-fn kept(file: &Path) -> u64 {
+fn allocated_bytes(file: &Path) -> u64 {
     file.metadata().map_or(0, |m| m.blocks() * 512)
 }
 
 /// Allocates real blocks, as an empty file would free nothing.
-fn keep(file: &Path, bytes: u64) -> Result<()> {
+fn allocate(file: &Path, bytes: u64) -> Result<()> {
     let reserve = OpenOptions::new()
         .write(true)
         .create(true)
@@ -173,27 +185,28 @@ fn keep(file: &Path, bytes: u64) -> Result<()> {
         .open(file)
         .map_err(|e| error_at(file, e))?;
     if let Err(e) = fallocate(&reserve, FallocateFlags::empty(), 0, bytes) {
-        // Not supported by some file systems, and part of it would not help.
+        // Some file systems do not support this, and a partial reserve would not help.
         tracing::debug!("no space is kept aside in {}: {e}", file.display());
         std::fs::remove_file(file).map_err(|e| error_at(file, e))?;
     }
     Ok(())
 }
 
-fn give(file: &Path, bytes: Option<u64>) -> Result<u64> {
-    let before = kept(file);
+/// Shortens the reserve by `bytes`, or deletes it for `None`. Returns the bytes that became free.
+fn release(file: &Path, bytes: Option<u64>) -> Result<u64> {
+    let before = allocated_bytes(file);
     let length = match file.metadata() {
-        Ok(found) => found.len(),
+        Ok(metadata) => metadata.len(),
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(0),
         Err(e) => return Err(error_at(file, e)),
     };
-    let rest = length.saturating_sub(bytes.unwrap_or(length));
-    let shorten = || OpenOptions::new().write(true).open(file)?.set_len(rest);
+    let new_length = length.saturating_sub(bytes.unwrap_or(length));
+    let shorten = || OpenOptions::new().write(true).open(file)?.set_len(new_length);
     shorten().map_err(|e| error_at(file, e))?;
-    if rest == 0 {
+    if new_length == 0 {
         std::fs::remove_file(file).map_err(|e| error_at(file, e))?;
     }
-    Ok(before.saturating_sub(kept(file)))
+    Ok(before.saturating_sub(allocated_bytes(file)))
 }
 
 #[cfg(test)]
@@ -204,14 +217,17 @@ mod tests {
     fn what_is_kept_aside_is_real_and_given_back_in_parts_or_whole() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("reserve");
-        assert_eq!(give(&file, None).unwrap(), 0);
+        assert_eq!(release(&file, None).unwrap(), 0);
         for _ in 0..2 {
-            keep(&file, 4 << 20).unwrap();
-            assert_eq!(kept(&file), 4 << 20);
+            allocate(&file, 4 << 20).unwrap();
+            assert_eq!(allocated_bytes(&file), 4 << 20);
         }
-        assert_eq!((give(&file, Some(1 << 20)).unwrap(), kept(&file)), (1 << 20, 3 << 20));
-        keep(&file, 4 << 20).unwrap();
-        assert_eq!((give(&file, None).unwrap(), file.exists()), (4 << 20, false));
+        assert_eq!(
+            (release(&file, Some(1 << 20)).unwrap(), allocated_bytes(&file)),
+            (1 << 20, 3 << 20)
+        );
+        allocate(&file, 4 << 20).unwrap();
+        assert_eq!((release(&file, None).unwrap(), file.exists()), (4 << 20, false));
     }
 
     #[test]
@@ -219,9 +235,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let inner = dir.path().join("a/b");
         std::fs::create_dir_all(&inner).unwrap();
-        let found = mount(&inner).unwrap();
+        let found = mount_point(&inner).unwrap();
         assert!(inner.canonicalize().unwrap().starts_with(&found));
-        assert!(mount(dir.path()) == Some(found));
-        assert_eq!(mount(&dir.path().join("gone")), None);
+        assert!(mount_point(dir.path()) == Some(found));
+        assert_eq!(mount_point(&dir.path().join("gone")), None);
     }
 }

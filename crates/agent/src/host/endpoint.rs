@@ -91,7 +91,7 @@ impl GatewayControl for Gateway {
 
 impl Agent {
     pub(crate) async fn set_route(&self, verb: SetRoute, _: &CallContext) -> Result<RouteStatus> {
-        self.guard_ports(&verb.route).await;
+        self.set_firewall_for_route(&verb.route).await;
         let engine = self.engine(&verb.engine).ok();
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
         let cancel_request_code = wire.cancel_request_code;
@@ -111,7 +111,7 @@ impl Agent {
             .and_then(|engine| engine.capabilities().sessions)
             .filter(|_| verb.route.nodes.is_empty());
         let protocol = sessions.map(|_| verb.engine.clone());
-        let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
+        let unpooled_cluster = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self
             .lead_by(ClusterRoute {
@@ -127,7 +127,7 @@ impl Agent {
             let message = "the gateway is of an older version and has no endpoints for single nodes; run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::OldGateway, message));
         }
-        if let Some(cluster) = unpooled {
+        if let Some(cluster) = unpooled_cluster {
             self.remove_pooler(&cluster).await?;
         }
         Ok(status)
@@ -211,7 +211,7 @@ impl Agent {
         self.forget_lead(&verb.cluster).await?;
         self.config.endpoint.remove_route(&verb.cluster).await?;
         self.remove_pooler(&verb.cluster).await?;
-        self.free_ports(&verb.cluster).await;
+        self.remove_firewall(&verb.cluster).await;
         Ok(Done {})
     }
 

@@ -22,19 +22,19 @@ impl InstalledEngines {
             .lock()
             .engines
             .get(engine)
-            .filter(|(at, _)| at.elapsed() < max_age)
-            .map(|(_, found)| found.clone())
+            .filter(|(cached_at, _)| cached_at.elapsed() < max_age)
+            .map(|(_, engines)| engines.clone())
     }
 
-    /// A search that was `begun` before the last change is out of date.
-    pub fn put(&self, engine: &'static str, started_at: Instant, found: &[InstalledEngine]) {
+    /// Caches the result of a search, unless the cache was invalidated after the search started.
+    pub fn put(&self, engine: &'static str, started_at: Instant, engines: &[InstalledEngine]) {
         let mut cache = self.0.lock();
-        if cache.changed_at.is_none_or(|at| at < started_at) {
-            cache.engines.insert(engine, (Instant::now(), found.to_vec()));
+        if cache.changed_at.is_none_or(|changed_at| changed_at < started_at) {
+            cache.engines.insert(engine, (Instant::now(), engines.to_vec()));
         }
     }
 
-    pub fn forget(&self) {
+    pub fn invalidate(&self) {
         *self.0.lock() =
             CachedEngines { engines: HashMap::new(), changed_at: Some(Instant::now()) };
     }

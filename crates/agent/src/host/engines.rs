@@ -18,32 +18,33 @@ use std::{
 };
 
 impl Agent {
-    /// Where engines are searched besides the machine's root.
+    /// Returns the directories in which engines are searched besides the machine's root.
     pub(crate) fn engine_dirs(&self) -> Vec<PathBuf> {
         let builds = self.installed_builds().into_iter().map(|build| self.installs.home(&build));
         self.config.engine_dirs.iter().cloned().chain(builds).collect()
     }
 
-    /// The installed versions of an engine, pinned to their builds, newest first. The cache may be
-    /// `at_most` this old.
-    pub(crate) async fn installed_of(
+    /// Returns the installed versions of an engine, pinned to their builds, newest first. The
+    /// result may come from the cache, if that is younger than `max_age`.
+    pub(crate) async fn installed_versions(
         &self,
         engine: &dyn Engine,
-        at_most: Duration,
+        max_age: Duration,
     ) -> Vec<InstalledEngine> {
         let name = engine.info().name;
         let started_at = Instant::now();
-        if let Some(found) = self.engine_cache.get(name, at_most) {
+        if let Some(found) = self.engine_cache.get(name, max_age) {
             return found;
         }
-        let found = self.discover(engine, &self.installed_builds()).await;
+        let found = self.discover_versions(engine, &self.installed_builds()).await;
         self.engine_cache.put(name, started_at, &found);
         found
     }
 
-    /// Of equal versions a build comes before a package, and one with more extensions first, as it
-    /// was installed on purpose. Then comes one with newer libraries.
-    pub(crate) async fn discover(
+    /// Searches for the versions of an engine. Among equal versions, a build comes before a
+    /// package. A build with more extensions comes first, as it was installed on purpose, and then
+    /// a build with newer libraries.
+    pub(crate) async fn discover_versions(
         &self,
         engine: &dyn Engine,
         builds: &[Build],
@@ -62,23 +63,23 @@ impl Agent {
         for installed in engine.discover(self.config.runtime.as_ref(), &dirs).await {
             let paths =
                 || installed.env.values().map(Path::new).chain([installed.bin_dir.as_path()]);
-            let mut used: Vec<&Build> = builds
+            let mut used_builds: Vec<&Build> = builds
                 .iter()
                 .filter(|b| paths().any(|path| path.starts_with(self.installs.home(b))))
                 .collect();
-            used.sort_by_key(|build| (build.name != name, &build.name));
-            let rank = used
+            used_builds.sort_by_key(|build| (build.name != name, &build.name));
+            let rank = used_builds
                 .first()
-                .filter(|own| own.name == name)
-                .map(|own| (own.extensions.len(), is_newest(own)));
+                .filter(|engine_build| engine_build.name == name)
+                .map(|engine_build| (engine_build.extensions.len(), is_newest(engine_build)));
             let version =
-                build::pin_version(&installed.version, used.iter().map(|build| &build.id));
+                build::pin_version(&installed.version, used_builds.iter().map(|build| &build.id));
             found.push((rank, InstalledEngine { version, ..installed }));
         }
-        for equal in found
+        for same_version in found
             .chunk_by_mut(|(_, a), (_, b)| build::compare_versions(&a.version, &b.version).is_eq())
         {
-            equal.sort_by_key(|(rank, _)| Reverse(*rank));
+            same_version.sort_by_key(|(rank, _)| Reverse(*rank));
         }
         let mut seen = HashSet::new();
         found
@@ -88,10 +89,10 @@ impl Agent {
             .collect()
     }
 
-    /// The latest installed version that matches: `15` matches 15.18, `15.1` does not. Where a
-    /// package was upgraded, the newer version that serves the same data takes the place of the one
-    /// that is gone. Nothing takes the place of a build.
-    pub(crate) async fn installed(
+    /// Returns the latest installed version that matches: `15` matches 15.18, `15.1` does not. If a
+    /// package was upgraded, a newer version that serves the same data replaces the missing one. A
+    /// missing build is never replaced.
+    pub(crate) async fn installed_engine(
         &self,
         engine: &dyn Engine,
         version: &str,
@@ -104,14 +105,14 @@ impl Agent {
             ..found
         };
         let mut candidates = vec![];
-        for at_most in [Duration::MAX, Duration::ZERO] {
-            candidates = self.installed_of(engine, at_most).await;
+        for max_age in [Duration::MAX, Duration::ZERO] {
+            candidates = self.installed_versions(engine, max_age).await;
             candidates
                 .retain(|found| build::build_ids(&found.version) == build::build_ids(version));
-            if let Some(at) = candidates.iter().position(|found| {
+            if let Some(index) = candidates.iter().position(|found| {
                 found.version == version || wanted.matches_version(&found.version)
             }) {
-                return Ok(with_user(candidates.swap_remove(at)));
+                return Ok(with_user(candidates.swap_remove(index)));
             }
         }
         let successor =

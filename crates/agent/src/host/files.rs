@@ -1,4 +1,4 @@
-//! Small files that must survive a power failure, and work that blocks a thread.
+//! Reads and writes small files that must survive a power failure, and runs blocking work.
 
 use mainstay_model::{Error, ErrorCode, Result};
 use serde::{Serialize, de::DeserializeOwned};
@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-/// Runs blocking work on a thread for that.
+/// Runs `work` on a thread that may block.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -46,7 +46,7 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     write().map_err(|e| error_at(path, e))
 }
 
-/// Writes a part of an upload, in place of all that the file has from `offset` on.
+/// Writes a part of an upload at `offset`, and discards what the file had from there on.
 pub(crate) fn write_part(file: &Path, offset: u64, part: &[u8]) -> Result<()> {
     let mut file =
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
@@ -62,7 +62,7 @@ pub(crate) fn write_part(file: &Path, offset: u64, part: &[u8]) -> Result<()> {
     Ok(file.write_all(part)?)
 }
 
-/// `None` if there is no file.
+/// Reads a JSON file. Returns `None` if the file does not exist.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => {

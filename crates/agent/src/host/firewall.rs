@@ -1,14 +1,17 @@
-//! Protects the nodes' own ports. Clients connect through the endpoint, which checks the allow
-//! list. But every process on this machine can also reach the nodes directly. With root rights,
-//! `nft` rules apply the allow list there too, with one table for each cluster. Otherwise, clients
-//! still have to log in. The rules close ports between nodes that ask for no login to other users,
-//! also without an allow list.
+//! Protects the nodes' own ports with a firewall.
+//!
+//! Clients connect through the endpoint, which checks the allow list. But every process on this
+//! machine can also reach the nodes directly. With root rights, `nft` rules apply the allow list
+//! there too, with one table for each cluster. Without root rights, only the login protects a node.
+//!
+//! Some ports between nodes require no login. The rules close those ports to other OS users, even
+//! without an allow list.
 
 use crate::{
     agent::Agent,
     host::{
         files::read_json,
-        firewall_inputs::{Guard, Table},
+        firewall_inputs::{ClusterFirewall, TableState},
         installation::Installation,
         owner::{Owner, is_root},
         users,
@@ -30,133 +33,143 @@ use std::{
     path::Path,
 };
 
-const PROGRAMS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
+const NFT_PATHS: [&str; 3] = ["/usr/sbin/nft", "/sbin/nft", "/usr/bin/nft"];
 
 impl Agent {
-    /// If this is not possible, the endpoint still checks the allow list.
-    pub(crate) async fn guard_ports(&self, route: &ClusterRoute) {
-        let mut guarded = self.firewalls.lock().await;
-        let mut guard = Guard::of_route(route);
-        self.set_rules(&route.cluster, &mut guard).await;
-        guarded.insert(route.cluster.clone(), guard);
+    /// Sets a cluster's rules from its route. If that fails, the endpoint still checks the allow
+    /// list.
+    pub(crate) async fn set_firewall_for_route(&self, route: &ClusterRoute) {
+        let mut firewalls = self.firewalls.lock().await;
+        let mut firewall = ClusterFirewall::from_route(route);
+        self.set_rules(&route.cluster, &mut firewall).await;
+        firewalls.insert(route.cluster.clone(), firewall);
     }
 
-    /// Before a node starts.
-    pub(crate) async fn guard_node(&self, plan: &NodePlan) {
-        let mut guarded = self.firewalls.lock().await;
-        let first = || Guard {
+    /// Sets a cluster's rules before one of its nodes starts.
+    pub(crate) async fn set_firewall_for_node(&self, plan: &NodePlan) {
+        let mut firewalls = self.firewalls.lock().await;
+        let without_route = || ClusterFirewall {
             allow_list: plan.allow_list.clone(),
             pooled: None,
             has_extra_endpoint: false,
             has_route: false,
-            table: Table::NotNeeded,
+            table: TableState::NotNeeded,
         };
-        self.set_rules(&plan.cluster, guarded.entry(plan.cluster.clone()).or_insert_with(first))
-            .await;
+        self.set_rules(
+            &plan.cluster,
+            firewalls.entry(plan.cluster.clone()).or_insert_with(without_route),
+        )
+        .await;
     }
 
-    /// After a node has come or gone. A rule that is left would shut out the next cluster that gets
-    /// the node's address.
-    pub(crate) async fn guard_again(&self, cluster: &ClusterId) {
-        let mut guarded = self.firewalls.lock().await;
-        let Some(guard) = guarded.get_mut(cluster) else { return };
-        let is_gone = !guard.has_route && self.registry.ids_of(cluster).is_empty();
-        if is_gone {
-            guard.allow_list.clear();
+    /// Sets a cluster's rules again after a node was added or removed. A leftover rule would block
+    /// the next cluster that gets the node's address.
+    pub(crate) async fn refresh_firewall(&self, cluster: &ClusterId) {
+        let mut firewalls = self.firewalls.lock().await;
+        let Some(firewall) = firewalls.get_mut(cluster) else { return };
+        let is_cluster_gone = !firewall.has_route && self.registry.ids_of(cluster).is_empty();
+        if is_cluster_gone {
+            firewall.allow_list.clear();
         }
-        self.set_rules(cluster, guard).await;
-        if is_gone {
-            guarded.remove(cluster);
+        self.set_rules(cluster, firewall).await;
+        if is_cluster_gone {
+            firewalls.remove(cluster);
         }
     }
 
-    /// Puts back the tables that are missing. Returns the clusters for which that failed, and why.
+    /// Restores the tables that are missing. Returns the clusters for which that failed, with the
+    /// reason.
     pub(crate) async fn check_firewall(&self) -> BTreeMap<ClusterId, String> {
         let mut problems = BTreeMap::new();
-        let may_need_table = |(cluster, guard): (&ClusterId, &Guard)| {
-            (guard.table != Table::NotNeeded).then(|| cluster.clone())
+        let may_need_table = |(cluster, firewall): (&ClusterId, &ClusterFirewall)| {
+            (firewall.table != TableState::NotNeeded).then(|| cluster.clone())
         };
         let clusters: Vec<ClusterId> =
             self.firewalls.lock().await.iter().filter_map(may_need_table).collect();
         if clusters.is_empty() {
             return problems;
         }
-        // If the tables cannot be listed, setting them tells why.
+        // If the tables cannot be listed, the attempt to set them reports the reason.
         let Some(present) =
-            tables(&*self.config.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new()))
+            list_tables(&*self.config.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new()))
         else {
             return problems;
         };
         for cluster in clusters {
-            let is_present = present.contains(&table(&self.installation, &cluster));
-            let mut guarded = self.firewalls.lock().await;
-            let Some(guard) = guarded.get_mut(&cluster) else { continue };
-            match guard.table {
-                Table::Set if is_present => continue,
-                Table::Set => {
+            let is_present = present.contains(&table_name(&self.installation, &cluster));
+            let mut firewalls = self.firewalls.lock().await;
+            let Some(firewall) = firewalls.get_mut(&cluster) else { continue };
+            match firewall.table {
+                TableState::Set if is_present => continue,
+                TableState::Set => {
                     tracing::warn!(%cluster, "the firewall rules for the nodes' own ports were removed, and are set again")
                 }
                 // There is nothing to remove.
-                Table::Unknown if !is_present => guard.table = Table::NotNeeded,
+                TableState::Unknown if !is_present => firewall.table = TableState::NotNeeded,
                 _ => {}
             }
-            self.set_rules(&cluster, guard).await;
-            if let Table::Failed(reason) = &guard.table {
+            self.set_rules(&cluster, firewall).await;
+            if let TableState::Failed(reason) = &firewall.table {
                 problems.insert(cluster, reason.clone());
             }
         }
         problems
     }
 
-    async fn set_rules(&self, cluster: &ClusterId, guard: &mut Guard) {
-        let name = table(&self.installation, cluster);
-        let set = match self.rules(&name, cluster, guard).await {
-            Ok(Some(script)) => apply(&*self.config.runtime, script).await.map(|()| Table::Set),
-            Ok(None) if guard.table == Table::NotNeeded => return,
+    async fn set_rules(&self, cluster: &ClusterId, firewall: &mut ClusterFirewall) {
+        let name = table_name(&self.installation, cluster);
+        let result = match self.script_for_cluster(&name, cluster, firewall).await {
+            Ok(Some(script)) => {
+                run_script(&*self.config.runtime, script).await.map(|()| TableState::Set)
+            }
+            Ok(None) if firewall.table == TableState::NotNeeded => return,
             Ok(None) => Ok(self.remove_table(cluster).await),
             Err(e) => Err(e),
         };
-        let state = set.unwrap_or_else(|e| Table::Failed(clean(&e.message)));
-        if let Table::Failed(reason) = &state
-            && state != guard.table
+        let state = result.unwrap_or_else(|e| TableState::Failed(clean(&e.message)));
+        if let TableState::Failed(reason) = &state
+            && state != firewall.table
         {
             tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be set: {reason}");
         }
-        guard.table = state;
+        firewall.table = state;
     }
 
-    async fn remove_table(&self, cluster: &ClusterId) -> Table {
-        let Err(e) =
-            apply(&*self.config.runtime, removal(&table(&self.installation, cluster))).await
+    async fn remove_table(&self, cluster: &ClusterId) -> TableState {
+        let Err(e) = run_script(
+            &*self.config.runtime,
+            removal_script(&table_name(&self.installation, cluster)),
+        )
+        .await
         else {
-            return Table::NotNeeded;
+            return TableState::NotNeeded;
         };
         tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be removed: {e}");
-        Table::Unknown
+        TableState::Unknown
     }
 
-    /// For a user that the rules did not know yet. Without ports to guard there is no table, and
-    /// nothing to do.
-    pub(crate) async fn allow_user(&self, cluster: &ClusterId, user: &Owner) {
+    /// Adds a rule for a new OS user. A cluster without protected ports has no table, so errors are
+    /// ignored.
+    pub(crate) async fn allow_user_in_firewall(&self, cluster: &ClusterId, user: &Owner) {
         let rule = format!(
             "insert rule inet {} node meta skuid {} accept\n",
-            table(&self.installation, cluster),
+            table_name(&self.installation, cluster),
             user.uid()
         );
-        let _ = apply(&*self.config.runtime, rule).await;
+        let _ = run_script(&*self.config.runtime, rule).await;
     }
 
-    pub(crate) async fn free_ports(&self, cluster: &ClusterId) {
+    pub(crate) async fn remove_firewall(&self, cluster: &ClusterId) {
         self.firewalls.lock().await.remove(cluster);
         self.remove_table(cluster).await;
     }
 
-    /// `None` if the cluster needs no table.
-    async fn rules(
+    /// Returns the `nft` script for a cluster's table, or `None` if the cluster needs no table.
+    async fn script_for_cluster(
         &self,
         table: &str,
         cluster: &ClusterId,
-        guard: &Guard,
+        firewall: &ClusterFirewall,
     ) -> Result<Option<String>> {
         let plans: Vec<_> = self
             .registry
@@ -165,13 +178,13 @@ impl Agent {
             .filter_map(|id| self.registry.get(id).ok())
             .map(|r| r.plan)
             .collect();
-        let private = self.private_ports(&plans);
-        if guard.allow_list.is_empty() && private.is_empty() {
+        let private_ports = self.private_ports(&plans);
+        if firewall.allow_list.is_empty() && private_ports.is_empty() {
             return Ok(None);
         }
         // While the extra endpoint is off, a port that is also a peer port stays open: an SSH
         // tunnel to it is then the only way to a management page.
-        let guards_extra_ports = guard.has_extra_endpoint
+        let protects_extra_ports = firewall.has_extra_endpoint
             || plans.iter().any(|plan| {
                 let address = SocketAddr::new(plan.address, plan.port);
                 self.extra_address(&plan.engine, &plan.id, address).is_some()
@@ -186,42 +199,47 @@ impl Agent {
             );
             ports.push((plan.address, plan.port));
         }
-        let far: Vec<_> = self
+        let remote: Vec<_> = self
             .remote_nodes
             .lock()
             .iter()
-            .filter(|far| far.cluster == *cluster)
-            .map(|far| far.address)
+            .filter(|tunnel| tunnel.cluster == *cluster)
+            .map(|tunnel| tunnel.address)
             .collect();
         users.extend(
-            users::ALL
+            users::ALL_KINDS
                 .iter()
-                .filter_map(|runs| self.own_user(cluster, *runs))
+                .filter_map(|kind| self.cluster_user(cluster, *kind))
                 .map(|owner| owner.uid()),
         );
         users.extend(Owner::for_user(self.config.engine_user.as_deref())?.map(|owner| owner.uid()));
         users.extend(
             self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0),
         );
-        ports.extend(far.iter().map(|address| (address.ip(), address.port())));
-        if guards_extra_ports {
+        ports.extend(remote.iter().map(|address| (address.ip(), address.port())));
+        if protects_extra_ports {
             let extra: Vec<_> =
                 ports.iter().map(|(ip, port)| (*ip, extra_endpoint::node_port(*port))).collect();
             ports.extend(extra);
         }
-        let inner =
-            guard.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.pooler_upstream]);
-        ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
-        ports.retain(|_| !guard.allow_list.is_empty());
-        Ok(Some(rules(table, &ports, &private, &users, &guard.allow_list)))
+        let pooler_addresses =
+            firewall.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.pooler_upstream]);
+        ports.extend(
+            pooler_addresses
+                .filter_map(|address| Some((address.host.parse::<IpAddr>().ok()?, address.port))),
+        );
+        ports.retain(|_| !firewall.allow_list.is_empty());
+        Ok(Some(rules_script(table, &ports, &private_ports, &users, &firewall.allow_list)))
     }
 
-    /// Ports between nodes that ask for no login: of these nodes, and of their peers on other
-    /// hosts.
+    /// Returns the ports between nodes that require no login, for these nodes and for their peers
+    /// on other hosts.
     fn private_ports(&self, plans: &[NodePlan]) -> BTreeSet<SocketAddr> {
         let has_peers = |plan: &&NodePlan| plan.peers.is_some() || plan.shard.is_some();
-        let Some(one) =
-            plans.iter().find(has_peers).filter(|one| !self.peer_ports(&one.engine).require_auth)
+        let Some(member) = plans
+            .iter()
+            .find(has_peers)
+            .filter(|member| !self.peer_ports(&member.engine).require_auth)
         else {
             return BTreeSet::new();
         };
@@ -231,34 +249,34 @@ impl Agent {
             self.remote_nodes
                 .lock()
                 .iter()
-                .filter(|far| far.cluster == one.cluster)
-                .map(|far| (far.node.clone(), far.address)),
+                .filter(|tunnel| tunnel.cluster == member.cluster)
+                .map(|tunnel| (tunnel.node.clone(), tunnel.address)),
         );
         nodes
             .into_iter()
-            .flat_map(|(node, address)| self.peer_addresses(&one.engine, &node, address))
+            .flat_map(|(node, address)| self.peer_addresses(&member.engine, &node, address))
             .collect()
     }
 }
 
-/// Removes all rules of a data directory. For use after its engines were stopped.
+/// Removes all rules of a data directory. Call it after the directory's engines were stopped.
 pub async fn free_all_ports(runtime: &dyn Runtime, data_dir: &Path) -> Result<()> {
     let Some(installation) =
         read_json::<Installation>(&data_dir.join("agent").join(crate::INSTALLATION))?
     else {
         return Ok(());
     };
-    let present = tables(runtime).await?.unwrap_or_default();
+    let present = list_tables(runtime).await?.unwrap_or_default();
     let script: String = present
         .iter()
-        .filter(|name| name.starts_with(&prefix(&installation)))
-        .map(|name| removal(name))
+        .filter(|name| name.starts_with(&table_prefix(&installation)))
+        .map(|name| removal_script(name))
         .collect();
-    if script.is_empty() { Ok(()) } else { apply(runtime, script).await }
+    if script.is_empty() { Ok(()) } else { run_script(runtime, script).await }
 }
 
-/// The names of the tables in the kernel. `None` as for [`nft`].
-async fn tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
+/// Lists the tables in the kernel. Returns `None` if `nft` is missing or not permitted.
+async fn list_tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
     let Some(listed) =
         nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new()).await?
     else {
@@ -273,85 +291,95 @@ async fn tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
     ))
 }
 
-fn prefix(installation: &Installation) -> String {
+fn table_prefix(installation: &Installation) -> String {
     format!("mainstay_{}_", &installation.id[..8.min(installation.id.len())])
 }
 
-fn table(installation: &Installation, cluster: &ClusterId) -> String {
-    format!("{}{cluster}", prefix(installation))
+fn table_name(installation: &Installation, cluster: &ClusterId) -> String {
+    format!("{}{cluster}", table_prefix(installation))
 }
 
-/// Also works if the table does not exist.
-fn removal(table: &str) -> String {
+/// Returns a script that deletes the table, and that also works if the table does not exist.
+fn removal_script(table: &str) -> String {
     format!("add table inet {table}\ndelete table inet {table}\n")
 }
 
 /// Mainstay and the gateway connect from this address.
-const OWN: Ipv4Addr = Ipv4Addr::LOCALHOST;
+const LOCAL_ADDRESS: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-fn rules(
+fn rules_script(
     table: &str,
     ports: &[(IpAddr, u16)],
-    private: &BTreeSet<SocketAddr>,
+    private_ports: &BTreeSet<SocketAddr>,
     users: &BTreeSet<u32>,
     allowed: &[AllowEntry],
 ) -> String {
     let family = |v4: bool| if v4 { "ip" } else { "ip6" };
-    let mut out = removal(table);
+    let mut script = removal_script(table);
     let _ = writeln!(
-        out,
-        "table inet {table} {{\n chain node {{\n  meta skuid 0 ip saddr {OWN} accept"
+        script,
+        "table inet {table} {{\n chain node {{\n  meta skuid 0 ip saddr {LOCAL_ADDRESS} accept"
     );
     for user in users {
-        let _ = writeln!(out, "  meta skuid {user} accept");
+        let _ = writeln!(script, "  meta skuid {user} accept");
     }
-    out.push_str("  reject with tcp reset\n }\n chain clients {\n");
+    script.push_str("  reject with tcp reset\n }\n chain clients {\n");
     for entry in allowed {
-        let _ =
-            writeln!(out, "  {} saddr {} accept", family(entry.cidr.addr().is_ipv4()), entry.cidr);
+        let _ = writeln!(
+            script,
+            "  {} saddr {} accept",
+            family(entry.cidr.addr().is_ipv4()),
+            entry.cidr
+        );
     }
-    out.push_str(
+    script.push_str(
         "  jump node\n }\n chain output {\n  type filter hook output priority 0; policy accept;\n",
     );
     for (address, port) in ports {
         let _ = writeln!(
-            out,
+            script,
             "  {} daddr {address} tcp dport {port} jump clients",
             family(address.is_ipv4())
         );
     }
-    // Only first packets: those that the kernel sends for a closed connection belong to no user.
-    for at in private {
+    // The rules match only SYN packets, as the packets that the kernel sends for a closed
+    // connection belong to no user.
+    for address in private_ports {
         // A server that shares this address with other nodes listens at all addresses.
-        let to = if at.ip() == OWN {
+        let destination = if address.ip() == LOCAL_ADDRESS {
             "oifname lo".into()
         } else {
-            format!("{} daddr {}", family(at.is_ipv4()), at.ip())
+            format!("{} daddr {}", family(address.is_ipv4()), address.ip())
         };
-        let _ = writeln!(out, "  {to} tcp dport {} tcp flags syn jump node", at.port());
+        let _ = writeln!(
+            script,
+            "  {destination} tcp dport {} tcp flags syn jump node",
+            address.port()
+        );
     }
-    out + " }\n}\n"
+    script + " }\n}\n"
 }
 
-async fn apply(runtime: &dyn Runtime, script: String) -> Result<()> {
+async fn run_script(runtime: &dyn Runtime, script: String) -> Result<()> {
     match nft(runtime, vec!["-f".into(), "-".into()], script).await? {
-        Some(out) if out.status != 0 => {
-            Err(Error::failed(ErrorCode::Nft, format!("nft: {}", out.stderr.trim())))
+        Some(output) if output.status != 0 => {
+            Err(Error::failed(ErrorCode::Nft, format!("nft: {}", output.stderr.trim())))
         }
         _ => Ok(()),
     }
 }
 
-/// `None` if `nft` is missing or not permitted.
+/// Runs `nft`. Returns `None` if it is missing or not permitted.
 async fn nft(
     runtime: &dyn Runtime,
     args: Vec<String>,
     input: String,
 ) -> Result<Option<ToolOutput>> {
-    let program = PROGRAMS.iter().map(Path::new).find(|path| path.exists());
+    let program = NFT_PATHS.iter().map(Path::new).find(|path| path.exists());
     let Some(program) = program.filter(|_| is_root()) else { return Ok(None) };
-    let exec = ToolCommand { stdin: input.into_bytes(), ..ToolCommand::new(program.into(), args) };
-    runtime.exec(exec).await.map(Some)
+    let command =
+        ToolCommand { stdin: input.into_bytes(), ..ToolCommand::new(program.into(), args) };
+    runtime.exec(command).await.map(Some)
 }
 
 #[cfg(test)]
@@ -365,7 +393,7 @@ mod tests {
             .map(|text| AllowEntry::parse(text, "", 0).unwrap())
             .collect();
         let ports = [("127.70.1.2".parse().unwrap(), 5432), ("127.70.1.3".parse().unwrap(), 5432)];
-        let rules = rules(
+        let rules = rules_script(
             "t",
             &ports,
             &["127.70.1.2:4567".parse().unwrap()].into(),

@@ -13,46 +13,48 @@ use std::{
     path::Path,
 };
 
-pub(crate) struct Guard {
+/// The inputs of one cluster's rules, and the state of its table.
+pub(crate) struct ClusterFirewall {
     pub allow_list: Vec<AllowEntry>,
     pub pooled: Option<PooledRoute>,
     pub has_extra_endpoint: bool,
     /// False for a new cluster, whose nodes start before it has a route.
     pub has_route: bool,
-    pub table: Table,
+    pub table: TableState,
 }
 
 /// The state of a cluster's table in the kernel.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Table {
+pub(crate) enum TableState {
     Unknown,
     NotNeeded,
     Set,
-    /// It is needed, and could not be set for this reason.
+    /// The table is needed, and could not be set for this reason.
     Failed(String),
 }
 
-impl Guard {
-    pub fn of_route(route: &ClusterRoute) -> Guard {
-        Guard {
+impl ClusterFirewall {
+    pub fn from_route(route: &ClusterRoute) -> ClusterFirewall {
+        ClusterFirewall {
             allow_list: route.allow_list.clone(),
             pooled: route.pooled.clone(),
             has_extra_endpoint: route.extra.is_some(),
             has_route: true,
-            table: Table::Unknown,
+            table: TableState::Unknown,
         }
     }
 }
 
-pub(crate) fn saved_guards(data_dir: &Path) -> BTreeMap<ClusterId, Guard> {
+pub(crate) fn saved_firewalls(data_dir: &Path) -> BTreeMap<ClusterId, ClusterFirewall> {
     let routes = mainstay_gateway::saved_routes(&data_dir.join("agent/routes.json"));
-    routes.iter().map(|route| (route.cluster.clone(), Guard::of_route(route))).collect()
+    routes.iter().map(|route| (route.cluster.clone(), ClusterFirewall::from_route(route))).collect()
 }
 
-/// The gateway has one entry for each port of a node, and the first is the node's own address.
-pub(crate) fn saved_far_nodes(data_dir: &Path) -> Vec<OutboundTunnel> {
+/// Reads the nodes on other hosts from the saved tunnels. The gateway has one tunnel for each port
+/// of a node, and the first has the node's own address.
+pub(crate) fn saved_remote_nodes(data_dir: &Path) -> Vec<OutboundTunnel> {
     let tunnels: TunnelConfig =
         read_json(&data_dir.join("agent/tunnels.json")).ok().flatten().unwrap_or_default();
     let mut seen = BTreeSet::new();
-    tunnels.outbound.into_iter().filter(|far| seen.insert(far.node.clone())).collect()
+    tunnels.outbound.into_iter().filter(|tunnel| seen.insert(tunnel.node.clone())).collect()
 }

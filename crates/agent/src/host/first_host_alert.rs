@@ -1,5 +1,5 @@
-//! Sends the alert that the first host is silent, as that host cannot. Two hosts do this, and the
-//! second only if the first does not.
+//! Sends the alert that the first host is unreachable, which that host cannot send itself. Two
+//! hosts watch it, and the second sends the alert only if the other does not.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -22,24 +22,25 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Longer than a restart of Mainstay or the takeover by a standby.
+/// The alert is sent after this many seconds without a call. That is longer than a restart of
+/// Mainstay or the takeover by a standby.
 const SILENT_SECONDS: u32 = 20;
-/// How much longer the second host waits.
-const SECOND_WAITS_SECONDS: u32 = 10;
-/// A new control plane asks for the highest claim before it sends its own. The message that
-/// resolves the alert waits for that.
-const BACK_SECONDS: u32 = 5;
+/// How much longer the second watching host waits.
+const SECOND_HOST_DELAY_SECONDS: u32 = 10;
+/// How long the message that resolves the alert waits, as a new control plane asks for the highest
+/// claim before it sends its own.
+const RESOLVE_DELAY_SECONDS: u32 = 5;
 const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-const TRIES: u32 = 120;
-const SEALED_AS: &str = "watch";
+const SEND_ATTEMPTS: u32 = 120;
+const CIPHER_CONTEXT: &str = "watch";
 
 impl Agent {
     fn watch_file(&self) -> PathBuf {
         self.config.data_dir.join("agent/watch.json")
     }
 
-    /// It exists while the alert is open.
+    /// Returns the path of a file that exists while the alert is open.
     fn alert_file(&self) -> PathBuf {
         self.config.data_dir.join("agent/first-host-silent.json")
     }
@@ -51,8 +52,8 @@ impl Agent {
     ) -> Result<Done> {
         let seal = |watch| {
             self.config.sealer.encrypt(
-                SEALED_AS,
-                SEALED_AS,
+                CIPHER_CONTEXT,
+                CIPHER_CONTEXT,
                 &serde_json::to_vec(&watch).map_err(Error::internal)?,
             )
         };
@@ -65,11 +66,15 @@ impl Agent {
         .map(|()| Done {})
     }
 
-    fn watch(&self) -> Result<Option<FirstHostWatch>> {
+    fn read_watch(&self) -> Result<Option<FirstHostWatch>> {
         let Some(sealed) = read_json::<String>(&self.watch_file())? else { return Ok(None) };
-        // Without the original error, as that would quote a secret.
-        serde_json::from_slice(&self.config.sealer.decrypt(SEALED_AS, SEALED_AS, &sealed)?)
-            .map_err(|_| Error::integrity("it is not readable"))
+        // The original error is dropped, as it could quote a secret.
+        serde_json::from_slice(&self.config.sealer.decrypt(
+            CIPHER_CONTEXT,
+            CIPHER_CONTEXT,
+            &sealed,
+        )?)
+        .map_err(|_| Error::integrity("it is not readable"))
     }
 
     pub(crate) async fn is_first_host_alert_handled(
@@ -77,43 +82,44 @@ impl Agent {
         _: IsFirstHostAlertHandled,
         _: &CallContext,
     ) -> Result<bool> {
-        let heard = self.last_contact.heard();
-        Ok(heard.was_called && heard.silent_seconds < SILENT_SECONDS / 2 || heard.is_reported)
+        let contact = self.last_contact.get();
+        Ok(contact.was_called && contact.silent_seconds < SILENT_SECONDS / 2 || contact.is_reported)
     }
 
-    /// For a host that joined.
+    /// Raises and resolves the alert. It runs on every joined host, and never returns.
     pub async fn watch_first_host(&self, notifiers: Arc<dyn NotifierFactory>) -> Infallible {
         // Messages that still wait are dropped when newer ones replace them.
         let mut sending = JoinSet::new();
         let mut is_open = self.alert_file().exists();
-        // What held when the alert was sent. A recovery or a standby changes both before it is
-        // resolved.
-        let mut reported = self.watch().ok().flatten().map(|watch| watch.first);
+        // These two keep the first host's name and the claim from when the alert was sent. A
+        // recovery or a standby changes both before the alert is resolved.
+        let mut reported_name = self.read_watch().ok().flatten().map(|watch| watch.first);
         let mut claim_before = self.claims.highest.get();
         let mut seconds_back = 0;
         loop {
             sleep(Duration::from_secs(1)).await;
             while let Some(sent) = sending.try_join_next() {
                 if is_open && sent.unwrap_or(false) {
-                    self.last_contact.note_reported();
+                    self.last_contact.record_alert_sent();
                 }
             }
-            let heard = self.last_contact.tick();
-            let is_back = heard.was_called && heard.silent_seconds < SILENT_SECONDS;
+            let contact = self.last_contact.tick();
+            let is_back = contact.was_called && contact.silent_seconds < SILENT_SECONDS;
             seconds_back = if is_open && is_back { seconds_back + 1 } else { 0 };
-            if if is_open {
-                seconds_back < BACK_SECONDS
+            let is_unchanged = if is_open {
+                seconds_back < RESOLVE_DELAY_SECONDS
             } else {
-                heard.silent_seconds < SILENT_SECONDS
-            } {
+                contact.silent_seconds < SILENT_SECONDS
+            };
+            if is_unchanged {
                 continue;
             }
             let watch = self
-                .watch()
+                .read_watch()
                 .inspect_err(|e| tracing::warn!("no alert about the first host can be sent: {e}"))
                 .ok()
                 .flatten();
-            if !is_open && !self.is_due(watch.as_ref(), heard).await {
+            if !is_open && !self.should_alert(watch.as_ref(), contact).await {
                 continue;
             }
             is_open = !is_open;
@@ -127,32 +133,37 @@ impl Agent {
                 .await;
             let claim = self.claims.highest.get();
             if is_open {
-                reported = watch.as_ref().map(|watch| watch.first.clone());
+                reported_name = watch.as_ref().map(|watch| watch.first.clone());
                 claim_before = claim.clone();
             }
             let watch = watch.map(|watch| FirstHostWatch {
-                first: reported.clone().unwrap_or(watch.first),
+                first: reported_name.clone().unwrap_or(watch.first),
                 ..watch
             });
             let successor = (claim != claim_before).then_some(claim.machine.as_str());
-            let wanted = watch
+            let channels = watch
                 .iter()
                 .flat_map(|watch| watch.channels.iter().map(move |channel| (watch, channel)));
-            let wanted = wanted.filter(|(_, channel)| is_open || channel.wants_resolved);
-            let notices = wanted
-                .map(|(watch, to)| (to.clone(), notice(watch, to, is_open, successor, clock())));
-            sending =
-                notices.map(|(to, notice)| send(notifiers.clone(), to, notice, clock)).collect();
+            let channels = channels.filter(|(_, channel)| is_open || channel.wants_resolved);
+            let notifications = channels.map(|(watch, channel)| {
+                (channel.clone(), build_notification(watch, channel, is_open, successor, clock()))
+            });
+            sending = notifications
+                .map(|(channel, notification)| {
+                    send_with_retries(notifiers.clone(), channel, notification, clock)
+                })
+                .collect();
         }
     }
 
-    async fn is_due(&self, watch: Option<&FirstHostWatch>, heard: LastContact) -> bool {
+    /// Whether this host has to send the alert now.
+    async fn should_alert(&self, watch: Option<&FirstHostWatch>, contact: LastContact) -> bool {
         // Nobody can call a machine that lacks its host's address.
         let Some(watch) = watch.filter(|_| self.missing_address().is_none()) else { return false };
         // A host that was removed while it was away is no longer called, and the first host refuses
         // it.
-        if let Some(first) = self.first_host.get()
-            && timeout(PARTNER_TIMEOUT, first.call(&IsFirstHostAlertHandled {}))
+        if let Some(first_host) = self.first_host.get()
+            && timeout(PARTNER_TIMEOUT, first_host.call(&IsFirstHostAlertHandled {}))
                 .await
                 .is_ok_and(|r| r.is_err_and(|e| e.kind == ErrorKind::Forbidden))
         {
@@ -160,8 +171,10 @@ impl Agent {
             let _ = blocking(move || remove_file(&file)).await;
             return false;
         }
-        let Some((partner, sends_first)) = &watch.partner else { return true };
-        if *sends_first && heard.silent_seconds < SILENT_SECONDS + SECOND_WAITS_SECONDS {
+        let Some((partner, partner_sends_first)) = &watch.partner else { return true };
+        if *partner_sends_first
+            && contact.silent_seconds < SILENT_SECONDS + SECOND_HOST_DELAY_SECONDS
+        {
             return false;
         }
         let Some(partner) = self.failover.peers.lock().get(partner).cloned() else { return true };
@@ -172,9 +185,10 @@ impl Agent {
     }
 }
 
-/// `successor` is the machine of a control plane that has replaced the silent one.
-fn notice(
-    FirstHostWatch { first, own, .. }: &FirstHostWatch,
+/// Builds the alert, or the message that resolves it. `successor` is the machine of a control plane
+/// that has replaced the silent one.
+fn build_notification(
+    FirstHostWatch { first: first_host, own: this_host, .. }: &FirstHostWatch,
     channel: &WatchChannel,
     is_open: bool,
     successor: Option<&str>,
@@ -183,30 +197,30 @@ fn notice(
     let (kind, title, text) = match is_open {
         true => (
             NotificationKind::AlertRaised,
-            format!("{first}: first host unreachable"),
+            format!("{first_host}: first host unreachable"),
             format!(
-                "host {own} has not heard from Mainstay on the first host, {first}, for {SILENT_SECONDS} seconds. If that host is down, there \
+                "host {this_host} has not heard from Mainstay on the first host, {first_host}, for {SILENT_SECONDS} seconds. If that host is down, there \
                  are no backups, no WAL archiving and no other alerts until it is back. Clusters with automatic failover go on; `mainstay \
-                 status` on host {own} shows their primaries. Start Mainstay on {first}, or if the machine is lost, run `mainstay recover \
+                 status` on host {this_host} shows their primaries. Start Mainstay on {first_host}, or if the machine is lost, run `mainstay recover \
                  --control-plane` on a new one"
             ),
         ),
         false => (
             NotificationKind::AlertCleared,
-            format!("{first}: first host unreachable (resolved)"),
+            format!("{first_host}: first host unreachable (resolved)"),
             match successor {
                 Some(machine) => {
                     format!(
-                        "Host {own} hears from a new Mainstay on machine {machine}, which has replaced the one on {first}"
+                        "Host {this_host} hears from a new Mainstay on machine {machine}, which has replaced the one on {first_host}"
                     )
                 }
-                None => format!("Host {own} hears from Mainstay again"),
+                None => format!("Host {this_host} hears from Mainstay again"),
             },
         ),
     };
     let project = channel.project.clone();
     let object_kind = "host".into();
-    let object = first.clone();
+    let object = first_host.clone();
     Notification {
         id: NotificationId::new(),
         project,
@@ -223,21 +237,22 @@ fn notice(
     }
 }
 
-/// Whether the channel accepted it.
-async fn send(
+/// Returns whether the channel accepted the notification.
+async fn send_with_retries(
     notifiers: Arc<dyn NotifierFactory>,
     channel: WatchChannel,
-    notice: Notification,
+    notification: Notification,
     clock: fn() -> Time,
 ) -> bool {
-    for _ in 0..TRIES {
-        let sent = async { notifiers.open(&channel.spec, vec![])?.send(&notice, clock()).await };
+    for _ in 0..SEND_ATTEMPTS {
+        let sent =
+            async { notifiers.open(&channel.spec, vec![])?.send(&notification, clock()).await };
         let Err(e) = sent.await else { return true };
         tracing::warn!(
             inside = e.internal_detail,
             "notification channel {} did not accept \"{}\": {e}",
             channel.spec.name,
-            notice.title
+            notification.title
         );
         if !e.is_transient() {
             break;

@@ -4,8 +4,9 @@
 //! restarts no gateway, as it cannot tell a crash from the end of one that has drained.
 
 use crate::host::files::read_json;
-use mainstay_drivers::runtime::{
-    InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, Signal, StopMode,
+use mainstay_drivers::{
+    runtime::{InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, Signal, StopMode},
+    wait::Wait,
 };
 use mainstay_gateway::{Client, Description, ProgramId, serving_pid};
 use mainstay_model::{
@@ -21,25 +22,27 @@ use std::{
 };
 use tokio::{
     sync::broadcast::{Receiver, error::RecvError},
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 
-/// In the environment of a gateway that is to replace the serving one. It is no argument, as the
-/// package's scripts know a gateway by its command line.
+/// The environment variable that tells a new gateway to replace the serving one. It is not an
+/// argument, as the package's scripts recognize a gateway by its command line.
 pub const REPLACES_GATEWAY: &str = "MAINSTAY_REPLACES_GATEWAY";
 
 const FIRST_ID: &str = "gateway";
-const LOOK_EVERY: Duration = Duration::from_secs(3);
-/// Before a crashed gateway is started again. It doubles while the crashes go on.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// After a replacement that failed. It doubles with each further one.
-const FIRST_RETRY: Duration = Duration::from_secs(5);
-const LONGEST_RETRY: Duration = Duration::from_secs(3600);
-/// Longer than the new gateway itself waits.
-const REPLACE_LIMIT: Duration = Duration::from_secs(45);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The delay before a crashed gateway is restarted. It doubles while the crashes continue.
+const FIRST_RESTART_DELAY: Duration = Duration::from_millis(50);
+/// The delay after a failed replacement. It doubles with each further failure.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
+/// The time limit of a replacement. It is longer than the new gateway's own limit.
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(45);
+const REPLACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CANNOT_HAND_OVER: &str = "it cannot hand its connections over, so replacing it closes them";
 
-/// While one gateway drains, another one runs beside it: `gateway`, `gateway-2` and so on.
+/// Whether the instance is a gateway. Several run while one drains: `gateway`, `gateway-2` and so
+/// on.
 pub fn is_gateway(id: &InstanceId) -> bool {
     id.0.strip_prefix(FIRST_ID).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
@@ -57,8 +60,8 @@ pub struct GatewayProcesses {
 }
 
 impl GatewayProcesses {
-    /// Starts a gateway if none serves. Replacing one is left to [`GatewayProcesses::keep`], so
-    /// that Mainstay starts quickly.
+    /// Starts a gateway if none serves. [`GatewayProcesses::supervise`] replaces an outdated one
+    /// later, so that Mainstay starts quickly.
     pub async fn open(
         runtime: Arc<dyn Runtime>,
         program: PathBuf,
@@ -66,40 +69,39 @@ impl GatewayProcesses {
         socket: PathBuf,
     ) -> Result<Arc<Self>> {
         let client = Client::new(&socket);
-        let (newest, failure) = Default::default();
         let processes = GatewayProcesses {
             runtime,
             program,
             data_dir: data_dir.into(),
             socket,
             client,
-            newest,
-            failure,
+            newest: Default::default(),
+            failure: Default::default(),
         };
         let first = InstanceId(FIRST_ID.into());
         if processes.running_gateways().await?.contains_key(&first) {
-            // Earlier versions let the runtime restart it. This changes its record, and leaves the
-            // process alone.
+            // Earlier versions let the runtime restart the gateway. This call changes the runtime's
+            // record, and does not touch the process.
             processes.runtime.ensure_running(&first, &processes.spec()).await?;
         }
         processes.ensure_serving().await?;
         Ok(Arc::new(processes))
     }
 
-    /// Never returns.
-    pub async fn keep(self: Arc<Self>) {
-        tokio::join!(self.keep_serving(), self.keep_current());
+    /// Restarts the gateway after a crash, and replaces it when it is outdated. Never returns.
+    pub async fn supervise(self: Arc<Self>) {
+        tokio::join!(self.restart_after_crashes(), self.replace_when_outdated());
     }
 
-    async fn keep_serving(&self) {
+    async fn restart_after_crashes(&self) {
         let mut events = self.runtime.subscribe();
-        let mut pause = FIRST_PAUSE;
+        let mut delay = FIRST_RESTART_DELAY;
         loop {
-            if timeout(LOOK_EVERY, until_a_gateway_ends(&mut events)).await.is_ok() {
-                sleep(pause).await;
-                pause = LOOK_EVERY.min(pause * 2);
+            if timeout(CHECK_INTERVAL, wait_for_gateway_exit(&mut events)).await.is_ok() {
+                sleep(delay).await;
+                delay = CHECK_INTERVAL.min(delay * 2);
             } else {
-                pause = FIRST_PAUSE;
+                delay = FIRST_RESTART_DELAY;
             }
             if let Err(e) = self.ensure_serving().await {
                 tracing::error!("clients cannot connect: the gateway does not start: {e}");
@@ -107,15 +109,15 @@ impl GatewayProcesses {
         }
     }
 
-    async fn keep_current(&self) {
-        let mut retry = FIRST_RETRY;
+    async fn replace_when_outdated(&self) {
+        let mut delay = FIRST_RETRY_DELAY;
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             let can_be_replaced = matches!(self.client.describe().await, Ok(Some(serving)) if self.is_outdated(&serving));
             if can_be_replaced && let Err(e) = self.replace().await {
                 tracing::error!("the gateway is still that of another version: {e}");
-                sleep(retry).await;
-                retry = LONGEST_RETRY.min(retry * 2);
+                sleep(delay).await;
+                delay = MAX_RETRY_DELAY.min(delay * 2);
             }
         }
     }
@@ -152,7 +154,8 @@ impl GatewayProcesses {
         }
     }
 
-    /// A gateway that cannot hand over does not report its tunnels either.
+    /// Whether replacing the gateway could close connections of other clusters. A gateway that
+    /// cannot hand over does not report its tunnels either.
     async fn may_hold_connections_of_others(&self, cluster: &ClusterId) -> Result<bool> {
         let tunnels: TunnelConfig =
             read_json(&self.data_dir.join("agent/tunnels.json"))?.unwrap_or_default();
@@ -174,10 +177,11 @@ impl GatewayProcesses {
     async fn ensure_serving(&self) -> Result<()> {
         let mut newest = self.newest.lock().await;
         let running = self.running_gateways().await?;
-        if !running.is_empty() && self.is_one_serving(&running, newest.as_ref()).await {
+        if !running.is_empty() && self.is_any_serving(&running, newest.as_ref()).await {
             return Ok(());
         }
-        // The next gateway would not know of these, so they would miss its changes.
+        // The next gateway would not know of these draining gateways, so they would miss its
+        // changes.
         for id in running.keys() {
             self.runtime.stop(id, StopMode::Kill).await?;
         }
@@ -185,8 +189,8 @@ impl GatewayProcesses {
         self.runtime.ensure_running(first, &self.spec()).await.map(drop)
     }
 
-    /// One that is still starting counts too.
-    async fn is_one_serving(
+    /// Whether one of the running gateways serves clients, or is still starting.
+    async fn is_any_serving(
         &self,
         running: &BTreeMap<InstanceId, i32>,
         newest: Option<&InstanceId>,
@@ -198,14 +202,16 @@ impl GatewayProcesses {
         !self.client.ping().await.is_err_and(|e| e.code == ErrorCode::GatewayDown)
     }
 
-    /// Does nothing if the gateway is up to date. One that cannot hand over loses its connections.
+    /// Replaces the gateway, unless it is up to date. A gateway that cannot hand over loses its
+    /// connections.
     async fn replace(&self) -> Result<()> {
         let mut newest = self.newest.lock().await;
         if self.client.describe().await?.is_some_and(|serving| !self.is_outdated(&serving)) {
             return Ok(());
         }
-        let id = free_id(&self.running_gateways().await?);
-        // If the caller goes away meanwhile, the former gateway must not count as the serving one.
+        let id = unused_id(&self.running_gateways().await?);
+        // If this future is dropped meanwhile, the former gateway must not count as the serving
+        // one.
         *newest = None;
         let replaced = self.start_successor(&id).await;
         *self.failure.lock() = replaced.as_ref().err().map(|e| e.message.clone());
@@ -216,17 +222,18 @@ impl GatewayProcesses {
     async fn start_successor(&self, id: &InstanceId) -> Result<()> {
         let env = BTreeMap::from([(REPLACES_GATEWAY.to_string(), "1".to_string())]);
         self.runtime.ensure_running(id, &InstanceSpec { env, ..self.spec() }).await?;
-        let deadline = Instant::now() + REPLACE_LIMIT;
+        let mut wait = Wait::new(REPLACE_TIMEOUT, REPLACE_POLL_INTERVAL);
         while let Some(pid) = self.runtime.inspect(id).await?.pid {
             // The answer comes only after the hand-over, or from the former gateway.
             if matches!(self.client.describe().await, Ok(Some(serving)) if serving.pid == pid) {
                 tracing::info!("the gateway was replaced by process {pid}");
                 return Ok(());
             }
-            if Instant::now() > deadline {
+            if !wait.tick().await {
+                // The loop ends when the runtime reports that the process is gone.
                 self.runtime.stop(id, StopMode::Kill).await?;
+                sleep(REPLACE_POLL_INTERVAL).await;
             }
-            sleep(FIRST_PAUSE).await;
         }
         Err(Error::failed(
             ErrorCode::NotStarted,
@@ -234,10 +241,10 @@ impl GatewayProcesses {
         ))
     }
 
-    /// The process ID of each gateway that runs.
+    /// Returns the process ID of each running gateway.
     async fn running_gateways(&self) -> Result<BTreeMap<InstanceId, i32>> {
-        let all = self.runtime.list().await?.into_iter();
-        let running = all.filter(|instance| {
+        let instances = self.runtime.list().await?.into_iter();
+        let running = instances.filter(|instance| {
             is_gateway(&instance.id) && instance.state == InstanceState::Running
         });
         Ok(running.filter_map(|instance| Some((instance.id, instance.pid?))).collect())
@@ -267,7 +274,7 @@ impl GatewayProcesses {
     }
 }
 
-fn free_id(running: &BTreeMap<InstanceId, i32>) -> InstanceId {
+fn unused_id(running: &BTreeMap<InstanceId, i32>) -> InstanceId {
     let mut id = InstanceId(FIRST_ID.into());
     let mut number = 1;
     while running.contains_key(&id) {
@@ -277,7 +284,7 @@ fn free_id(running: &BTreeMap<InstanceId, i32>) -> InstanceId {
     id
 }
 
-async fn until_a_gateway_ends(events: &mut Receiver<InstanceEvent>) {
+async fn wait_for_gateway_exit(events: &mut Receiver<InstanceEvent>) {
     loop {
         match events.recv().await {
             Ok(InstanceEvent::Exited { id, .. }) if is_gateway(&id) => return,

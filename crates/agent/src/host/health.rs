@@ -1,7 +1,7 @@
 //! The health check for load balancers and keepalived: whether clients should be sent to the
 //! endpoints of this host.
 //!
-//! Anybody may ask, so a request causes no work and the answer names nothing.
+//! The check needs no authentication, so a request causes no work and the answer contains no names.
 
 use crate::agent::Agent;
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -16,19 +16,19 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
-const LISTEN_AGAIN: Duration = Duration::from_secs(30);
-const MOST_CALLERS: usize = 64;
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(30);
+const MAX_CONNECTIONS: usize = 64;
 
-/// The error says why not.
+/// The result of the check, with the reason if the host is unhealthy.
 type Health = Result<(), &'static str>;
 
 impl Agent {
-    /// Never returns. A host that is alone opens no port.
+    /// Serves the check, and never returns. A host without other hosts opens no port.
     pub(crate) async fn serve_health(&self) {
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             let Some(address) = self.address_among_hosts() else { continue };
             let listener = match TcpListener::bind((address, HEALTH_PORT)).await {
                 Ok(listener) => listener,
@@ -36,27 +36,28 @@ impl Agent {
                     tracing::warn!(
                         "the health check cannot listen on port {HEALTH_PORT} of {address}: {e}"
                     );
-                    sleep(LISTEN_AGAIN).await;
+                    sleep(LISTEN_RETRY_DELAY).await;
                     continue;
                 }
             };
-            let (health, current) = watch::channel(self.health().await);
+            let (health, current) = watch::channel(self.check_health().await);
             let check = async {
                 while self.address_among_hosts() == Some(address) {
-                    sleep(CHECK_EVERY).await;
-                    _ = health.send_replace(self.health().await);
+                    sleep(CHECK_INTERVAL).await;
+                    _ = health.send_replace(self.check_health().await);
                 }
             };
-            tokio::select! { () = check => {}, () = accept(listener, current) => {} }
+            tokio::select! { () = check => {}, () = accept_connections(listener, current) => {} }
         }
     }
 
+    /// Returns this host's address, if the installation has other hosts.
     fn address_among_hosts(&self) -> Option<IpAddr> {
         let setup = self.failover.setup.lock();
         setup.own_address().filter(|_| setup.coordination.hosts.len() > 1)
     }
 
-    /// `None` without an etcd.
+    /// Whether etcd has answered within the last lease period. `None` if there is no etcd.
     pub(crate) fn etcd_answers(&self) -> Option<bool> {
         let coordination = self.failover.setup.lock().coordination.clone();
         coordination.has_etcd().then(|| {
@@ -67,7 +68,7 @@ impl Agent {
         })
     }
 
-    async fn health(&self) -> Health {
+    async fn check_health(&self) -> Health {
         timeout(TIMEOUT, self.config.endpoint.is_outdated())
             .await
             .ok()
@@ -76,18 +77,21 @@ impl Agent {
         if self.etcd_answers() != Some(false) {
             return Ok(());
         }
-        // Without a majority of etcd, hosts that reach each other still serve. A refusal is an
-        // answer too.
+        // Without a majority of etcd, hosts that reach each other still serve. A peer that refuses
+        // the call counts as reachable.
         let peers: Vec<_> = self.failover.peers.lock().values().cloned().collect();
-        let ask = |peer: mainstay_rpc::AgentClient| async move {
+        let is_reachable = |peer: mainstay_rpc::AgentClient| async move {
             !peer
                 .call(&IsFirstHostAlertHandled {})
                 .await
                 .is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
         };
-        let answers =
-            peers.into_iter().map(ask).collect::<FuturesUnordered<_>>().any(std::future::ready);
-        if timeout(TIMEOUT, answers).await == Ok(true) {
+        let reaches_any = peers
+            .into_iter()
+            .map(is_reachable)
+            .collect::<FuturesUnordered<_>>()
+            .any(std::future::ready);
+        if timeout(TIMEOUT, reaches_any).await == Ok(true) {
             Ok(())
         } else {
             Err("this host reaches no other host")
@@ -95,22 +99,23 @@ impl Agent {
     }
 }
 
-async fn accept(listener: TcpListener, health: watch::Receiver<Health>) {
-    let callers = Arc::new(Semaphore::new(MOST_CALLERS));
+async fn accept_connections(listener: TcpListener, health: watch::Receiver<Health>) {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let (Ok(permit), health) = (callers.clone().try_acquire_owned(), *health.borrow()) else {
-            continue;
-        };
-        tokio::spawn(async move { drop((timeout(TIMEOUT, answer(stream, health)).await, permit)) });
+        let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
+        let health = *health.borrow();
+        tokio::spawn(
+            async move { drop((timeout(TIMEOUT, respond(stream, health)).await, permit)) },
+        );
     }
 }
 
-/// The same for every method and path.
-async fn answer(mut stream: TcpStream, health: Health) -> std::io::Result<()> {
+/// Sends the result of the check, whatever method and path the request has.
+async fn respond(mut stream: TcpStream, health: Health) -> std::io::Result<()> {
     let mut request = [0; 4096];
     let read = stream.read(&mut request).await?;
     let (status, text) =

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-/// Created once and never changed.
+/// The identity is created once and never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
     /// Distinguishes this data directory's nodes from all others.
@@ -19,26 +19,26 @@ pub(crate) struct Installation {
 
 impl Installation {
     pub fn open(file: &Path) -> Result<Installation> {
-        if let Some(kept) = read_json(file)? {
-            return Ok(kept);
+        if let Some(saved) = read_json(file)? {
+            return Ok(saved);
         }
-        let drawn =
-            Installation { id: hex::encode(rand::random::<[u8; 16]>()), block: draw_block()? };
-        write_json(file, &drawn)?;
-        Ok(drawn)
+        let created =
+            Installation { id: hex::encode(rand::random::<[u8; 16]>()), block: pick_free_block()? };
+        write_json(file, &created)?;
+        Ok(created)
     }
 }
 
-/// A random block that is not in use.
-fn draw_block() -> Result<Ipv4Addr> {
+/// Picks a random block that is not in use.
+fn pick_free_block() -> Result<Ipv4Addr> {
     let taken = listening_blocks();
     for _ in 0..1_000 {
-        let a = rand::random_range(64..=127);
-        let b = rand::random_range(0..=255);
-        let free =
-            !taken.contains(&(a, b)) && TcpListener::bind((Ipv4Addr::new(127, a, b, 1), 0)).is_ok();
-        if free {
-            return Ok(Ipv4Addr::new(127, a, b, 0));
+        let second_octet = rand::random_range(64..=127);
+        let third_octet = rand::random_range(0..=255);
+        let is_free = !taken.contains(&(second_octet, third_octet))
+            && TcpListener::bind((Ipv4Addr::new(127, second_octet, third_octet, 1), 0)).is_ok();
+        if is_free {
+            return Ok(Ipv4Addr::new(127, second_octet, third_octet, 0));
         }
     }
     Err(Error::failed(
@@ -47,18 +47,19 @@ fn draw_block() -> Result<Ipv4Addr> {
     ))
 }
 
-/// Blocks below 127/8 with listening sockets, from the kernel's table.
+/// Returns the second and third octet of each loopback address with a socket, from the kernel's
+/// table.
 fn listening_blocks() -> Vec<(u8, u8)> {
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-    let local = |line: &str| {
+    let local_address = |line: &str| {
         u32::from_str_radix(line.split_whitespace().nth(1)?.split(':').next()?, 16).ok()
     };
     let address = |n: u32| Ipv4Addr::from(n.to_ne_bytes());
     table
         .lines()
-        .filter_map(local)
+        .filter_map(local_address)
         .map(address)
         .filter(Ipv4Addr::is_loopback)
-        .map(|a| (a.octets()[1], a.octets()[2]))
+        .map(|ip| (ip.octets()[1], ip.octets()[2]))
         .collect()
 }

@@ -6,10 +6,11 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{ErrorCode, kernel::KernelReport};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Agent {
-    /// Never returns. Probes report the result of the latest check.
+    /// Checks and restores the rules and limits regularly, and never returns. Probes report the
+    /// result of the latest check.
     pub async fn keep_rules_and_limits(self: Arc<Self>) {
         loop {
             let firewall_problems = self.check_firewall().await;
@@ -32,18 +33,18 @@ impl Agent {
                 );
             }
             *self.kernel_reports.lock() = reports;
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// Call this before a node's server starts. A failure does not keep the server down: it becomes
-    /// an alert.
+    /// Sets a node's rules and limits before its server starts. A failure does not stop the start:
+    /// it becomes an alert.
     pub(crate) async fn set_rules_and_limits(&self, plan: &NodePlan) {
-        self.guard_node(plan).await;
+        self.set_firewall_for_node(plan).await;
         let Some(limits) = plan.limits else { return };
         let instance = instance_id(&plan.id);
-        // Limits that the node has already come first, as a resize sets others than the plan's for
-        // a while.
+        // Limits that the node already has are kept, as a resize temporarily sets other limits than
+        // the plan's.
         if self.config.runtime.check_limits(&instance).await.is_none()
             && let Err(e) = self.config.runtime.set_limits(&instance, limits).await
             && !matches!(e.code, ErrorCode::NoCgroups | ErrorCode::NoLimits)

@@ -3,11 +3,12 @@
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(crate) struct Calls(Mutex<LastContact>);
+pub(crate) struct ContactTracker(Mutex<LastContact>);
 
 #[derive(Default, Clone, Copy)]
 pub(crate) struct LastContact {
-    /// Counted one by one, so that a pause of this machine adds nothing.
+    /// The seconds since the last call. They are counted by ticks, so that a pause of this machine
+    /// adds nothing.
     pub silent_seconds: u32,
     /// Whether the control plane has called since the agent started.
     pub was_called: bool,
@@ -15,23 +16,23 @@ pub(crate) struct LastContact {
     pub is_reported: bool,
 }
 
-impl Calls {
-    pub fn note(&self) {
+impl ContactTracker {
+    pub fn record_call(&self) {
         *self.0.lock() = LastContact { silent_seconds: 0, was_called: true, is_reported: false };
     }
 
-    pub fn note_reported(&self) {
+    pub fn record_alert_sent(&self) {
         self.0.lock().is_reported = true;
     }
 
-    pub fn heard(&self) -> LastContact {
+    pub fn get(&self) -> LastContact {
         *self.0.lock()
     }
 
-    /// Call it once a second.
+    /// Counts one more second without a call. Call it once a second.
     pub fn tick(&self) -> LastContact {
-        let mut heard = self.0.lock();
-        heard.silent_seconds = heard.silent_seconds.saturating_add(1);
-        *heard
+        let mut contact = self.0.lock();
+        contact.silent_seconds = contact.silent_seconds.saturating_add(1);
+        *contact
     }
 }

@@ -18,8 +18,8 @@ use mainstay_rpc::verbs::{
 };
 use std::collections::BTreeMap;
 
-/// The most that all nodes together may use of the machine's memory and disk, in tenths.
-const AT_MOST_TENTHS: u64 = 9;
+/// The largest share of the machine's memory and disk that all nodes together may use, in tenths.
+const MAX_USABLE_TENTHS: u64 = 9;
 
 impl Agent {
     pub(crate) async fn check_settings(
@@ -30,13 +30,13 @@ impl Agent {
         self.engine(&verb.engine)?.validate(&verb.settings)?;
         let needs = self.engine(&verb.engine)?.resource_needs(&verb.version, &verb.settings);
         let host = self.config.runtime.host_resources(&self.config.data_dir).await?;
-        let concerned = |need: &&ResourceNeed| {
+        let is_affected = |need: &&ResourceNeed| {
             need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name))
         };
         needs
             .iter()
-            .filter(concerned)
-            .try_for_each(|need| fits(need, &host, &verb.settings))
+            .filter(is_affected)
+            .try_for_each(|need| check_need(need, &host, &verb.settings))
             .map(|()| Done {})
     }
 
@@ -56,57 +56,58 @@ impl Agent {
     ) -> Result<Done> {
         let engine = self.engine(&plan.engine)?;
         let node = self.running_node(&plan).await?;
-        let refused = |what: String, has: u64, most: u64| {
+        let refuse = |problem: String, capacity: u64, usable_bytes: u64| {
             let message = format!(
-                "{what}, but a node with {} can use only {}; choose a larger size",
-                approximate_size(has),
-                approximate_size(most)
+                "{problem}, but a node with {} can use only {}; choose a larger size",
+                approximate_size(capacity),
+                approximate_size(usable_bytes)
             );
             Err(Error::invalid("plan", message).with_code(ErrorCode::DoesNotFit))
         };
         let data = node.paths.data.clone();
-        let usable = |has: u64| has / 10 * AT_MOST_TENTHS;
+        let usable = |capacity: u64| capacity / 10 * MAX_USABLE_TENTHS;
         let on_disk = blocking(move || Ok(tree_bytes(&data))).await?;
         if on_disk > usable(size.storage_bytes) {
-            return refused(
+            return refuse(
                 format!("the data takes {} of disk space", approximate_size(on_disk)),
                 size.storage_bytes,
                 usable(size.storage_bytes),
             );
         }
-        // A snapshot needs the rest, for what changes while it is written.
-        let for_data = size.memory_bytes / 4 * 3;
+        // The rest of the memory is needed for the pages that change while a snapshot is written.
+        let memory_for_data = size.memory_bytes / 4 * 3;
         if let Some(resident) =
-            engine.resident_bytes(&node).await?.filter(|resident| *resident > for_data)
+            engine.resident_bytes(&node).await?.filter(|resident| *resident > memory_for_data)
         {
-            return refused(
+            return refuse(
                 format!("the data takes {} of memory", approximate_size(resident)),
                 size.memory_bytes,
-                for_data,
+                memory_for_data,
             );
         }
         for need in engine.resource_needs(&plan.version, &plan.settings) {
-            let (has, what) = if need.resource == Resource::Memory {
+            let (capacity, resource) = if need.resource == Resource::Memory {
                 (size.memory_bytes, "memory")
             } else {
                 (size.storage_bytes, "disk space")
             };
-            if need.bytes > usable(has) {
-                return refused(
+            if need.bytes > usable(capacity) {
+                return refuse(
                     format!(
-                        "the setting {} needs {} of {what}",
+                        "the setting {} needs {} of {resource}",
                         need.settings[0],
                         approximate_size(need.bytes)
                     ),
-                    has,
-                    usable(has),
+                    capacity,
+                    usable(capacity),
                 );
             }
         }
         Ok(Done {})
     }
 
-    /// For the size that the plan gives a node, or for equal shares of all nodes and one more.
+    /// Recommends settings for the node's size plan. Without a plan, the nodes share the host
+    /// equally, and each gets at most half of it.
     pub(crate) async fn recommend_settings(
         &self,
         verb: RecommendSettings,
@@ -115,7 +116,7 @@ impl Agent {
         let host = self.config.runtime.host_resources(&self.config.data_dir).await?;
         Ok(self
             .engine(&verb.engine)?
-            .recommended(&verb.version, &share(&host, verb.nodes, verb.plan.as_ref())))
+            .recommended(&verb.version, &resource_share(&host, verb.nodes, verb.plan.as_ref())))
     }
 
     pub(crate) async fn show_settings(
@@ -128,7 +129,7 @@ impl Agent {
     }
 }
 
-fn share(host: &HostResources, nodes: u32, plan: Option<&SizePlan>) -> ResourceShare {
+fn resource_share(host: &HostResources, nodes: u32, plan: Option<&SizePlan>) -> ResourceShare {
     let nodes = u64::from(nodes.max(2));
     match plan {
         Some(plan) => ResourceShare {
@@ -144,27 +145,28 @@ fn share(host: &HostResources, nodes: u32, plan: Option<&SizePlan>) -> ResourceS
     }
 }
 
-fn fits(
+/// Fails if the host is too small for what the settings need.
+fn check_need(
     need: &ResourceNeed,
     host: &HostResources,
     settings: &BTreeMap<String, String>,
 ) -> Result<()> {
-    let (there, what) = match need.resource {
+    let (capacity, resource) = match need.resource {
         Resource::Memory => (host.memory_bytes, "memory"),
         Resource::Disk => (host.disk_total_bytes, "disk space"),
     };
-    let most = there / 10 * AT_MOST_TENTHS;
-    if need.bytes <= most {
+    let usable_bytes = capacity / 10 * MAX_USABLE_TENTHS;
+    if need.bytes <= usable_bytes {
         return Ok(());
     }
-    let set =
+    let assignments =
         need.settings.iter().filter_map(|name| Some(format!("{name}={}", settings.get(*name)?)));
     let message = format!(
-        "{} would need {} of {what}, but this host has {}, of which {} can be used; choose a smaller size",
-        set.collect::<Vec<_>>().join(" with "),
+        "{} would need {} of {resource}, but this host has {}, of which {} can be used; choose a smaller size",
+        assignments.collect::<Vec<_>>().join(" with "),
         approximate_size(need.bytes),
-        approximate_size(there),
-        approximate_size(most),
+        approximate_size(capacity),
+        approximate_size(usable_bytes),
     );
     let first = need
         .settings
@@ -208,7 +210,7 @@ mod tests {
         for (nodes, plan, expected) in
             [(1, None, (10, 50, 2)), (4, None, (5, 25, 2)), (4, Some(&plan), (2, 20, 1))]
         {
-            let found = share(&host(), nodes, plan);
+            let found = resource_share(&host(), nodes, plan);
             assert_eq!(
                 (found.memory_bytes >> 30, found.disk_bytes >> 30, found.cpus),
                 expected,
@@ -226,12 +228,12 @@ mod tests {
             resource,
             settings: vec!["cache"],
         };
-        let refused = fits(&need(900, Resource::Memory), &host, &settings).unwrap_err();
+        let refused = check_need(&need(900, Resource::Memory), &host, &settings).unwrap_err();
         assert_eq!(refused.field.as_deref(), Some("settings.cache"));
         assert!(refused.message.contains("cache=900GB"), "{}", refused.message);
         assert!(refused.message.contains("20"), "{}", refused.message);
-        assert!(fits(&need(18, Resource::Memory), &host, &settings).is_ok());
-        assert!(fits(&need(19, Resource::Memory), &host, &settings).is_err());
-        assert!(fits(&need(80, Resource::Disk), &host, &settings).is_ok());
+        assert!(check_need(&need(18, Resource::Memory), &host, &settings).is_ok());
+        assert!(check_need(&need(19, Resource::Memory), &host, &settings).is_err());
+        assert!(check_need(&need(80, Resource::Disk), &host, &settings).is_ok());
     }
 }

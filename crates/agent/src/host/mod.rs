@@ -1,4 +1,4 @@
-//! The host: disks, memory, engines, ports.
+//! Manages the host: its disks, installed engines, OS users, firewall, gateway and network.
 
 mod build_updates;
 pub mod builds;

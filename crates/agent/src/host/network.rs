@@ -22,26 +22,26 @@ use mainstay_rpc::{
 };
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-/// In the data directory of a host that may run the control plane.
+/// The file that marks a host that may run the control plane, relative to the data directory.
 pub const STANDBY: &str = "agent/standby.json";
 
-/// Connects to the first host, wherever that was last said to be.
+/// Returns a dialer for the first host, at its last known address or else at `at_joining`.
 pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dialer {
     let data_dir = data_dir.to_owned();
     Arc::new(move || {
-        let told = read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
+        let known_address = read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
             .ok()
             .flatten()
             .and_then(|setup| setup.coordination.first);
         dial(
             &data_dir,
-            told.map_or(at_joining, |address| (address, at_joining.port()).into()),
+            known_address.map_or(at_joining, |address| (address, at_joining.port()).into()),
             None,
         )()
     })
 }
 
-/// Whether the host of this data directory was told of others.
+/// Whether the host of this data directory knows of other hosts.
 pub fn has_other_hosts(data_dir: &Path) -> bool {
     read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
         .ok()
@@ -49,8 +49,8 @@ pub fn has_other_hosts(data_dir: &Path) -> bool {
         .is_some_and(|setup| setup.coordination.hosts.len() > 1)
 }
 
-/// Connects to this host, or without one to the control plane, with the certificate of the data
-/// directory.
+/// Returns a dialer for `host`, or for the control plane if `host` is `None`. It uses the
+/// certificate of the data directory.
 pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dialer {
     let identity = Identity::of(data_dir);
     let host = host.cloned();
@@ -65,17 +65,17 @@ pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dialer {
     })
 }
 
-/// Connects to a member of the user's own etcd.
-pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dialer {
-    let foreign = ExternalTls::new(login);
+/// Returns a dialer for a member of the user's own etcd.
+pub(crate) fn dial_external_etcd(login: &EtcdLogin, to: &str) -> Dialer {
+    let tls = ExternalTls::new(login);
     let to = to.to_string();
     Arc::new(move || {
-        let foreign = foreign.clone();
+        let tls = tls.clone();
         let to = to.clone();
         Box::pin(async move {
             let connected = tokio::time::timeout(
                 Duration::from_secs(3),
-                foreign.map_err(std::io::Error::other)?.connect(&to),
+                tls.map_err(std::io::Error::other)?.connect(&to),
             )
             .await??;
             Ok(Box::new(connected) as Box<dyn PeerStream>)
@@ -108,50 +108,54 @@ impl Agent {
         _: &CallContext,
     ) -> Result<TunnelProblems> {
         let expanded = ExpandedTunnels::new(verb.tunnels.clone(), |peer| {
-            let mut further = self.peer_addresses(&peer.engine, &peer.node, peer.address);
-            further.extend(self.extra_address(&peer.engine, &peer.node, peer.address));
-            further
+            let mut addresses = self.peer_addresses(&peer.engine, &peer.node, peer.address);
+            addresses.extend(self.extra_address(&peer.engine, &peer.node, peer.address));
+            addresses
         });
-        let set = self
+        let result = self
             .config
             .endpoint
             .set_tunnels(&expanded.tunnels)
             .await
-            .map(|problems| expanded.by_node(problems));
-        let needs_newer = set
+            .map(|problems| expanded.problems_by_node(problems));
+        let needs_newer_gateway = result
             .as_ref()
             .map_or_else(|e| e.kind == ErrorKind::Malformed, |_| verb.tunnels.floating.is_some());
-        if needs_newer && self.old_gateway().await.is_some() {
+        if needs_newer_gateway && self.old_gateway().await.is_some() {
             let message = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
                             address; replace it with `mainstay host replace-gateway`, which closes the open connections of clients";
             return Err(Error::conflict(ErrorCode::GatewayVersion, message));
         }
-        let problems = set?;
-        let far: Vec<_> = verb
+        let problems = result?;
+        let remote_nodes: Vec<_> = verb
             .tunnels
             .outbound
             .into_iter()
-            .filter(|far| !problems.contains_key(&far.address))
+            .filter(|tunnel| !problems.contains_key(&tunnel.address))
             .collect();
-        let placed = |nodes: &[OutboundTunnel]| {
-            nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>()
+        let addresses_by_cluster = |nodes: &[OutboundTunnel]| {
+            nodes
+                .iter()
+                .map(|tunnel| (tunnel.cluster.clone(), tunnel.address))
+                .collect::<BTreeSet<_>>()
         };
-        let now = placed(&far);
-        let before = placed(&std::mem::replace(&mut *self.remote_nodes.lock(), far));
+        let after = addresses_by_cluster(&remote_nodes);
+        let before =
+            addresses_by_cluster(&std::mem::replace(&mut *self.remote_nodes.lock(), remote_nodes));
         for cluster in
-            now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>()
+            after.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>()
         {
-            self.guard_again(cluster).await;
+            self.refresh_firewall(cluster).await;
         }
         Ok(problems)
     }
 
-    /// The process ID of a gateway that an older version has started. It is not replaced unasked,
-    /// as clients are connected through it.
+    /// Returns the process ID of a gateway that an older version has started. Such a gateway is
+    /// replaced only on request, as clients are connected through it.
     pub(crate) async fn old_gateway(&self) -> Option<i32> {
-        let asked =
+        let answer =
             tokio::time::timeout(Duration::from_secs(2), self.config.endpoint.is_outdated()).await;
-        asked.ok()?.ok().filter(|is_outdated| *is_outdated)?;
+        answer.ok()?.ok().filter(|is_outdated| *is_outdated)?;
         self.config.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }
 }

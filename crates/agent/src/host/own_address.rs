@@ -1,5 +1,5 @@
-//! Whether this machine has its host's address. One that lacks it may be a clone, so it must not
-//! act as that host.
+//! Checks whether this machine has its host's address. A machine that lacks the address may be a
+//! clone, so it must not act as that host.
 
 use crate::{agent::Agent, lead::state::Setup};
 use mainstay_rpc::Dialer;
@@ -9,8 +9,8 @@ use std::{
     sync::Arc,
 };
 
-/// No packet is sent. With `ip_nonlocal_bind`, which keepalived often needs, only the connect
-/// fails.
+/// Whether this machine lacks the address. The check sends no packet. It also connects the socket,
+/// as the bind always succeeds with `ip_nonlocal_bind`, which keepalived often needs.
 pub fn lacks_address(address: IpAddr) -> bool {
     let connected =
         UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
@@ -23,22 +23,22 @@ pub fn lacks_address(address: IpAddr) -> bool {
 }
 
 impl Setup {
-    /// Where this host listens for the others.
+    /// Returns the address at which this host listens for other hosts.
     pub fn own_address(&self) -> Option<IpAddr> {
         self.coordination.listen.or(self.coordination.hosts.get(self.own.as_ref()?).copied())
     }
 }
 
 impl Agent {
-    /// The address of this host, while this machine lacks it.
+    /// Returns this host's address if this machine lacks it.
     pub(crate) fn missing_address(&self) -> Option<IpAddr> {
         let address = self.failover.setup.lock().own_address();
         address.filter(|address| lacks_address(*address))
     }
 
-    /// Makes `dial` fail while this machine must not act as its host. For failover, the machine is
-    /// then like one that is cut off.
-    pub(crate) fn only_as_own_host(&self, dial: Dialer) -> Dialer {
+    /// Wraps `dial` so that it fails while this machine must not act as its host. Failover then
+    /// treats the machine as cut off.
+    pub(crate) fn guard_dialer(&self, dial: Dialer) -> Dialer {
         let address = self.failover.setup.lock().own_address();
         let is_retired = self.claims.is_retired();
         Arc::new(move || match is_retired || address.is_some_and(lacks_address) {

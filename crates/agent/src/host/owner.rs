@@ -19,10 +19,10 @@ pub(crate) fn is_root() -> bool {
 }
 
 impl Owner {
-    /// The user `name` if this process may change the owner of files, else `None`.
+    /// Returns the user `name` if this process may change the owner of files, else `None`.
     pub fn for_user(name: Option<&str>) -> Result<Option<Owner>> {
         let Some(name) = name.filter(|_| is_root()) else { return Ok(None) };
-        Owner::find(name).map(Some).ok_or_else(|| missing(name))
+        Owner::find(name).map(Some).ok_or_else(|| no_such_user(name))
     }
 
     pub fn find(name: &str) -> Option<Owner> {
@@ -37,14 +37,15 @@ impl Owner {
         &self.name
     }
 
-    /// For a directory whose parent no engine can change.
+    /// Whether this user owns the directory. Use it only for a directory whose parent no engine can
+    /// change.
     pub fn owns(&self, dir: &Path) -> bool {
-        dir.symlink_metadata().is_ok_and(|found| found.uid() == self.uid)
+        dir.symlink_metadata().is_ok_and(|metadata| metadata.uid() == self.uid)
     }
 
-    /// Gives this user a directory with its content, unless the directory itself is that user's.
-    /// Can be repeated.
-    pub fn take(&self, dir: &Path) -> Result<()> {
+    /// Makes this user the owner of a directory and its content, unless it already owns the
+    /// directory itself. The call can be repeated.
+    pub fn take_ownership(&self, dir: &Path) -> Result<()> {
         if self.owns(dir) || !files::exists(dir) {
             return Ok(());
         }
@@ -59,40 +60,41 @@ impl Owner {
         (Some(Uid::from_raw(self.uid)), Some(Gid::from_raw(self.gid)))
     }
 
-    /// An error if this user cannot access the path, with the command that fixes it. Only the
+    /// Fails if this user cannot access the path, and names the command that fixes it. Only the
     /// user's main group counts, as a runtime may not set the others.
-    pub fn reaches(&self, place: &Path) -> Result<()> {
-        let mut dirs: Vec<_> = place.ancestors().collect();
+    pub fn check_access(&self, path: &Path) -> Result<()> {
+        let mut dirs: Vec<_> = path.ancestors().collect();
         dirs.reverse();
-        match dirs.into_iter().find(|dir| dir.exists() && !self.enters(dir)) {
+        match dirs.into_iter().find(|dir| dir.exists() && !self.can_enter(dir)) {
             None => Ok(()),
-            Some(shut) => Err(self.shut_out(shut)),
+            Some(blocked) => Err(self.access_error(blocked)),
         }
     }
 
-    fn enters(&self, dir: &Path) -> bool {
-        let Ok(found) = dir.metadata() else { return false };
-        let bit = match (found.uid() == self.uid, found.gid() == self.gid) {
+    fn can_enter(&self, dir: &Path) -> bool {
+        let Ok(metadata) = dir.metadata() else { return false };
+        let bit = match (metadata.uid() == self.uid, metadata.gid() == self.gid) {
             (true, _) => 0o100,
             (_, true) => 0o010,
             _ => 0o001,
         };
-        self.uid == 0 || found.mode() & bit != 0
+        self.uid == 0 || metadata.mode() & bit != 0
     }
 
-    fn shut_out(&self, dir: &Path) -> Error {
-        let who = if dir.metadata().is_ok_and(|m| m.gid() == self.gid) { "g+x" } else { "o+x" };
+    fn access_error(&self, dir: &Path) -> Error {
+        let mode_change =
+            if dir.metadata().is_ok_and(|m| m.gid() == self.gid) { "g+x" } else { "o+x" };
         let message = format!(
-            "the database runs as user \"{}\", which has no access to {}; run: chmod {who} {}",
+            "the database runs as user \"{}\", which has no access to {}; run: chmod {mode_change} {}",
             self.name,
             dir.display(),
-            quoted(dir)
+            shell_quoted(dir)
         );
         Error::new(mainstay_model::ErrorKind::Forbidden, ErrorCode::UnreachableDirectory, message)
     }
 }
 
-fn missing(name: &str) -> Error {
+fn no_such_user(name: &str) -> Error {
     let name = mainstay_model::error::sanitize(name);
     Error::invalid(
         "engine_user",
@@ -102,11 +104,11 @@ fn missing(name: &str) -> Error {
     )
 }
 
-/// The path, quoted for a shell if necessary.
-fn quoted(path: &Path) -> String {
+/// Quotes the path for a shell if necessary.
+fn shell_quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@".contains(c);
-    if text.chars().all(plain) {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@".contains(c);
+    if text.chars().all(is_plain) {
         text.into_owned()
     } else {
         format!("'{}'", text.replace('\'', "'\\''"))
@@ -121,21 +123,22 @@ mod tests {
     #[test]
     fn a_shut_parent_is_named_with_the_command_that_opens_it() {
         let top = tempfile::tempdir().unwrap();
-        let (shut, inner) = (top.path().join("it's shut"), top.path().join("it's shut/inner"));
+        let blocked = top.path().join("it's shut");
+        let inner = blocked.join("inner");
         std::fs::create_dir_all(&inner).unwrap();
         std::fs::set_permissions(top.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-        std::fs::set_permissions(&shut, std::fs::Permissions::from_mode(0o700)).unwrap();
+        std::fs::set_permissions(&blocked, std::fs::Permissions::from_mode(0o700)).unwrap();
         let stranger = Owner { name: "stranger".into(), uid: 4_000_001, gid: 4_000_001 };
-        let e = stranger.reaches(&inner).unwrap_err();
+        let e = stranger.check_access(&inner).unwrap_err();
         assert!(
             e.message.ends_with(&format!(
                 "run: chmod o+x '{}'",
-                shut.to_string_lossy().replace('\'', "'\\''")
+                blocked.to_string_lossy().replace('\'', "'\\''")
             )),
             "{}",
             e.message
         );
-        std::fs::set_permissions(&shut, std::fs::Permissions::from_mode(0o711)).unwrap();
-        stranger.reaches(&inner).unwrap();
+        std::fs::set_permissions(&blocked, std::fs::Permissions::from_mode(0o711)).unwrap();
+        stranger.check_access(&inner).unwrap();
     }
 }

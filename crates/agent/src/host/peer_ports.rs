@@ -1,5 +1,5 @@
-//! The ports that nodes use among themselves. The control plane knows one address of a node, and
-//! its engine the others.
+//! Finds the ports that nodes use among themselves. The control plane knows one address of a node,
+//! and the engine derives the others from it.
 
 use crate::agent::Agent;
 use mainstay_drivers::peers::PeerPorts;
@@ -26,8 +26,8 @@ impl Agent {
         (self.peer_ports(engine).addresses)(node, address)
     }
 
-    /// The node's address behind the extra endpoint. `None` if its engine has no such endpoint, or
-    /// if that address is one of [`Agent::peer_addresses`].
+    /// Returns the node's address behind the extra endpoint. `None` if its engine has no such
+    /// endpoint, or if that address is one of [`Agent::peer_addresses`].
     pub(crate) fn extra_address(
         &self,
         engine: &str,
@@ -41,49 +41,56 @@ impl Agent {
     }
 }
 
-/// A table for the gateway, which knows no peers.
+/// The tunnels with one entry for each port of a node, as the gateway does not know peer ports.
 pub(super) struct ExpandedTunnels {
     pub tunnels: TunnelConfig,
-    /// The main address of the node that each further address belongs to.
-    owners: BTreeMap<SocketAddr, SocketAddr>,
+    /// Maps each additional address to the main address of its node.
+    main_addresses: BTreeMap<SocketAddr, SocketAddr>,
     clashes: TunnelProblems,
 }
 
 impl ExpandedTunnels {
-    /// Of two nodes that need the same port, the first keeps it.
+    /// Adds a tunnel for each additional address of a node. If two nodes need the same port, the
+    /// first keeps it.
     pub fn new(
         mut tunnels: TunnelConfig,
-        further: impl Fn(&MultiPortNode) -> Vec<SocketAddr>,
+        additional_addresses: impl Fn(&MultiPortNode) -> Vec<SocketAddr>,
     ) -> ExpandedTunnels {
-        let mut owners = BTreeMap::new();
+        let mut main_addresses = BTreeMap::new();
         let mut clashes = TunnelProblems::new();
-        let far: BTreeMap<_, _> =
-            tunnels.outbound.iter().map(|far| (far.address, far.clone())).collect();
-        let near: BTreeMap<_, _> =
-            tunnels.inbound.iter().map(|near| (near.address, near.clone())).collect();
+        let outbound: BTreeMap<_, _> =
+            tunnels.outbound.iter().map(|tunnel| (tunnel.address, tunnel.clone())).collect();
+        let inbound: BTreeMap<_, _> =
+            tunnels.inbound.iter().map(|tunnel| (tunnel.address, tunnel.clone())).collect();
         for peer in std::mem::take(&mut tunnels.peers) {
-            for address in further(&peer).into_iter().filter(|address| *address != peer.address) {
-                if *owners.entry(address).or_insert(peer.address) != peer.address {
+            for address in
+                additional_addresses(&peer).into_iter().filter(|address| *address != peer.address)
+            {
+                if *main_addresses.entry(address).or_insert(peer.address) != peer.address {
                     clashes.insert(peer.address, format!("cannot use {address} for two nodes; try again, which creates another node"));
                     continue;
                 }
                 tunnels.outbound.extend(
-                    far.get(&peer.address).map(|far| OutboundTunnel { address, ..far.clone() }),
+                    outbound
+                        .get(&peer.address)
+                        .map(|tunnel| OutboundTunnel { address, ..tunnel.clone() }),
                 );
                 tunnels.inbound.extend(
-                    near.get(&peer.address).map(|near| InboundTunnel { address, ..near.clone() }),
+                    inbound
+                        .get(&peer.address)
+                        .map(|tunnel| InboundTunnel { address, ..tunnel.clone() }),
                 );
             }
         }
-        ExpandedTunnels { tunnels, owners, clashes }
+        ExpandedTunnels { tunnels, main_addresses, clashes }
     }
 
-    /// The gateway's problems under the addresses that the control plane knows.
-    pub fn by_node(&self, problems: TunnelProblems) -> TunnelProblems {
-        let owned = problems
-            .into_iter()
-            .map(|(address, reason)| (*self.owners.get(&address).unwrap_or(&address), reason));
-        owned.chain(self.clashes.clone()).collect()
+    /// Files the gateway's problems under the main addresses, which the control plane knows.
+    pub fn problems_by_node(&self, problems: TunnelProblems) -> TunnelProblems {
+        let by_node = problems.into_iter().map(|(address, reason)| {
+            (*self.main_addresses.get(&address).unwrap_or(&address), reason)
+        });
+        by_node.chain(self.clashes.clone()).collect()
     }
 }
 
@@ -96,43 +103,50 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn table() -> TunnelConfig {
+    fn two_nodes() -> TunnelConfig {
         let node = NodeId::new();
         let address = at("127.9.0.2:5000");
         let host = HostId::new();
-        let near = InboundTunnel { address: at("127.9.0.3:5000"), from: vec![host.clone()] };
-        let peers = [address, near.address]
+        let inbound = InboundTunnel { address: at("127.9.0.3:5000"), from: vec![host.clone()] };
+        let peers = [address, inbound.address]
             .map(|address| MultiPortNode { engine: "any".into(), node: NodeId::new(), address })
             .into();
-        let far = OutboundTunnel {
+        let outbound = OutboundTunnel {
             cluster: ClusterId::new(),
             node,
             address,
             host,
             gateway: at("192.0.2.1:8424"),
         };
-        TunnelConfig { outbound: vec![far], inbound: vec![near], peers, ..TunnelConfig::default() }
+        TunnelConfig {
+            outbound: vec![outbound],
+            inbound: vec![inbound],
+            peers,
+            ..TunnelConfig::default()
+        }
     }
 
     #[test]
     fn further_ports_go_the_way_of_their_node() {
         let expanded =
-            ExpandedTunnels::new(table(), |peer| PeerPorts::on_ip_of(peer.address, [7000]));
+            ExpandedTunnels::new(two_nodes(), |peer| PeerPorts::on_ip_of(peer.address, [7000]));
         let TunnelConfig { outbound, inbound, peers, .. } = &expanded.tunnels;
         assert_eq!(
             (outbound[1].address, &outbound[1].host, inbound[1].address),
             (at("127.9.0.2:7000"), &outbound[0].host, at("127.9.0.3:7000"))
         );
         assert!(peers.is_empty());
-        assert!(expanded.by_node(TunnelProblems::new()).is_empty());
-        let problems = expanded.by_node([(at("127.9.0.2:7000"), "in use".into())].into());
+        assert!(expanded.problems_by_node(TunnelProblems::new()).is_empty());
+        let problems = expanded.problems_by_node([(at("127.9.0.2:7000"), "in use".into())].into());
         assert_eq!(problems, [(at("127.9.0.2:5000"), "in use".into())].into());
     }
 
     #[test]
     fn a_port_is_never_led_to_two_nodes() {
-        let expanded = ExpandedTunnels::new(table(), |_| vec![at("127.0.0.1:7000")]);
+        let expanded = ExpandedTunnels::new(two_nodes(), |_| vec![at("127.0.0.1:7000")]);
         assert_eq!((expanded.tunnels.outbound.len(), expanded.tunnels.inbound.len()), (2, 1));
-        assert!(expanded.by_node(TunnelProblems::new()).contains_key(&at("127.9.0.3:5000")));
+        assert!(
+            expanded.problems_by_node(TunnelProblems::new()).contains_key(&at("127.9.0.3:5000"))
+        );
     }
 }

@@ -1,11 +1,11 @@
-//! This host's connection pooler of a cluster: a process like an engine, which outlives the agent.
-//! It runs only while the gateway has its ports.
+//! Runs this host's connection pooler of a cluster. Like an engine, the pooler is a process that
+//! outlives the agent. It runs only while the gateway listens on the pooled ports.
 
 use crate::{
     agent::{Agent, CallContext},
     host::{
         files::{blocking, create_dir_with_mode},
-        users::Runs,
+        users::UserKind,
     },
     node::volumes::remove_tree,
 };
@@ -13,17 +13,19 @@ use mainstay_drivers::{
     pooler::Pooler,
     progress::Progress,
     runtime::{InstanceId, InstanceSpec, InstanceState},
+    wait::Wait,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, Secret, cluster::SocketAddress};
 use mainstay_rpc::verbs::{CheckPooler, Done, EnsurePooler, GetPoolerUsers};
 use std::{path::PathBuf, time::Duration};
-use tokio::{net::TcpStream, time::sleep};
+use tokio::net::TcpStream;
 
-/// What the IDs of their instances begin with.
+/// The prefix of the instance IDs of poolers.
 pub const POOLER: &str = "pooler-";
-const STARTS_WITHIN_MS: u64 = 5000;
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-fn instance(cluster: &ClusterId) -> InstanceId {
+fn pooler_id(cluster: &ClusterId) -> InstanceId {
     InstanceId(format!("{POOLER}{cluster}"))
 }
 
@@ -59,7 +61,7 @@ impl Agent {
         verb: EnsurePooler,
         context: &CallContext,
     ) -> Result<Done> {
-        let id = instance(&verb.cluster);
+        let id = pooler_id(&verb.cluster);
         let dir = self.pooler_dir(&verb.cluster);
         let runtime = &self.config.runtime;
         let _lock = self.locks.hold(id.0.clone(), &context.progress).await?;
@@ -71,25 +73,26 @@ impl Agent {
             return Err(Error::conflict(ErrorCode::NoPooledRoute, message));
         }
         let pooler = self.pooler(&verb.engine)?;
-        let shared = self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
+        let package_user =
+            self.installed_engine(self.engine(&verb.engine)?.as_ref(), &verb.version).await?.user;
         let program = pooler.find_program(&self.config.engine_dirs)?;
         let mut files = pooler.config_files(&dir, &verb.pooling, verb.users.as_ref());
-        let all = self.config.data_dir.join("poolers");
+        let poolers_dir = self.config.data_dir.join("poolers");
         let files = blocking(move || {
             files.retain(|file| {
                 mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content)
             });
-            create_dir_with_mode(&all, 0o711).map(|()| files)
+            create_dir_with_mode(&poolers_dir, 0o711).map(|()| files)
         });
         let changed = files.await?;
-        let runs = runtime.inspect(&id).await?.state == InstanceState::Running;
-        if runs && changed.is_empty() {
+        let is_running = runtime.inspect(&id).await?.state == InstanceState::Running;
+        if is_running && changed.is_empty() {
             return Ok(Done {});
         }
-        let user = self.pooler_user(&verb.cluster, shared, runs).await?;
+        let user = self.pooler_user(&verb.cluster, package_user, is_running).await?;
         runtime.put_dir(user.as_deref(), &dir, 0o700).await?;
         runtime.put_files(user.as_deref(), changed).await?;
-        if runs {
+        if is_running {
             return runtime.reload(&id).await.map(|()| Done {});
         }
         let spec = pooler.instance_spec(
@@ -104,7 +107,7 @@ impl Agent {
                 &InstanceSpec { sandbox: self.sandbox(), ..spec }.with_access(&dir),
             )
             .await?;
-        match listens(&verb.pooling.route.pooler).await {
+        match wait_until_listening(&verb.pooling.route.pooler).await {
             true => Ok(Done {}),
             false => Err(Error::failed(
                 ErrorCode::PoolerDown,
@@ -113,33 +116,38 @@ impl Agent {
         }
     }
 
-    /// One that an earlier version started keeps the package's user until it starts again.
+    /// Returns the OS user of the pooler, and creates it if necessary. A pooler that an earlier
+    /// version started keeps the package's user until it restarts.
     async fn pooler_user(
         &self,
         cluster: &ClusterId,
-        shared: Option<String>,
-        runs: bool,
+        package_user: Option<String>,
+        is_running: bool,
     ) -> Result<Option<String>> {
         let dir = self.pooler_dir(cluster);
-        let Some(shared) =
-            self.replaceable(shared.as_deref()).filter(|shared| !(runs && shared.owns(&dir)))
+        let Some(package_user) = self
+            .replaceable_package_user(package_user.as_deref())
+            .filter(|package_user| !(is_running && package_user.owns(&dir)))
         else {
-            return Ok(shared);
+            return Ok(package_user);
         };
-        let owner = match self.create_user(cluster, Runs::Pooler).await {
+        let owner = match self.create_user(cluster, UserKind::Pooler).await {
             // Clients depend on this pooler, and it has never had another user.
-            Err(e) if shared.owns(&dir) => {
-                tracing::warn!("the pooler of {cluster} keeps the user {}: {e}", shared.name());
-                shared
+            Err(e) if package_user.owns(&dir) => {
+                tracing::warn!(
+                    "the pooler of {cluster} keeps the user {}: {e}",
+                    package_user.name()
+                );
+                package_user
             }
             created => created?,
         };
-        self.allow_user(cluster, &owner).await;
-        blocking(move || owner.take(&dir).map(|()| Some(owner.name().into()))).await
+        self.allow_user_in_firewall(cluster, &owner).await;
+        blocking(move || owner.take_ownership(&dir).map(|()| Some(owner.name().into()))).await
     }
 
     pub(crate) async fn remove_pooler(&self, cluster: &ClusterId) -> Result<()> {
-        let id = instance(cluster);
+        let id = pooler_id(cluster);
         let dir = self.pooler_dir(cluster);
         if !dir.exists() {
             return Ok(());
@@ -152,16 +160,17 @@ impl Agent {
                 .and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) })
         })
         .await?;
-        self.delete_users(cluster, &[Runs::Pooler]).await
+        self.delete_users(cluster, &[UserKind::Pooler]).await
     }
 }
 
-async fn listens(at: &SocketAddress) -> bool {
-    for _ in 0..STARTS_WITHIN_MS / 20 {
-        if TcpStream::connect((at.host.as_str(), at.port)).await.is_ok() {
-            return true;
+/// Returns `false` if the pooler does not listen in time.
+async fn wait_until_listening(address: &SocketAddress) -> bool {
+    let mut wait = Wait::new(START_TIMEOUT, START_POLL_INTERVAL);
+    while TcpStream::connect((address.host.as_str(), address.port)).await.is_err() {
+        if !wait.tick().await {
+            return false;
         }
-        sleep(Duration::from_millis(20)).await;
     }
-    false
+    true
 }

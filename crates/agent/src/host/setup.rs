@@ -7,7 +7,7 @@ use mainstay_rpc::verbs::{ExamineHost, HostSetup};
 use std::{path::Path, time::Duration};
 
 const TIMEDATECTL: [&str; 2] = ["/usr/bin/timedatectl", "/bin/timedatectl"];
-/// It exists if systemd is the init system.
+/// A directory that exists if systemd is the init system.
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -21,14 +21,15 @@ impl Agent {
         Ok(HostSetup { is_clock_synchronized: self.is_clock_synchronized().await, is_service })
     }
 
-    /// systemd reads this from the kernel, so it holds for chrony and ntpd too.
+    /// Asks systemd, which reads the state from the kernel. So the answer also holds for chrony and
+    /// ntpd.
     async fn is_clock_synchronized(&self) -> Option<bool> {
         let program = TIMEDATECTL.iter().map(Path::new).find(|path| path.exists())?;
-        let exec = ToolCommand {
+        let command = ToolCommand {
             timeout: CLOCK_TIMEOUT,
             ..ToolCommand::new(program.into(), ["show", "--property=NTPSynchronized", "--value"])
         };
-        let output = self.config.runtime.exec(exec).await.ok()?;
+        let output = self.config.runtime.exec(command).await.ok()?;
         match (output.status, output.stdout.trim_ascii()) {
             (0, b"yes") => Some(true),
             (0, b"no") => Some(false),
@@ -37,8 +38,8 @@ impl Agent {
     }
 }
 
-/// Not every service counts: what is started by hand may be in the unit of sshd, cron or a user's
-/// session.
+/// Whether the process is in a service unit of Mainstay. Other units do not count, as a process
+/// that was started by hand may be in the unit of sshd, cron or a user's session.
 fn is_in_own_unit(cgroups: &str) -> bool {
     cgroups.split(['/', '\n']).any(|unit| unit.contains("mainstay") && unit.ends_with(".service"))
 }

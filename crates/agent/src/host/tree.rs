@@ -1,15 +1,15 @@
-//! The size and content of a directory tree.
+//! Measures directory trees.
 
 use mainstay_drivers::files;
 use std::path::Path;
 
-/// Disk use of all files below `dir`. Symbolic links are not followed.
+/// Returns the disk use of all files below `dir`. Symbolic links are not followed.
 pub(crate) fn tree_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = files::read_dir(dir).into_iter().flatten().flatten();
     let size = |entry: files::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => tree_bytes(&entry.path()),
-        Ok(found) => found.blocks() * 512,
+        Ok(metadata) if metadata.is_dir() => tree_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0,
     };
     entries.map(size).sum()
@@ -18,7 +18,7 @@ pub(crate) fn tree_bytes(dir: &Path) -> u64 {
 /// Whether `dir` is known to hold nothing but directories. Symbolic links are not followed.
 pub(crate) fn has_no_files(dir: &Path) -> bool {
     let is_empty_tree = |entry: files::DirEntry| {
-        entry.metadata().is_ok_and(|found| found.is_dir()) && has_no_files(&entry.path())
+        entry.metadata().is_ok_and(|metadata| metadata.is_dir()) && has_no_files(&entry.path())
     };
     files::read_dir(dir)
         .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty_tree)))

@@ -1,8 +1,9 @@
-//! Keeps clusters apart on the machine: as root by a system user for each, else by a sandbox.
+//! Isolates clusters from each other: as root with a system user for each cluster, otherwise with a
+//! sandbox.
 //!
 //! Earlier versions ran every cluster as the user of its engine's package. A node whose directory
-//! belongs to that user keeps it until `SwitchOsUser`, and so do nodes that are added beside it, as
-//! some tools read the files of other nodes.
+//! belongs to that user keeps the user until `SwitchOsUser`. So do nodes that are added to its
+//! cluster on this host, as some tools read the files of other nodes.
 
 use crate::{
     agent::Agent,
@@ -18,78 +19,82 @@ use nix::unistd::{User, geteuid};
 use sha2::{Digest, Sha256};
 use std::{path::Path, time::Duration};
 
-/// What a user of a cluster runs; the end of its name.
+/// The kind of process that a cluster's OS user runs. It decides the suffix of the user's name.
 #[derive(Clone, Copy)]
-pub(crate) enum Runs {
+pub(crate) enum UserKind {
     Nodes,
     Companion,
     Pooler,
 }
 
-pub(crate) const ALL: [Runs; 3] = [Runs::Nodes, Runs::Companion, Runs::Pooler];
-/// The exit code of `useradd` when the range of system users is used up, and the range that is used
-/// then.
-const NO_ID_LEFT: i32 = 4;
-const MORE_IDS: [&str; 4] =
+pub(crate) const ALL_KINDS: [UserKind; 3] =
+    [UserKind::Nodes, UserKind::Companion, UserKind::Pooler];
+/// The exit code of `useradd` when the range of system users is used up.
+const EXIT_NO_ID_LEFT: i32 = 4;
+const FALLBACK_ID_RANGE: [&str; 4] =
     ["-KSYS_UID_MIN=50000", "-KSYS_UID_MAX=59999", "-KSYS_GID_MIN=50000", "-KSYS_GID_MAX=59999"];
 
 impl Agent {
-    /// Several agents may share a machine, so the name has the installation in it.
-    fn user_name(&self, cluster: &ClusterId, runs: Runs) -> String {
+    /// Derives the name of a cluster's user. It depends on the installation too, as several agents
+    /// may share a machine.
+    fn user_name(&self, cluster: &ClusterId, kind: UserKind) -> String {
         let hash = hex::encode(Sha256::digest(format!("{} {cluster}", self.installation.id)));
-        let suffix = match runs {
-            Runs::Nodes => "",
-            Runs::Companion => "-web",
-            Runs::Pooler => "-pool",
+        let suffix = match kind {
+            UserKind::Nodes => "",
+            UserKind::Companion => "-web",
+            UserKind::Pooler => "-pool",
         };
         format!("mainstay-{}{suffix}", &hash[..12])
     }
 
-    pub(crate) fn own_user(&self, cluster: &ClusterId, runs: Runs) -> Option<Owner> {
-        Owner::find(&self.user_name(cluster, runs))
+    pub(crate) fn cluster_user(&self, cluster: &ClusterId, kind: UserKind) -> Option<Owner> {
+        Owner::find(&self.user_name(cluster, kind))
     }
 
-    /// The package's user, if a cluster may get its own in place of it.
-    pub(crate) fn replaceable(&self, shared: Option<&str>) -> Option<Owner> {
-        shared.filter(|_| is_root() && self.config.engine_user.is_none()).and_then(Owner::find)
+    /// Returns the package's user, if clusters may get their own users in place of it.
+    pub(crate) fn replaceable_package_user(&self, package_user: Option<&str>) -> Option<Owner> {
+        package_user
+            .filter(|_| is_root() && self.config.engine_user.is_none())
+            .and_then(Owner::find)
     }
 
-    pub(crate) fn stays_shared(&self, plan: &NodePlan, shared: &Owner) -> bool {
+    /// Whether the node's directory belongs to the package's user. For a new node, the other nodes
+    /// of its cluster decide.
+    pub(crate) fn keeps_package_user(&self, plan: &NodePlan, package_user: &Owner) -> bool {
         match self.volumes.root_path(&plan.id) {
-            root if root.exists() => shared.owns(&root),
+            root if root.exists() => package_user.owns(&root),
             _ => self
                 .registry
                 .ids_of(&plan.cluster)
                 .iter()
-                .any(|node| shared.owns(&self.volumes.root_path(node))),
+                .any(|node| package_user.owns(&self.volumes.root_path(node))),
         }
     }
 
-    /// Whether the node runs as the user of its package, although it may get its own.
-    pub(crate) fn awaits_own_user(&self, node: &Node) -> bool {
+    /// Whether the node runs as the user of its package, although it may get its cluster's user.
+    pub(crate) fn needs_user_switch(&self, node: &Node) -> bool {
         let Some(user) = &node.installed.user else { return false };
         is_root()
             && self.config.engine_user.is_none()
-            && *user != self.user_name(&node.plan.cluster, Runs::Nodes)
+            && *user != self.user_name(&node.plan.cluster, UserKind::Nodes)
     }
 
-    /// The user that runs the node, and what else keeps it apart. `shared` is the user of its
-    /// package.
+    /// Returns the OS user that runs the node, and the rest of its isolation.
     pub(crate) fn isolation(
         &self,
         plan: &NodePlan,
-        shared: Option<String>,
+        package_user: Option<String>,
     ) -> (Option<String>, Isolation) {
-        let is_own = self
-            .replaceable(shared.as_deref())
-            .is_some_and(|shared| !self.stays_shared(plan, &shared));
-        let own = |runs| {
-            is_own
-                .then(|| self.own_user(&plan.cluster, runs))
+        let has_cluster_user = self
+            .replaceable_package_user(package_user.as_deref())
+            .is_some_and(|package_user| !self.keeps_package_user(plan, &package_user));
+        let cluster_user = |kind| {
+            has_cluster_user
+                .then(|| self.cluster_user(&plan.cluster, kind))
                 .flatten()
                 .map(|owner| owner.name().to_string())
         };
-        let user = own(Runs::Nodes).or(shared);
+        let user = cluster_user(UserKind::Nodes).or(package_user);
         let mut sandbox = self.sandbox();
         if let Some(sandbox) = &mut sandbox {
             let paths = self
@@ -99,20 +104,21 @@ impl Agent {
                 .map(|node| self.volumes.served(&node));
             sandbox.writable.extend(paths.flat_map(|paths| [paths.root, paths.sockets]));
         }
-        let companion_user = own(Runs::Companion).or(user.clone());
+        let companion_user = cluster_user(UserKind::Companion).or(user.clone());
         (
             user,
             Isolation { sandbox, companion_user, companion_dir: self.volumes.companion(&plan.id) },
         )
     }
 
-    /// `None` as root. The home directory may have the tokens of the command line.
+    /// Returns the sandbox for engines, or `None` as root. It hides parts of the home directory,
+    /// which may hold the tokens of the command line.
     pub(crate) fn sandbox(&self) -> Option<Sandbox> {
-        let me = Some(geteuid()).filter(|me| !me.is_root())?;
-        let private = User::from_uid(me)
+        let uid = Some(geteuid()).filter(|uid| !uid.is_root())?;
+        let private = User::from_uid(uid)
             .into_iter()
             .flatten()
-            .flat_map(|me| [".config", ".ssh"].map(|name| me.dir.join(name)));
+            .flat_map(|user| [".config", ".ssh"].map(|name| user.dir.join(name)));
         // A rehearsal may run inside the data directory of another installation.
         let outermost = self
             .config
@@ -130,12 +136,15 @@ impl Agent {
         Some(Sandbox { hidden, readable, writable: vec![] })
     }
 
-    /// Creates the users of a node that is to have its own, or fails. Call it before the node's
-    /// directory is created.
+    /// Creates the cluster's users, unless the node runs as the package's user. Call it before the
+    /// node's directory is created.
     pub(crate) async fn ensure_users(&self, plan: &NodePlan) -> Result<()> {
-        let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
-        let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(()) };
-        if !self.stays_shared(plan, &shared) {
+        let installed =
+            self.installed_engine(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
+        let Some(package_user) = self.replaceable_package_user(installed.user.as_deref()) else {
+            return Ok(());
+        };
+        if !self.keeps_package_user(plan, &package_user) {
             self.create_users(plan).await?;
         }
         Ok(())
@@ -143,19 +152,19 @@ impl Agent {
 
     pub(crate) async fn create_users(&self, plan: &NodePlan) -> Result<Owner> {
         if self.engine(&plan.engine)?.info().has_companion {
-            self.create_user(&plan.cluster, Runs::Companion).await?;
+            self.create_user(&plan.cluster, UserKind::Companion).await?;
         }
-        self.create_user(&plan.cluster, Runs::Nodes).await
+        self.create_user(&plan.cluster, UserKind::Nodes).await
     }
 
-    pub(crate) async fn create_user(&self, cluster: &ClusterId, runs: Runs) -> Result<Owner> {
+    pub(crate) async fn create_user(&self, cluster: &ClusterId, kind: UserKind) -> Result<Owner> {
         let _lock = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
-        if let Some(owner) = self.own_user(cluster, runs) {
+        if let Some(owner) = self.cluster_user(cluster, kind) {
             return Ok(owner);
         }
-        let name = self.user_name(cluster, runs);
+        let name = self.user_name(cluster, kind);
         let comment = format!("Mainstay {cluster}");
-        // The home directory is not used. It tells whose user this is.
+        // The home directory is not used. It shows which installation the user belongs to.
         let home = self.config.data_dir.to_string_lossy().replace([':', '\n'], "_");
         let args = [
             "--system",
@@ -168,36 +177,39 @@ impl Agent {
             &comment,
             &name,
         ];
-        let said = self.add_user(&args).await.unwrap_or_else(|e| e.message);
-        let owner = Owner::find(&name).ok_or_else(|| not_created(&name, &said))?;
-        self.allow_user(cluster, &owner).await;
+        let stderr = self.add_user(&args).await.unwrap_or_else(|e| e.message);
+        let owner = Owner::find(&name).ok_or_else(|| creation_error(&name, &stderr))?;
+        self.allow_user_in_firewall(cluster, &owner).await;
         Ok(owner)
     }
 
-    /// Returns what `useradd` wrote about errors.
+    /// Runs `useradd`, and returns its error output.
     async fn add_user(&self, args: &[&str]) -> Result<String> {
-        let mut out = self.config.runtime.exec(user_tool("useradd", args)).await?;
-        if out.status == NO_ID_LEFT {
-            out = self
+        let mut output = self.config.runtime.exec(user_tool("useradd", args)).await?;
+        if output.status == EXIT_NO_ID_LEFT {
+            output = self
                 .config
                 .runtime
-                .exec(user_tool("useradd", &[&MORE_IDS[..], args].concat()))
+                .exec(user_tool("useradd", &[&FALLBACK_ID_RANGE[..], args].concat()))
                 .await?;
         }
-        Ok(out.stderr)
+        Ok(output.stderr)
     }
 
-    /// Call it when their files are gone. Those of nodes stay while the cluster has a node here.
-    pub(crate) async fn delete_users(&self, cluster: &ClusterId, which: &[Runs]) -> Result<()> {
+    /// Deletes users of a cluster after their files were deleted. The users of nodes and companions
+    /// stay while the cluster has a node on this host.
+    pub(crate) async fn delete_users(&self, cluster: &ClusterId, kinds: &[UserKind]) -> Result<()> {
         let _lock = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
-        let unused = which.iter().filter(|runs| {
-            is_root() && (matches!(runs, Runs::Pooler) || self.registry.ids_of(cluster).is_empty())
+        let unused = kinds.iter().filter(|kind| {
+            is_root()
+                && (matches!(kind, UserKind::Pooler) || self.registry.ids_of(cluster).is_empty())
         });
-        for owner in Vec::from_iter(unused.filter_map(|runs| self.own_user(cluster, *runs))) {
-            let out = self.config.runtime.exec(user_tool("userdel", &[owner.name()])).await;
-            if let Some(reason) =
-                out.map_or_else(|e| Some(e.message), |out| (out.status != 0).then_some(out.stderr))
-            {
+        for owner in Vec::from_iter(unused.filter_map(|kind| self.cluster_user(cluster, *kind))) {
+            let output = self.config.runtime.exec(user_tool("userdel", &[owner.name()])).await;
+            if let Some(reason) = output.map_or_else(
+                |e| Some(e.message),
+                |output| (output.status != 0).then_some(output.stderr),
+            ) {
                 tracing::warn!(
                     "the user {0} is no longer used; delete it with `userdel {0}`: {1}",
                     owner.name(),
@@ -209,7 +221,7 @@ impl Agent {
     }
 }
 
-fn not_created(name: &str, reason: &str) -> Error {
+fn creation_error(name: &str, reason: &str) -> Error {
     let message = format!(
         "the cluster needs a system user of its own, but `useradd {name}` failed: {}",
         reason.trim()
@@ -218,7 +230,8 @@ fn not_created(name: &str, reason: &str) -> Error {
         .with_hint("repair that on the host, or start Mainstay there with --engine-user to let all clusters share one user")
 }
 
-/// They wait for a lock on the list of users.
+/// Builds the command for `useradd` or `userdel`. The timeout allows for their wait for the lock on
+/// the list of users.
 fn user_tool(name: &str, args: &[&str]) -> ToolCommand {
     let dir = ["/usr/sbin", "/sbin"]
         .into_iter()

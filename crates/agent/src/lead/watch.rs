@@ -3,7 +3,7 @@
 
 use crate::{
     agent::Agent,
-    host::network::{dial, dial_foreign},
+    host::network::{dial, dial_external_etcd},
     lead::{
         lease_thread::{LeaseThread, pass_on_panic},
         state::{FailoverNode, Setup},
@@ -47,7 +47,7 @@ impl Agent {
     /// A new connection, which is made when it is first used.
     pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::AgentClient> {
         let address = *self.failover.setup.lock().coordination.hosts.get(host)?;
-        let dial = self.only_as_own_host(dial(
+        let dial = self.guard_dialer(dial(
             &self.config.data_dir,
             (address, AGENT_PORT).into(),
             Some(host),
@@ -77,10 +77,10 @@ impl Agent {
         *self.failover.peers.lock() = peers;
         let external = login
             .iter()
-            .flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
+            .flat_map(|login| coordination.external.iter().map(|to| dial_external_etcd(login, to)));
         let dials = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external);
         let members: Vec<_> =
-            dials.map(|dial| mainstay_rpc::channel(self.only_as_own_host(dial))).collect();
+            dials.map(|dial| mainstay_rpc::channel(self.guard_dialer(dial))).collect();
         *self.failover.etcd.lock() = (!members.is_empty()).then(|| {
             Arc::new(Etcd::new(members, coordination.incarnation, coordination.lease_ms()))
         });

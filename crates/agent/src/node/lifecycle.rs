@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    host::{files, owner::Owner, users::Runs},
+    host::{files, owner::Owner, users::UserKind},
     node::{
         attached::prepare_notes,
         heartbeat::{cancellable, with_heartbeat},
@@ -50,7 +50,7 @@ impl Agent {
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
         self.prepared_node(&verb.plan).await?;
-        self.guard_again(&verb.plan.cluster).await;
+        self.refresh_firewall(&verb.plan.cluster).await;
         Ok(Done {})
     }
 
@@ -241,9 +241,12 @@ impl Agent {
     ) -> Result<Done> {
         let plan = &verb.plan;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
-        let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(Done {}) };
-        if !self.stays_shared(plan, &shared) {
+        let installed =
+            self.installed_engine(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
+        let Some(shared) = self.replaceable_package_user(installed.user.as_deref()) else {
+            return Ok(Done {});
+        };
+        if !self.keeps_package_user(plan, &shared) {
             return Ok(Done {});
         }
         let owner = self.create_users(plan).await?;
@@ -362,8 +365,8 @@ impl Agent {
         self.maintenance.forget(&id);
         self.registry.remove(&id).await?;
         if let Some(cluster) = cluster {
-            self.guard_again(&cluster).await;
-            self.delete_users(&cluster, &[Runs::Nodes, Runs::Companion]).await?;
+            self.refresh_firewall(&cluster).await;
+            self.delete_users(&cluster, &[UserKind::Nodes, UserKind::Companion]).await?;
         }
         Ok(Done {})
     }
@@ -520,7 +523,8 @@ impl Agent {
 
     /// The node as its engine needs it.
     pub(crate) async fn node(&self, plan: &NodePlan) -> Result<Node> {
-        let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
+        let installed =
+            self.installed_engine(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let (user, isolation) = self.isolation(plan, installed.user);
         Ok(Node {
             plan: plan.clone(),

@@ -152,7 +152,7 @@ impl Agent {
             Some(started_with) => started_with < revision,
             None => revision > 0 || (node.isolation.sandbox.is_some() && !instance.is_sandboxed),
         };
-        is_outdated || self.awaits_own_user(node)
+        is_outdated || self.needs_user_switch(node)
     }
 
     /// Why the node, which has no process, must not start with what is left of its data. `None`

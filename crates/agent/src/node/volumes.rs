@@ -193,8 +193,8 @@ impl Volumes {
     /// this is an error.
     pub fn prepare(&self, plan: &NodePlan, owner: Option<&Owner>, initialised: bool) -> Result<()> {
         if let Some(owner) = owner {
-            owner.reaches(&self.data_dir.join("nodes"))?;
-            owner.reaches(&self.sockets_root)?;
+            owner.check_access(&self.data_dir.join("nodes"))?;
+            owner.check_access(&self.sockets_root)?;
         }
         let root = self.claim(plan, owner, initialised)?;
         if let Some(owner) = owner.filter(|owner| {
@@ -223,7 +223,7 @@ impl Volumes {
         names
             .iter()
             .filter(|name| *name != IDENTITY)
-            .try_for_each(|name| owner.take(&root.path.join(name)))
+            .try_for_each(|name| owner.take_ownership(&root.path.join(name)))
     }
 
     /// Creates the directories of an instance that runs on `label`, except the data directory

@@ -29,7 +29,7 @@ impl Agent {
         };
         let node = self.running_node(&NodePlan { version: to.into(), ..plan.clone() }).await?;
         warnings.extend(upgrades.check_upgrade(&node, &plan.version).await?);
-        let installed = self.installed(engine.as_ref(), &plan.version).await;
+        let installed = self.installed_engine(engine.as_ref(), &plan.version).await;
         Ok(Some(MinorUpgradePlan {
             level: upgrades.level_name().map(String::from),
             can_downgrade: upgrades.can_downgrade(),

@@ -89,12 +89,16 @@ impl Agent {
             build_ids(&found.version) == build_ids(from)
                 && engine.info().is_data_compatible(from, &found.version)
         };
-        let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(is_successor);
+        let newest =
+            self.installed_versions(engine, Duration::ZERO).await.into_iter().find(is_successor);
         let to = match (&verb.version, newest) {
             (None, Some(newest)) => newest.version,
-            (Some(wanted), _) => self.installed(engine, wanted).await?.version,
+            (Some(wanted), _) => self.installed_engine(engine, wanted).await?.version,
             (None, None) => {
-                self.installed(engine, from).await.map_err(|e| e.with_hint(KEEP_OLD))?.version
+                self.installed_engine(engine, from)
+                    .await
+                    .map_err(|e| e.with_hint(KEEP_OLD))?
+                    .version
             }
         };
         match compare_versions(&to, from) {

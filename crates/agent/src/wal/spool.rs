@@ -57,7 +57,7 @@ pub(crate) async fn ensure(
     let name = cluster.to_string();
     let path = spools.path().join(&name);
     blocking(move || {
-        owner.iter().try_for_each(|owner| owner.take(&path))?;
+        owner.iter().try_for_each(|owner| owner.take_ownership(&path))?;
         spools.ensure_dir(&name, owner.as_ref()).map(|()| path)
     })
     .await
