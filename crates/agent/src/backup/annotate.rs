@@ -1,4 +1,5 @@
-//! Records in a backup its history, which builds ran its server, and which users Mainstay managed.
+//! Adds to a backup's metadata its history, the builds that ran its server, and the users that
+//! Mainstay managed.
 
 use mainstay_drivers::{
     engine::NodePlan,
@@ -15,7 +16,7 @@ struct AnnotatedSource {
     provenance: Option<Box<Provenance>>,
 }
 
-pub(crate) fn with_plan(
+pub(crate) fn annotate_source(
     source: Box<dyn SnapshotSource>,
     plan: &NodePlan,
     packages: BTreeMap<String, Vec<String>>,
@@ -47,8 +48,8 @@ impl SnapshotSource for AnnotatedSource {
     fn expected_bytes(&self) -> Option<u64> {
         self.source.expected_bytes()
     }
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.source.offer_reflinker(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(reflinker);
     }
     fn base_snapshot(&self) -> Option<&str> {
         self.source.base_snapshot()

@@ -4,9 +4,9 @@
 use crate::{
     agent::{Agent, CallContext},
     backup::{
-        copies::{Copies, STORAGE_TIMEOUT, moving, within},
+        copies::{Copies, STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
         group_barrier::{self, BarrierMember, MemberSource, NodeWriters},
-        lag_throttle::{EVERY, LagThrottle, ThrottledSource},
+        lag_throttle::{LAG_CHECK_INTERVAL, LagThrottle, ThrottledSource},
         snapshot_copy,
     },
     host::files::blocking,
@@ -38,8 +38,8 @@ use std::{
 
 /// The placeholder for the recovery key in commands for the user.
 const KEY_FILE: &str = "RECOVERY-KEY-FILE";
-/// The placeholder for the target directory in the steps of engines.
-const TARGET: &str = "DIR";
+/// The placeholder for the target directory in an engine's manual restore steps.
+const TARGET_DIR: &str = "DIR";
 
 impl Agent {
     pub(crate) async fn check_storage(
@@ -55,8 +55,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Can run at the same time as other verbs on the node. Only a second call for the same backup
-    /// waits.
+    /// Stores one backup in all requested storages, and returns the result of each. It can run at
+    /// the same time as other verbs on the node; only a second call for the same backup waits.
     pub(crate) async fn capture_backup(
         &self,
         verb: CaptureBackup,
@@ -68,8 +68,9 @@ impl Agent {
         self.last_backup_generation.raise(context.generation).await;
         let _lock =
             self.locks.hold(format!("backup/{}", verb.label.backup), &context.progress).await?;
-        // The end of one backup's pause of writes would end that of another.
-        let _alone = match verb.shards.is_empty() {
+        // Only one backup of a sharded cluster runs at a time, as one would end the other's pause
+        // of writes.
+        let _shards_lock = match verb.shards.is_empty() {
             true => None,
             false => Some(
                 self.locks.hold(format!("shards/{}", verb.plan.cluster), &context.progress).await?,
@@ -78,7 +79,7 @@ impl Agent {
         // The members of a group wait for each other, so none of them may wait here.
         let _slot = match verb.barrier {
             None => {
-                Some(self.storage_slots.take(verb.repositories.len(), &context.progress).await?)
+                Some(self.storage_slots.acquire(verb.repositories.len(), &context.progress).await?)
             }
             Some(_) => None,
         };
@@ -91,10 +92,10 @@ impl Agent {
         )
         .await;
         tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: list the storages");
-        if !copies.complete_from_a_good_one(&verb.label, &context.progress).await {
-            copies.leave_out_full(&verb.expected, self.data_bytes(&verb).await?).await;
-            if copies.has_open() {
-                self.read(&verb, &mut copies, context).await?;
+        if !copies.complete_from_stored_copy(&verb.label, &context.progress).await {
+            copies.skip_full_storages(&verb.expected, self.data_bytes(&verb).await?).await;
+            if copies.has_pending() {
+                self.read_source(&verb, &mut copies, context).await?;
             }
         }
         tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: all of the capture");
@@ -106,7 +107,8 @@ impl Agent {
             .collect())
     }
 
-    /// The size of the data, which the first backup needs to estimate its space. Otherwise 0.
+    /// Returns the size of the data if a storage has no earlier backup from which to estimate the
+    /// needed space, and otherwise 0.
     async fn data_bytes(&self, verb: &CaptureBackup) -> Result<u64> {
         if verb.expected.iter().flatten().count() == verb.repositories.len() {
             return Ok(0);
@@ -115,36 +117,41 @@ impl Agent {
         blocking(move || Ok(tree_bytes(&data))).await
     }
 
-    /// Reads the data into all storages, with reference to an earlier backup if possible. If that
-    /// one turns out to be damaged, all data is read.
-    async fn read(
+    /// Reads the data into all storages, based on an earlier backup if possible. If the earlier
+    /// backup turns out to be damaged, all data is read.
+    async fn read_source(
         &self,
         verb: &CaptureBackup,
         copies: &mut Copies,
         context: &CallContext,
     ) -> Result<()> {
-        let lists =
-            self.engine(&verb.plan.engine)?.capabilities().incremental.map(|i| i.manifest_paths());
-        let known = match (&verb.base, lists) {
-            (Some(on), Some(lists)) => copies.known(on, lists).await.map(Arc::new),
+        let manifest_paths = self
+            .engine(&verb.plan.engine)?
+            .capabilities()
+            .incremental
+            .map(|incremental| incremental.manifest_paths());
+        let base = match (&verb.base, manifest_paths) {
+            (Some(wanted_base), Some(manifest_paths)) => {
+                copies.load_common_base(wanted_base, manifest_paths).await.map(Arc::new)
+            }
             _ => None,
         };
         let started_at = Instant::now();
-        let source = self.source(verb, known, context).await?;
+        let source = self.open_source(verb, base, context).await?;
         tracing::debug!(target: "timings", took = ?started_at.elapsed(), "backup: begin in the engine");
-        self.read_once(verb, copies, source, context).await?;
+        self.read_throttled(verb, copies, source, context).await?;
         // The barrier of a group cannot be repeated for one member.
-        if copies.has_open() && verb.barrier.is_none() {
+        if copies.has_pending() && verb.barrier.is_none() {
             tracing::warn!(backup = %verb.label.backup, "the previous backup is damaged, so a full backup is made");
             copies.forget_bases();
-            let source = self.source(verb, None, context).await?;
-            self.read_once(verb, copies, source, context).await?;
+            let source = self.open_source(verb, None, context).await?;
+            self.read_throttled(verb, copies, source, context).await?;
         }
         Ok(())
     }
 
     /// Reads the data into the storages, and slows down if the replica falls behind.
-    async fn read_once(
+    async fn read_throttled(
         &self,
         verb: &CaptureBackup,
         copies: &mut Copies,
@@ -153,27 +160,27 @@ impl Agent {
     ) -> Result<()> {
         let packages = self.package_paths(&verb.plan.version);
         let source =
-            super::annotate::with_plan(source, &verb.plan, packages, verb.provenance.clone());
+            super::annotate::annotate_source(source, &verb.plan, packages, verb.provenance.clone());
         let Some(limits) = &verb.lag_limits else {
             return copies.read_once(&verb.label, source, &context.progress).await;
         };
         let throttle = Arc::new(LagThrottle::new(limits, &verb.plan.name, &context.progress));
         let source = Box::new(ThrottledSource { source, throttle: throttle.clone() });
-        throttle.check(self.probe_both(&verb.plan, limits).await);
+        throttle.check(self.probe_replica_and_primary(&verb.plan, limits).await);
         let read = tokio::select! {
             read = copies.read_once(&verb.label, source, &context.progress) => read,
-            () = self.keep_checking(&verb.plan, limits, &throttle) => Ok(()),
+            () = self.watch_lag(&verb.plan, limits, &throttle) => Ok(()),
         };
         context.progress.set_note(None);
         match throttle.failure() {
             // Reading was stopped because of this; the error of the read itself is only a
             // consequence.
-            Some(e) if read.is_err() || copies.none_is_good() => Err(e),
+            Some(e) if read.is_err() || copies.has_no_stored_copy() => Err(e),
             _ => read,
         }
     }
 
-    async fn probe_both(
+    async fn probe_replica_and_primary(
         &self,
         replica: &NodePlan,
         limits: &LagLimits,
@@ -182,10 +189,10 @@ impl Agent {
     }
 
     /// Checks the lag regularly. Never returns.
-    async fn keep_checking(&self, replica: &NodePlan, limits: &LagLimits, throttle: &LagThrottle) {
+    async fn watch_lag(&self, replica: &NodePlan, limits: &LagLimits, throttle: &LagThrottle) {
         loop {
-            tokio::time::sleep(EVERY).await;
-            throttle.check(self.probe_both(replica, limits).await);
+            tokio::time::sleep(LAG_CHECK_INTERVAL).await;
+            throttle.check(self.probe_replica_and_primary(replica, limits).await);
         }
     }
 
@@ -196,20 +203,22 @@ impl Agent {
         context: &CallContext,
     ) -> Result<StoredSnapshot> {
         let _lock = self.locks.hold(format!("backup/{}", verb.backup), &context.progress).await?;
-        let _slot = self.storage_slots.take(1, &context.progress).await?;
+        let _slot = self.storage_slots.acquire(1, &context.progress).await?;
         let from = self.open_repository(&verb.from).await?;
-        let to = within(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true)).await?;
-        moving(
+        let to = with_storage_timeout(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true))
+            .await?;
+        with_stall_timeout(
             &context.progress,
             snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &context.progress),
         )
         .await
     }
 
-    async fn source(
+    /// Starts the capture that fits the node: sharded, cold, in a group, incremental or full.
+    async fn open_source(
         &self,
         verb: &CaptureBackup,
-        known: Option<Arc<BaseBackup>>,
+        base: Option<Arc<BaseBackup>>,
         context: &CallContext,
     ) -> Result<Box<dyn SnapshotSource>> {
         if !verb.shards.is_empty() {
@@ -221,24 +230,24 @@ impl Agent {
         let node = self.node(&verb.plan).await?;
         if !self.is_attached(&verb.plan) && !self.is_running(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
-            let is_at_rest = record.initialised
+            let is_stopped = record.initialised
                 && record.wanted == DesiredRunState::Stopped
                 && verb.barrier.is_none();
-            if let Some(stopped) =
-                self.backups(&verb.plan.engine)?.cold_backups().filter(|_| is_at_rest)
+            if let Some(cold_backups) =
+                self.backups(&verb.plan.engine)?.cold_backups().filter(|_| is_stopped)
             {
-                return stopped.capture(&node, &context.progress).await;
+                return cold_backups.capture(&node, &context.progress).await;
             }
             let message = format!("{} is not running; start it to make a backup", verb.plan.name);
             return Err(Error::unavailable(ErrorCode::NodeNotRunning, message));
         }
         match (
             &verb.barrier,
-            known.clone().zip(self.engine(&verb.plan.engine)?.capabilities().incremental),
+            base.clone().zip(self.engine(&verb.plan.engine)?.capabilities().incremental),
         ) {
-            (Some(barrier), _) => self.member_source(&node, barrier, known, context).await,
-            (None, Some((known, able))) => {
-                able.capture_incremental(&node, known, None, &context.progress).await
+            (Some(barrier), _) => self.member_source(&node, barrier, base, context).await,
+            (None, Some((base, incremental))) => {
+                incremental.capture_incremental(&node, base, None, &context.progress).await
             }
             (None, None) => {
                 self.backups(&verb.plan.engine)?.capture(&node, &context.progress).await
@@ -246,30 +255,31 @@ impl Agent {
         }
     }
 
-    /// A capture whose point is decided together with those of others.
+    /// Starts a capture that takes its point in time together with the other members of a group.
     pub(crate) async fn member_source(
         &self,
         node: &Node,
         barrier: &GroupBarrier,
-        known: Option<Arc<BaseBackup>>,
+        base: Option<Arc<BaseBackup>>,
         context: &CallContext,
     ) -> Result<Box<dyn SnapshotSource>> {
         let engine = self.engine(&node.plan.engine)?;
-        let known = known.and_then(|known| Some((engine.capabilities().incremental?, known)));
+        let base = base.and_then(|base| Some((engine.capabilities().incremental?, base)));
         let writers = Arc::new(NodeWriters(engine.clone(), node.clone()));
         let member: Arc<dyn BarrierMember> = match self.first_host.get() {
             None => self.barriers.join(barrier, writers, &context.progress),
-            Some(first) => {
-                Arc::new(FarMember::join(first, barrier, writers, &context.progress).await?)
+            Some(first_host) => {
+                Arc::new(FarMember::join(first_host, barrier, writers, &context.progress).await?)
             }
         };
-        let source = match known {
-            Some((able, known)) => {
-                able.capture_incremental(node, known, Some(member.clone()), &context.progress)
+        let source = match base {
+            Some((incremental, base)) => {
+                incremental
+                    .capture_incremental(node, base, Some(member.clone()), &context.progress)
                     .await?
             }
             None => {
-                group_barrier::able(&**engine)?
+                group_barrier::write_barrier(&**engine)?
                     .capture_at_gate(node, member.clone(), &context.progress)
                     .await?
             }
@@ -295,10 +305,10 @@ impl Agent {
         verb: LockSnapshot,
         _: &CallContext,
     ) -> Result<SnapshotLock> {
-        let keep = Duration::from_secs(verb.keep_seconds);
+        let duration = Duration::from_secs(verb.keep_seconds);
         let storage = self.open_repository(&verb.repository).await?;
         let until = match storage.locks() {
-            Some(locks) => locks.lock(&verb.snapshot, keep).await?,
+            Some(locks) => locks.lock(&verb.snapshot, duration).await?,
             None => None,
         };
         Ok(SnapshotLock { until })
@@ -326,10 +336,14 @@ impl Agent {
         _: &CallContext,
     ) -> Result<DeleteOutcome> {
         let result = async {
-            delete(&*self.open_repository(&verb.repository).await?, &verb.snapshots, verb.prune)
-                .await
+            delete_and_prune(
+                &*self.open_repository(&verb.repository).await?,
+                &verb.snapshots,
+                verb.prune,
+            )
+            .await
         };
-        deleted(result.await)
+        deletion_outcome(result.await)
     }
 
     pub(crate) async fn remove_repository(
@@ -337,7 +351,7 @@ impl Agent {
         verb: RemoveRepository,
         _: &CallContext,
     ) -> Result<DeleteOutcome> {
-        deleted(self.config.storages.remove(&verb.repository).await)
+        deletion_outcome(self.config.storages.remove(&verb.repository).await)
     }
 
     pub(crate) async fn ensure_keys(&self, verb: EnsureKeys, _: &CallContext) -> Result<Done> {
@@ -361,9 +375,9 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<String>> {
         let storage = self.open_repository(&verb.repository).await?;
-        let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET);
+        let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET_DIR);
         if verb.is_sharded {
-            lines.push(format!("# {TARGET} has a folder for each shard. Do the following for each, with that folder as {TARGET}."));
+            lines.push(format!("# {TARGET_DIR} has a folder for each shard. Do the following for each, with that folder as {TARGET_DIR}."));
         }
         lines.extend(self.backups(&verb.engine)?.manual_steps(&verb.version));
         Ok(lines)
@@ -387,7 +401,12 @@ impl Agent {
     }
 }
 
-pub(crate) async fn delete(storage: &dyn Storage, snapshots: &[String], prune: bool) -> Result<()> {
+/// Deletes snapshots, and with `prune` frees their space.
+pub(crate) async fn delete_and_prune(
+    storage: &dyn Storage,
+    snapshots: &[String],
+    prune: bool,
+) -> Result<()> {
     storage.delete(snapshots).await?;
     if !prune {
         return Ok(());
@@ -402,15 +421,16 @@ pub(crate) async fn delete(storage: &dyn Storage, snapshots: &[String], prune: b
     }
 }
 
-/// A storage that refuses deletions is a normal answer, not an error.
-pub(crate) fn deleted(result: Result<()>) -> Result<DeleteOutcome> {
+/// Turns a storage's refusal to delete into a normal reply.
+pub(crate) fn deletion_outcome(result: Result<()>) -> Result<DeleteOutcome> {
     match result {
         Err(e) if refuses_deletion(&e) => Ok(DeleteOutcome { refusal: Some(e.message) }),
         result => result.map(|()| DeleteOutcome::default()),
     }
 }
 
-/// The error of one copy, cleaned for the reply. It is logged here, as the call itself succeeds.
+/// Cleans the error of one copy for the reply. The error is logged here, as the call itself
+/// succeeds.
 fn public_error(e: Error, arguments: &str) -> Error {
     let e = text::sanitize_error(e, arguments);
     tracing::warn!(

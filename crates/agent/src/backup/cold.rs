@@ -34,17 +34,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The copy's directory, next to the node's data. It has one name for all backups, so that the next
-/// backup deletes what an abandoned one has left.
-const COPY: &str = "backup-copy";
-const UNFINISHED_COPY: &str = "backup-copy.new";
-const COPYING: &str = "copying the data on its disk";
+/// The name of the copy's directory, next to the node's data. All backups use the same name, so
+/// that the next backup deletes what an abandoned one has left.
+const COPY_DIR: &str = "backup-copy";
+const UNFINISHED_COPY_DIR: &str = "backup-copy.new";
+const COPY_PHASE: &str = "copying the data on its disk";
 
 fn lock_key(node: &NodeId) -> String {
-    format!("{node}/{COPY}")
+    format!("{node}/{COPY_DIR}")
 }
 
 impl Agent {
+    /// Returns the size of the node's data. Fails if a copy is planned and does not fit on the
+    /// disk.
     pub(crate) async fn check_cold_backup(
         &self,
         verb: CheckColdBackup,
@@ -82,24 +84,24 @@ impl Agent {
         self.require_stopped(plan).await?;
         let root = self.volumes.verified_root(plan)?;
         let progress = context.progress.clone();
-        progress.start_phase(COPYING);
+        progress.start_phase(COPY_PHASE);
         let copying = blocking(move || {
-            root.discard(COPY)?;
-            root.discard(UNFINISHED_COPY)?;
-            root.ensure_dir(UNFINISHED_COPY, None)?;
-            let into = root.open(UNFINISHED_COPY)?;
+            root.discard(COPY_DIR)?;
+            root.discard(UNFINISHED_COPY_DIR)?;
+            root.ensure_dir(UNFINISHED_COPY_DIR, None)?;
+            let target_dir = root.open(UNFINISHED_COPY_DIR)?;
             // The checksums are computed later, so they would not show what a power cut has lost.
-            let copied = copy_tree(&root.path().join(DATA), &into, &progress)
-                .and_then(|()| Ok(rustix::fs::syncfs(&into).map_err(io::Error::from)?));
+            let copied = copy_tree(&root.path().join(DATA), &target_dir, &progress)
+                .and_then(|()| Ok(rustix::fs::syncfs(&target_dir).map_err(io::Error::from)?));
             if copied.is_err() {
                 // The nodes may need the space to start again.
-                root.discard(UNFINISHED_COPY)?;
+                root.discard(UNFINISHED_COPY_DIR)?;
             }
             copied.map(|()| root)
         });
-        let root = with_heartbeat(&context.progress, COPYING, copying).await?;
+        let root = with_heartbeat(&context.progress, COPY_PHASE, copying).await?;
         self.require_stopped(plan).await?;
-        root.rename(UNFINISHED_COPY, COPY)?;
+        root.rename(UNFINISHED_COPY_DIR, COPY_DIR)?;
         Ok(Done {})
     }
 
@@ -112,42 +114,48 @@ impl Agent {
         self.cancel_work(&verb.node, &key, context)?;
         let _lock = self.locks.hold(key, &context.progress).await?;
         if let Some(root) = self.volumes.root(&verb.node)? {
-            blocking(move || root.discard(UNFINISHED_COPY).and_then(|()| root.discard(COPY)))
-                .await?;
+            blocking(move || {
+                root.discard(UNFINISHED_COPY_DIR).and_then(|()| root.discard(COPY_DIR))
+            })
+            .await?;
         }
         Ok(Done {})
     }
 
-    /// All captures begin at once, so that each notices a start of its node. They are read one
-    /// after the other.
+    /// Joins the captures of all nodes into one source. All captures begin at once, so that each
+    /// notices a start of its node. They are read one after the other.
     pub(super) async fn capture_cold(&self, cold: &ColdSources) -> Result<Box<dyn SnapshotSource>> {
-        let mut all =
-            AllNodes { parts: vec![], current: 0, as_of: cold.as_of, reading: Progress::default() };
+        let mut combined = ClusterSource {
+            parts: vec![],
+            current: 0,
+            as_of: cold.as_of,
+            read_progress: Progress::default(),
+        };
         for member in &cold.nodes {
             let plan = &member.plan;
             let (source, refusal) = match &member.host {
                 None => (self.cold_source(plan, cold.is_copied).await?, Refusal::default()),
                 Some(host) => {
-                    let lent = if cold.is_copied { LENT_COPY } else { LENT_DATA };
+                    let file_set = if cold.is_copied { LENT_COPY } else { LENT_DATA };
                     let verb = StreamNodeData {
                         node: plan.id.clone(),
                         password: plan.accounts.replication.clone(),
                         barrier: None,
-                        lent: Some(lent.into()),
+                        lent: Some(file_set.into()),
                         compress: true,
                     };
                     let peer = self.peer(host, &plan.name)?;
-                    let (source, refusal) = receive(&peer, &verb, &all.reading).await?;
+                    let (source, refusal) = receive(&peer, &verb, &combined.read_progress).await?;
                     (Box::new(source) as Box<dyn SnapshotSource>, refusal)
                 }
             };
             let directory = format!("node-{:02}", member.number).into();
-            all.parts.push(NodePart { directory, source, refusal, has_begun: false });
+            combined.parts.push(NodePart { directory, source, refusal, is_directory_sent: false });
         }
-        Ok(Box::new(all))
+        Ok(Box::new(combined))
     }
 
-    /// The files of a node on this host: its copy, or its own data while it stays stopped.
+    /// Returns the files of a node on this host: its copy, or its own data while it stays stopped.
     pub(crate) async fn cold_source(
         &self,
         plan: &NodePlan,
@@ -156,11 +164,11 @@ impl Agent {
         let root = self.volumes.verified_root(plan)?;
         if !is_copied {
             self.require_stopped(plan).await?;
-        } else if root.dir_state(COPY)? != DirectoryState::NonEmpty {
+        } else if root.dir_state(COPY_DIR)? != DirectoryState::NonEmpty {
             let message = format!("the copy of {} is gone; make a new backup", plan.name);
             return Err(Error::failed(ErrorCode::CaptureIncomplete, message));
         }
-        let copy = is_copied.then(|| root.path().join(COPY));
+        let copy = is_copied.then(|| root.path().join(COPY_DIR));
         let node = self.node(plan).await?;
         self.cold_backups(&plan.engine)?.capture_member(&node, copy.as_deref()).await
     }
@@ -175,8 +183,8 @@ impl Agent {
     }
 
     async fn require_stopped(&self, plan: &NodePlan) -> Result<()> {
-        let is_wanted = self.registry.get(&plan.id)?.wanted == DesiredRunState::Running;
-        if !is_wanted && !self.is_running(&plan.id).await? {
+        let should_run = self.registry.get(&plan.id)?.wanted == DesiredRunState::Running;
+        if !should_run && !self.is_running(&plan.id).await? {
             return Ok(());
         }
         let message = format!("{} was started during its backup; try again", plan.name);
@@ -184,20 +192,21 @@ impl Agent {
     }
 }
 
-/// The kernel shares the blocks of the files where the file system can.
-fn copy_tree(from: &Path, into: &OwnedFd, progress: &Progress) -> Result<()> {
+/// Copies a directory tree. The kernel shares the blocks of the files where the file system can.
+fn copy_tree(source_dir: &Path, target_dir: &OwnedFd, progress: &Progress) -> Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    for entry in files::read_dir(from)? {
+    for entry in files::read_dir(source_dir)? {
         if progress.is_cancelled() {
             return Err(cancelled());
         }
         let entry = entry?;
         let name = entry.file_name();
         if entry.metadata()?.is_dir() {
-            copy_tree(&entry.path(), &make_dir(into, name.as_os_str(), None)?, progress)?;
+            copy_tree(&entry.path(), &make_dir(target_dir, name.as_os_str(), None)?, progress)?;
         } else {
-            let copy = rustix::fs::openat(into, name.as_os_str(), flags, Mode::RUSR | Mode::WUSR)
-                .map_err(io::Error::from)?;
+            let copy =
+                rustix::fs::openat(target_dir, name.as_os_str(), flags, Mode::RUSR | Mode::WUSR)
+                    .map_err(io::Error::from)?;
             progress.add(io::copy(&mut files::open(entry.path())?, &mut File::from(copy))?);
         }
     }
@@ -208,29 +217,30 @@ struct NodePart {
     directory: PathBuf,
     source: Box<dyn SnapshotSource>,
     refusal: Refusal,
-    /// Whether the entry of its directory was returned.
-    has_begun: bool,
+    /// Whether the entry for the node's directory was returned.
+    is_directory_sent: bool,
 }
 
-struct AllNodes {
+struct ClusterSource {
     parts: Vec<NodePart>,
     /// The index of the part that is being read.
     current: usize,
     as_of: Time,
-    /// Cancelled at the end, so that no host waits for a reader.
-    reading: Progress,
+    /// The progress of the reads. It is cancelled when the source is dropped, so that no host keeps
+    /// waiting for a reader.
+    read_progress: Progress,
 }
 
-impl Drop for AllNodes {
+impl Drop for ClusterSource {
     fn drop(&mut self) {
-        self.reading.cancel();
+        self.read_progress.cancel();
     }
 }
 
-impl SnapshotSource for AllNodes {
+impl SnapshotSource for ClusterSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         while let Some(part) = self.parts.get_mut(self.current) {
-            if !std::mem::replace(&mut part.has_begun, true) {
+            if !std::mem::replace(&mut part.is_directory_sent, true) {
                 let path = part.directory.clone();
                 let kind = SourceEntryKind::Dir;
                 return Some(Ok(SourceEntry { path, mode: 0o700, mtime: self.as_of, kind }));
@@ -252,10 +262,10 @@ impl SnapshotSource for AllNodes {
         if self.current < self.parts.len() {
             return Err(incomplete());
         }
-        let all: Vec<BackupMetadata> =
+        let per_node: Vec<BackupMetadata> =
             self.parts.iter_mut().map(|part| part.source.finish()).collect::<Result<_>>()?;
-        let names: Vec<&str> = all.iter().map(|facts| facts.node.as_str()).collect();
-        let first = all.first().cloned().ok_or_else(incomplete)?;
+        let names: Vec<&str> = per_node.iter().map(|facts| facts.node.as_str()).collect();
+        let first = per_node.first().cloned().ok_or_else(incomplete)?;
         Ok(BackupMetadata {
             node: names.join(", "),
             as_of: Some(self.as_of),

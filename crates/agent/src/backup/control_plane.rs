@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::capture::{delete, deleted},
+    backup::capture::{delete_and_prune, deletion_outcome},
 };
 use mainstay_drivers::storage::{
     BaseReuse, CONTROL_PLANE_KIND, ScrubDepth, SnapshotSource, SourceEntry, SourceEntryKind,
@@ -18,15 +18,15 @@ use std::{
     vec,
 };
 
-/// Below the data directory, with a subdirectory for each copy.
+/// The directory below the data directory that has a subdirectory for each copy.
 pub const COPIES: &str = "control-plane";
-/// The files of a copy, in the order of their paths.
+/// The files of the CA in a copy. This and the next constants are in the order of their paths.
 pub const CA: [&str; 2] = ["ca.key", "ca.pem"];
 pub const INSTALLATION: &str = "installation.json";
 pub const KEY: &str = "key";
 pub const DATABASE: &str = "mainstay.db";
-/// The newest copy of each other history stays this long after a recovery, which may have been a
-/// mistake.
+/// After a recovery, which may have been a mistake, the newest copy of each other history is kept
+/// for this many days.
 const OTHER_HISTORY_DAYS: i64 = 30;
 
 impl Agent {
@@ -44,22 +44,22 @@ impl Agent {
             ));
         }
         let _lock = self.locks.hold(verb.label.backup.to_string(), &context.progress).await?;
-        let source = self.control_plane(&verb)?;
+        let source = self.control_plane_source(&verb)?;
         let storage = self.config.storages.open(&verb.repository, true).await?;
         // A repository that is already open does not get a replaced key by being opened again.
         if let Some(keys) = storage.keys() {
             keys.add_keys(&verb.repository.keys).await?;
         }
         let stored = storage.put(&verb.label, Box::new(source), &context.progress).await?;
-        // It shares data with earlier ones, which no scrub reads. The next one stores damaged data
-        // again.
+        // The new snapshot shares data with earlier ones, which no scrub reads, so it is verified
+        // now. The next backup stores damaged data again.
         if let Err(e) = storage.verify(&stored.snapshot, ScrubDepth::Data, &context.progress).await
         {
             let _ = storage.delete(&[stored.snapshot]).await;
             return Err(e);
         }
         // If old copies cannot be deleted, the new one is still good. The next run tries again.
-        let refusal = keep_newest(storage.as_ref(), &verb).await.unwrap_or_else(|e| {
+        let refusal = delete_old_copies(storage.as_ref(), &verb).await.unwrap_or_else(|e| {
             tracing::warn!(
                 inside = e.internal_detail,
                 "older backups of Mainstay's own database are still in storage {}: {e}",
@@ -70,19 +70,19 @@ impl Agent {
         Ok(StoredControlPlane { stored, refusal })
     }
 
-    fn control_plane(&self, verb: &StoreControlPlane) -> Result<Copy> {
+    fn control_plane_source(&self, verb: &StoreControlPlane) -> Result<ControlPlaneSource> {
         let copy = self.config.data_dir.join(COPIES).join(verb.label.backup.as_str());
-        let own = self.config.data_dir.join("agent");
+        let agent_dir = self.config.data_dir.join("agent");
         let ca = CA.map(|name| (name, self.config.data_dir.join("tls").join(name)));
         let mut files = if ca.iter().all(|(_, file)| file.exists()) { ca.to_vec() } else { vec![] };
         files.extend([
-            (INSTALLATION, own.join(INSTALLATION)),
+            (INSTALLATION, agent_dir.join(INSTALLATION)),
             (KEY, copy.join(KEY)),
             (DATABASE, copy.join(DATABASE)),
         ]);
-        let expected =
+        let expected_bytes =
             files.iter().map(|(_, path)| Ok(path.metadata()?.len())).sum::<std::io::Result<u64>>();
-        let expected = expected.map_err(|e| {
+        let expected_bytes = expected_bytes.map_err(|e| {
             Error::from(e).context("the copy of Mainstay's own database is not readable")
         })?;
         let mut facts = BackupMetadata {
@@ -92,38 +92,49 @@ impl Agent {
             ..BackupMetadata::default()
         };
         facts.names.insert("storage".into(), verb.repository.storage.id.to_string());
-        Ok(Copy { files: files.into_iter(), facts, expected, made_at: verb.label.created_at })
+        Ok(ControlPlaneSource {
+            files: files.into_iter(),
+            facts,
+            expected_bytes,
+            created_at: verb.label.created_at,
+        })
     }
 }
 
-/// Returns why older copies could not be deleted, if the storage refused it.
-async fn keep_newest(storage: &dyn Storage, verb: &StoreControlPlane) -> Result<Option<String>> {
+/// Deletes the copies that the retention no longer keeps. Returns the reason if the storage refuses
+/// that.
+async fn delete_old_copies(
+    storage: &dyn Storage,
+    verb: &StoreControlPlane,
+) -> Result<Option<String>> {
     let mut older = storage.list().await?;
-    older.retain(|s| s.label.kind == CONTROL_PLANE_KIND && s.label.backup != verb.label.backup);
+    older.retain(|snapshot| {
+        snapshot.label.kind == CONTROL_PLANE_KIND && snapshot.label.backup != verb.label.backup
+    });
     older.truncate(older.len().saturating_sub(verb.keep.saturating_sub(1) as usize));
-    let own = &verb.provenance.lineage;
-    let keeps_others = own
+    let own_lineage = &verb.provenance.lineage;
+    let keeps_other_histories = own_lineage
         .live()
         .is_some_and(|live| verb.label.created_at < live.began_at.plus_days(OTHER_HISTORY_DAYS));
-    let mut kept = vec![own.clone()];
+    let mut kept_lineages = vec![own_lineage.clone()];
     let mut expired = vec![];
     for snapshot in older.into_iter().rev() {
-        let lineage = match keeps_others {
+        let lineage = match keeps_other_histories {
             true => lineage_of(storage, &snapshot.id).await?,
             false => None,
         };
-        match lineage.filter(|lineage| !kept.contains(lineage)) {
-            Some(lineage) => kept.push(lineage),
+        match lineage.filter(|lineage| !kept_lineages.contains(lineage)) {
+            Some(lineage) => kept_lineages.push(lineage),
             None => expired.push(snapshot.id),
         }
     }
     if expired.is_empty() {
         return Ok(None);
     }
-    Ok(deleted(delete(storage, &expired, true).await)?.refusal)
+    Ok(deletion_outcome(delete_and_prune(storage, &expired, true).await)?.refusal)
 }
 
-/// `None` if the copy is damaged.
+/// Returns the history that a copy belongs to, or `None` if the copy is damaged.
 async fn lineage_of(storage: &dyn Storage, snapshot: &str) -> Result<Option<Lineage>> {
     match storage.describe(snapshot).await {
         Ok(described) => Ok(Some(described.facts.provenance.unwrap_or_default().lineage)),
@@ -132,27 +143,27 @@ async fn lineage_of(storage: &dyn Storage, snapshot: &str) -> Result<Option<Line
     }
 }
 
-struct Copy {
+struct ControlPlaneSource {
     files: vec::IntoIter<(&'static str, PathBuf)>,
     facts: BackupMetadata,
-    expected: u64,
-    made_at: Time,
+    expected_bytes: u64,
+    created_at: Time,
 }
 
-impl SnapshotSource for Copy {
+impl SnapshotSource for ControlPlaneSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let (name, path) = self.files.next()?;
-        Some(entry(name, &path, self.made_at))
+        Some(file_entry(name, &path, self.created_at))
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
         Ok(self.facts.clone())
     }
     fn expected_bytes(&self) -> Option<u64> {
-        Some(self.expected)
+        Some(self.expected_bytes)
     }
 }
 
-fn entry(name: &str, path: &Path, mtime: Time) -> Result<SourceEntry> {
+fn file_entry(name: &str, path: &Path, mtime: Time) -> Result<SourceEntry> {
     let size = Some(path.metadata()?.len());
     let path = path.to_path_buf();
     let open = Box::new(move || Ok(Box::new(File::open(path)?) as Box<dyn Read + Send>));

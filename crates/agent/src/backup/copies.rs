@@ -1,8 +1,8 @@
 //! Writes one backup to several storages at once.
 //!
-//! All copies are of the same point in time. So if an earlier call has already stored the backup
-//! somewhere, the other storages get a copy of that. The engine is not read again, as its data has
-//! changed since.
+//! All copies are of the same point in time. So if an earlier call has already stored the backup in
+//! one storage, the other storages get a copy of that. The engine is not read again, as its data
+//! has changed since.
 
 #[cfg(test)]
 mod tests;
@@ -35,37 +35,41 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// A storage that accepts no data or does not answer for this long is skipped.
 pub(crate) const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work without any progress for this long is stuck.
-const STUCK: Duration = Duration::from_secs(15 * 60);
-const LOOK: Duration = Duration::from_millis(100);
+const STALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How many storages are written to at the same time.
-const WRITERS: u32 = 3;
+const MAX_WRITERS: u32 = 3;
 
-/// Limits the number of storages that are written to at the same time. A backup gets all it needs
+/// Limits the number of storages that are written to at the same time. A backup gets all its slots
 /// at once, as its copies are written at the same speed.
-pub(crate) struct Slots(Arc<Semaphore>);
+pub(crate) struct StorageSlots(Arc<Semaphore>);
 
-impl Default for Slots {
+impl Default for StorageSlots {
     fn default() -> Self {
-        Slots(Arc::new(Semaphore::new(WRITERS as usize)))
+        StorageSlots(Arc::new(Semaphore::new(MAX_WRITERS as usize)))
     }
 }
 
-impl Slots {
-    pub async fn take(&self, storages: usize, progress: &Progress) -> Result<OwnedSemaphorePermit> {
-        let share = u32::try_from(storages).unwrap_or(WRITERS).clamp(1, WRITERS);
-        let taken = self.0.clone().acquire_many_owned(share);
+impl StorageSlots {
+    pub async fn acquire(
+        &self,
+        storages: usize,
+        progress: &Progress,
+    ) -> Result<OwnedSemaphorePermit> {
+        let count = u32::try_from(storages).unwrap_or(MAX_WRITERS).clamp(1, MAX_WRITERS);
+        let acquiring = self.0.clone().acquire_many_owned(count);
         tokio::select! {
             biased;
-            permit = taken => permit.map_err(Error::internal),
+            permit = acquiring => permit.map_err(Error::internal),
             () = until_cancelled(progress) => Err(cancelled()),
-            () = telling(progress) => Err(cancelled()),
+            () = report_waiting(progress) => Err(cancelled()),
         }
     }
 }
 
-/// Reports every minute that it is waiting, as an operation without progress counts as stuck. Never
-/// returns.
-async fn telling(progress: &Progress) {
+/// Reports every minute that the backup is waiting, as an operation without progress counts as
+/// stuck. Never returns.
+async fn report_waiting(progress: &Progress) {
     for minutes in 0u64.. {
         progress.start_phase(&format!("waiting for other backups on this host, for {minutes} min"));
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -74,22 +78,22 @@ async fn telling(progress: &Progress) {
 
 async fn until_cancelled(progress: &Progress) {
     while !progress.is_cancelled() {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The result of `ask`, or an error after `timeout`.
-pub(crate) async fn within<T>(
+/// Awaits a request to a storage, and fails after `timeout`.
+pub(crate) async fn with_storage_timeout<T>(
     timeout: Duration,
-    ask: impl Future<Output = Result<T>>,
+    request: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let silent = || {
+    let timed_out = || {
         Error::unavailable(
             ErrorCode::StorageSilent,
             format!("the storage did not answer within {} s", timeout.as_secs()),
         )
     };
-    tokio::time::timeout(timeout, ask).await.unwrap_or_else(|_| Err(silent()))
+    tokio::time::timeout(timeout, request).await.unwrap_or_else(|_| Err(timed_out()))
 }
 
 /// Detects whether there is progress between two checks.
@@ -99,35 +103,36 @@ struct StallDetector {
 }
 
 impl StallDetector {
-    fn new(seen: ProgressSample, now: Instant) -> Self {
-        StallDetector { last: seen, since: now }
+    fn new(sample: ProgressSample, now: Instant) -> Self {
+        StallDetector { last: sample, since: now }
     }
 
-    /// Only the time without any progress counts.
-    fn is_stuck(&mut self, seen: ProgressSample, now: Instant) -> bool {
-        if seen != self.last {
-            (self.last, self.since) = (seen, now);
+    /// Whether the progress has not changed for [`STALL_TIMEOUT`].
+    fn is_stuck(&mut self, sample: ProgressSample, now: Instant) -> bool {
+        if sample != self.last {
+            self.last = sample;
+            self.since = now;
         }
-        now.saturating_duration_since(self.since) >= STUCK
+        now.saturating_duration_since(self.since) >= STALL_TIMEOUT
     }
 }
 
-/// Runs the work until it ends or makes no progress for too long. Then it is dropped and can be
+/// Runs `work` until it ends or makes no progress for too long. Stalled work is dropped, and can be
 /// started again.
-pub(crate) async fn moving<T>(
+pub(crate) async fn with_stall_timeout<T>(
     progress: &Progress,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let stuck = async {
-        let mut stillness = StallDetector::new(progress.sample(), Instant::now());
-        while !stillness.is_stuck(progress.sample(), Instant::now()) {
-            tokio::time::sleep(STUCK / 100).await;
+        let mut detector = StallDetector::new(progress.sample(), Instant::now());
+        while !detector.is_stuck(progress.sample(), Instant::now()) {
+            tokio::time::sleep(STALL_TIMEOUT / 100).await;
         }
     };
     tokio::select! {
         result = work => result,
         () = stuck => {
-            let minutes = STUCK.as_secs() / 60;
+            let minutes = STALL_TIMEOUT.as_secs() / 60;
             let message = format!("no data was written to the storage for {minutes} minutes; check the storage and the database");
             Err(Error::unavailable(ErrorCode::StorageStuck, message))
         }
@@ -136,22 +141,25 @@ pub(crate) async fn moving<T>(
 
 /// The copies of one backup, in the order of the request.
 pub(crate) struct Copies {
-    each: Vec<CopyTarget>,
+    targets: Vec<CopyTarget>,
     timeout: Duration,
 }
 
+/// One storage, and the state of its copy.
 struct CopyTarget {
     name: String,
     storage: Option<Arc<dyn Storage>>,
-    /// The snapshot in it that the new one reuses data from.
+    /// The snapshot in this storage that the new one reuses data from.
     base: Option<String>,
+    /// `None` while the storage still needs the backup.
     result: Option<Result<StoredSnapshot>>,
 }
 
-/// Errors that are about the earlier backup only: the backup works if all data is read.
-const OF_THE_BASE: [ErrorCode; 2] = [ErrorCode::BaseLost, ErrorCode::BaseDiffers];
+/// The errors that concern only the earlier backup, so that a full read still works.
+const BASE_ERRORS: [ErrorCode; 2] = [ErrorCode::BaseLost, ErrorCode::BaseDiffers];
 
 impl CopyTarget {
+    /// Opens the storage, and checks whether it already has the backup.
     async fn find(
         storages: &dyn Storages,
         repository: &RepositoryRef,
@@ -159,7 +167,7 @@ impl CopyTarget {
         progress: &Progress,
     ) -> CopyTarget {
         let name = repository.storage.name.clone();
-        match within(STORAGE_TIMEOUT, storages.open(repository, true)).await {
+        match with_storage_timeout(STORAGE_TIMEOUT, storages.open(repository, true)).await {
             Err(e) => CopyTarget { name, storage: None, base: None, result: Some(Err(e)) },
             Ok(storage) => {
                 let result = existing_copy(&*storage, label, progress).await.transpose();
@@ -168,19 +176,20 @@ impl CopyTarget {
         }
     }
 
-    fn good(&self) -> Option<(&Arc<dyn Storage>, &StoredSnapshot)> {
+    fn stored_copy(&self) -> Option<(&Arc<dyn Storage>, &StoredSnapshot)> {
         Some((self.storage.as_ref()?, self.result.as_ref()?.as_ref().ok()?))
     }
 
-    /// What the storage has of an earlier backup. If it does not answer, all data is read.
-    async fn earlier(&mut self, snapshot: &str, lists: &[&str]) -> Option<BaseSnapshot> {
-        let found = match within(
+    /// Loads what the storage has of an earlier backup. Returns `None` if that fails, and then all
+    /// data is read.
+    async fn load_base(&mut self, snapshot: &str, manifest_paths: &[&str]) -> Option<BaseSnapshot> {
+        let base = match with_storage_timeout(
             STORAGE_TIMEOUT,
-            self.storage.as_ref()?.bases()?.load_base(snapshot, lists),
+            self.storage.as_ref()?.bases()?.load_base(snapshot, manifest_paths),
         )
         .await
         {
-            Ok(found) => found,
+            Ok(base) => base,
             Err(e) => {
                 tracing::warn!(
                     storage = self.name,
@@ -190,27 +199,27 @@ impl CopyTarget {
             }
         };
         self.base = Some(snapshot.to_owned());
-        Some(found)
+        Some(base)
     }
 
-    /// Whether it needs a copy of the backup `good`.
-    fn lacks(&self, good: &StoredSnapshot) -> bool {
+    /// Whether this storage lacks the backup that `reference` describes.
+    fn needs_copy_of(&self, reference: &StoredSnapshot) -> bool {
         match &self.result {
             None => true,
-            Some(Ok(stored)) => stored.facts != good.facts,
+            Some(Ok(stored)) => stored.facts != reference.facts,
             Some(Err(_)) => false,
         }
     }
 }
 
-/// The backup, if the storage already has it.
+/// Returns the backup if the storage already has it.
 async fn existing_copy(
     storage: &dyn Storage,
     label: &SnapshotLabel,
     progress: &Progress,
 ) -> Result<Option<StoredSnapshot>> {
-    let all = within(STORAGE_TIMEOUT, storage.list()).await?;
-    match all.iter().any(|s| s.label.backup == label.backup) {
+    let snapshots = with_storage_timeout(STORAGE_TIMEOUT, storage.list()).await?;
+    match snapshots.iter().any(|s| s.label.backup == label.backup) {
         true => storage.put(label, Box::new(UnreadSource), progress).await.map(Some),
         false => Ok(None),
     }
@@ -223,92 +232,110 @@ impl Copies {
         label: &SnapshotLabel,
         progress: &Progress,
     ) -> Copies {
-        let mut each = vec![];
-        // One after the other, as deriving a key needs more memory than the rest of a backup.
+        let mut targets = vec![];
+        // The storages are opened one after the other, as deriving a key needs more memory than the
+        // rest of a backup.
         for repository in repositories {
-            each.push(CopyTarget::find(storages, repository, label, progress).await);
+            targets.push(CopyTarget::find(storages, repository, label, progress).await);
         }
-        Copies { each, timeout: STORAGE_TIMEOUT }
+        Copies { targets, timeout: STORAGE_TIMEOUT }
     }
 
-    /// Copies the backup to the other storages if one of them already has it. `false` if none has.
-    pub async fn complete_from_a_good_one(
+    /// Copies the backup to the other storages if one of them already has it. Returns `false` if
+    /// none has.
+    pub async fn complete_from_stored_copy(
         &mut self,
         label: &SnapshotLabel,
         progress: &Progress,
     ) -> bool {
-        let Some((from, good)) =
-            self.each.iter().find_map(CopyTarget::good).map(|(s, g)| (s.clone(), g.clone()))
+        let Some((from, reference)) = self
+            .targets
+            .iter()
+            .find_map(CopyTarget::stored_copy)
+            .map(|(storage, stored)| (storage.clone(), stored.clone()))
         else {
             return false;
         };
-        for one in self.each.iter_mut().filter(|one| one.lacks(&good)) {
-            let Some(to) = &one.storage else { continue };
-            let copied = moving(
+        for target in self.targets.iter_mut().filter(|target| target.needs_copy_of(&reference)) {
+            let Some(to) = &target.storage else { continue };
+            let copied = with_stall_timeout(
                 progress,
-                snapshot_copy::copy(&from, &good.snapshot, to, &label.backup, progress),
+                snapshot_copy::copy(&from, &reference.snapshot, to, &label.backup, progress),
             )
             .await;
-            one.result = Some(copied);
+            target.result = Some(copied);
         }
         true
     }
 
-    /// Skips storages without enough free space. `expected` is what the backup will add to each, by
-    /// earlier backups; `data` is the size of the data. A storage that does not report its free
-    /// space is used.
-    pub async fn leave_out_full(&mut self, expected: &[Option<u64>], data: u64) {
-        for (n, one) in self.each.iter_mut().enumerate().filter(|(_, one)| one.result.is_none()) {
-            let Some(storage) = &one.storage else { continue };
-            let needed = free_space::needed(
-                expected.get(n).copied().flatten(),
-                data,
+    /// Skips storages without enough free space. `expected` is what the backup will add to each
+    /// storage, estimated from earlier backups. A storage that does not report its free space is
+    /// used.
+    pub async fn skip_full_storages(&mut self, expected: &[Option<u64>], data_bytes: u64) {
+        for (index, target) in
+            self.targets.iter_mut().enumerate().filter(|(_, target)| target.result.is_none())
+        {
+            let Some(storage) = &target.storage else { continue };
+            let needed = free_space::needed_bytes(
+                expected.get(index).copied().flatten(),
+                data_bytes,
                 storage.uses_reflinks(),
             );
-            match within(self.timeout, storage.free_bytes()).await {
+            match with_storage_timeout(self.timeout, storage.free_bytes()).await {
                 Ok(Some(free)) if free < needed => {
-                    one.result = Some(Err(free_space::full(&one.name, free, needed)))
+                    target.result =
+                        Some(Err(free_space::no_space_error(&target.name, free, needed)))
                 }
                 Ok(_) => {}
-                Err(e) => tracing::info!(storage = one.name, "the free space is unknown: {e}"),
+                Err(e) => tracing::info!(storage = target.name, "the free space is unknown: {e}"),
             }
         }
     }
 
-    /// What the storages that still need the backup know about an earlier one. If they differ, only
-    /// what they agree on.
-    pub async fn known(&mut self, on: &IncrementalBase, lists: &[&str]) -> Option<BaseBackup> {
-        let mut agreed: Option<BaseSnapshot> = None;
-        for (one, snapshot) in
-            self.each.iter_mut().zip(&on.snapshots).filter(|(one, _)| one.result.is_none())
+    /// Loads an earlier backup from the storages that still need the new one. If their copies
+    /// differ, the result has only what they agree on.
+    pub async fn load_common_base(
+        &mut self,
+        wanted: &IncrementalBase,
+        manifest_paths: &[&str],
+    ) -> Option<BaseBackup> {
+        let mut common: Option<BaseSnapshot> = None;
+        for (target, snapshot) in self
+            .targets
+            .iter_mut()
+            .zip(&wanted.snapshots)
+            .filter(|(target, _)| target.result.is_none())
         {
             let Some(snapshot) = snapshot else { continue };
-            let Some(found) = one.earlier(snapshot, lists).await else { continue };
-            match &mut agreed {
-                None => agreed = Some(found),
-                Some(base) if base.facts == found.facts && base.manifests == found.manifests => {
-                    narrow(base, &found)
+            let Some(loaded) = target.load_base(snapshot, manifest_paths).await else { continue };
+            match &mut common {
+                None => common = Some(loaded),
+                Some(base) if base.facts == loaded.facts && base.manifests == loaded.manifests => {
+                    intersect(base, &loaded)
                 }
-                Some(_) => one.base = None,
+                Some(_) => target.base = None,
             }
         }
-        let is_in_all_storages =
-            self.each.iter().filter(|one| one.result.is_none()).all(|one| one.base.is_some());
-        Some(BaseBackup { backup: on.backup.clone(), base: agreed?, is_in_all_storages })
+        let is_in_all_storages = self
+            .targets
+            .iter()
+            .filter(|target| target.result.is_none())
+            .all(|target| target.base.is_some());
+        Some(BaseBackup { backup: wanted.backup.clone(), base: common?, is_in_all_storages })
     }
 
-    /// Makes all storages store all data.
+    /// Makes all storages store the full data, without an earlier backup.
     pub fn forget_bases(&mut self) {
-        self.each.iter_mut().for_each(|one| one.base = None);
+        self.targets.iter_mut().for_each(|target| target.base = None);
     }
 
     /// Whether a storage still needs the backup.
-    pub fn has_open(&self) -> bool {
-        self.each.iter().any(|one| one.result.is_none())
+    pub fn has_pending(&self) -> bool {
+        self.targets.iter().any(|target| target.result.is_none())
     }
 
-    pub fn none_is_good(&self) -> bool {
-        self.each.iter().all(|one| one.good().is_none())
+    pub fn has_no_stored_copy(&self) -> bool {
+        self.targets.iter().all(|target| target.stored_copy().is_none())
     }
 
     /// Reads the source once, into all storages that need the backup. An error of the source is the
@@ -319,30 +346,34 @@ impl Copies {
         source: Box<dyn SnapshotSource>,
         progress: &Progress,
     ) -> Result<()> {
-        let open: Vec<_> = self.each.iter_mut().filter(|one| one.result.is_none()).collect();
-        let storages: Vec<_> =
-            open.iter().filter_map(|one| Some((one.name.clone(), one.storage.clone()?))).collect();
-        let bases: Vec<_> = open.iter().map(|one| one.base.clone()).collect();
+        let pending: Vec<_> =
+            self.targets.iter_mut().filter(|target| target.result.is_none()).collect();
+        let storages: Vec<_> = pending
+            .iter()
+            .filter_map(|target| Some((target.name.clone(), target.storage.clone()?)))
+            .collect();
+        let bases: Vec<_> = pending.iter().map(|target| target.base.clone()).collect();
         let results = match &storages[..] {
-            [(name, only)] => {
+            [(name, storage)] => {
                 let base = bases.into_iter().next().flatten();
-                vec![put_alone(name, &**only, label, source, base, progress, self.timeout).await]
+                vec![
+                    put_single(name, &**storage, label, source, base, progress, self.timeout).await,
+                ]
             }
-            all => match one_pass(all, label, source, bases, progress, self.timeout).await {
-                Err(e) if OF_THE_BASE.contains(&e.code) => {
+            several => match put_all(several, label, source, bases, progress, self.timeout).await {
+                Err(e) if BASE_ERRORS.contains(&e.code) => {
                     storages.iter().map(|_| Err(e.clone())).collect()
                 }
                 other => other?,
             },
         };
-        for (one, result) in open.into_iter().zip(results) {
-            let spoiled = one.base.take().is_some()
-                && result.as_ref().is_err_and(|e| OF_THE_BASE.contains(&e.code));
-            one.result = (!spoiled).then_some(result);
+        for (target, result) in pending.into_iter().zip(results) {
+            let is_base_unusable = target.base.take().is_some()
+                && result.as_ref().is_err_and(|e| BASE_ERRORS.contains(&e.code));
+            target.result = (!is_base_unusable).then_some(result);
         }
-        // A call that was given up may still have completed a copy, and that is of another point in
-        // time.
-        self.complete_from_a_good_one(label, progress).await;
+        // An abandoned call may still have completed a copy, which is of another point in time.
+        self.complete_from_stored_copy(label, progress).await;
         Ok(())
     }
 
@@ -353,23 +384,23 @@ impl Copies {
                 "the previous backup, which this one needs, was deleted in the meantime; start the backup again",
             ))
         };
-        self.each.into_iter().map(|one| one.result.unwrap_or_else(missing)).collect()
+        self.targets.into_iter().map(|target| target.result.unwrap_or_else(missing)).collect()
     }
 }
 
 /// Removes from `base` what `other` does not have.
-fn narrow(base: &mut BaseSnapshot, other: &BaseSnapshot) {
-    base.files.retain(|path, held| match other.files.get(path) {
-        Some(there) if (there.size, there.mtime) == (held.size, held.mtime) => {
-            held.chunk_size = held.chunk_size.filter(|piece| there.chunk_size == Some(*piece));
+fn intersect(base: &mut BaseSnapshot, other: &BaseSnapshot) {
+    base.files.retain(|path, file| match other.files.get(path) {
+        Some(other_file) if (other_file.size, other_file.mtime) == (file.size, file.mtime) => {
+            file.chunk_size = file.chunk_size.filter(|size| other_file.chunk_size == Some(*size));
             true
         }
         _ => false,
     });
 }
 
-/// A single storage reads the source directly.
-async fn put_alone(
+/// Stores the source in a single storage, which reads it directly.
+async fn put_single(
     name: &str,
     storage: &dyn Storage,
     label: &SnapshotLabel,
@@ -381,8 +412,8 @@ async fn put_alone(
     let watchdog = Arc::<StallWatchdog>::default();
     let watched = Box::new(WatchedSource { source, base, watchdog: watchdog.clone() });
     tokio::select! {
-        stored = moving(progress, storage.put(label, watched, progress)) => stored,
-        () = left_lying(|| watchdog.idle(), storage, timeout) => {
+        stored = with_stall_timeout(progress, storage.put(label, watched, progress)) => stored,
+        () = wait_for_stall(|| watchdog.idle(), storage, timeout) => {
             watchdog.close();
             let message = format!(
                 "storage {name} accepted no data for {} s and was skipped; check it with `storage check {name}`, or choose another one",
@@ -394,7 +425,7 @@ async fn put_alone(
 }
 
 /// Reads the source once for several storages.
-async fn one_pass(
+async fn put_all(
     storages: &[(String, Arc<dyn Storage>)],
     label: &SnapshotLabel,
     source: Box<dyn SnapshotSource>,
@@ -402,81 +433,100 @@ async fn one_pass(
     progress: &Progress,
     timeout: Duration,
 ) -> Result<Vec<Result<StoredSnapshot>>> {
-    let keeping: Vec<bool> = storages.iter().map(|(_, storage)| storage.uses_reflinks()).collect();
-    let storing = keeping
-        .into_iter()
+    let needs = storages
+        .iter()
         .zip(bases)
-        .map(|(keeps_files, base)| StorageNeeds { keeps_files, base })
+        .map(|((_, storage), base)| StorageNeeds { uses_reflinks: storage.uses_reflinks(), base })
         .collect();
-    let (tee, views) = FanOut::start(source, storing, progress)?;
-    let own: Vec<Progress> = storages.iter().map(|_| Progress::default()).collect();
-    let puts = storages.iter().zip(views).zip(&own).enumerate().map(
-        |(n, (((name, storage), view), own))| {
-            let line = tee.line(n);
-            async move { put(name, &**storage, label, view, &line, own, timeout).await }
+    let (fan_out, sources) = FanOut::start(source, needs, progress)?;
+    let progresses: Vec<Progress> = storages.iter().map(|_| Progress::default()).collect();
+    let puts = storages.iter().zip(sources).zip(&progresses).enumerate().map(
+        |(index, (((name, storage), queue_source), copy_progress))| {
+            let queue = fan_out.queue(index);
+            async move {
+                put_from_queue(
+                    name,
+                    &**storage,
+                    label,
+                    queue_source,
+                    &queue,
+                    copy_progress,
+                    timeout,
+                )
+                .await
+            }
         },
     );
     let results = tokio::select! {
         results = join_all(puts) => results,
-        () = show(progress, &own) => vec![],
+        () = mirror_slowest(progress, &progresses) => vec![],
     };
-    let failure = tee.failure();
-    tee.settle().await;
+    let failure = fan_out.failure();
+    fan_out.wait_for_cleanup().await;
     match failure {
         Some(e) if results.iter().all(Result::is_err) => Err(e),
         _ => Ok(results),
     }
 }
 
-async fn put(
+async fn put_from_queue(
     name: &str,
     storage: &dyn Storage,
     label: &SnapshotLabel,
-    view: QueueSource,
-    line: &StorageQueue,
-    own: &Progress,
+    source: QueueSource,
+    queue: &StorageQueue,
+    progress: &Progress,
     timeout: Duration,
 ) -> Result<StoredSnapshot> {
     let result = tokio::select! {
-        stored = moving(own, storage.put(label, Box::new(view), own)) => stored,
-        () = left_lying(|| line.idle(), storage, timeout) => {
-            // Adds what the storage is waiting for, for example another process that uses it.
-            let waits = Some(own.sample().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
-            let message = format!("storage {name} accepted no data for {} s and was skipped{waits}", timeout.as_secs());
+        stored = with_stall_timeout(progress, storage.put(label, Box::new(source), progress)) => stored,
+        () = wait_for_stall(|| queue.idle(), storage, timeout) => {
+            // The message includes what the storage is waiting for, for example another process
+            // that uses it.
+            let waiting_note = Some(progress.sample().sentence).filter(|s| s.starts_with("waiting")).map(|s| format!(": it is {s}")).unwrap_or_default();
+            let message = format!("storage {name} accepted no data for {} s and was skipped{waiting_note}", timeout.as_secs());
             Err(Error::failed(ErrorCode::StorageStalled, message))
         }
     };
-    // Another copy is shown from now on.
-    own.start_phase("");
-    // Frees the memory that it holds, for the other storages.
-    line.close();
+    // An empty phase makes `mirror_slowest` show another copy from now on.
+    progress.start_phase("");
+    // Closing the queue frees its memory for the other storages.
+    queue.close();
     result
 }
 
 /// Returns when the storage has taken no data for `timeout`. A storage that still transfers
 /// earlier data is slow, not broken.
-async fn left_lying(idle: impl Fn() -> Option<Duration>, storage: &dyn Storage, timeout: Duration) {
-    let mut moved = storage.transferred_bytes();
+async fn wait_for_stall(
+    idle: impl Fn() -> Option<Duration>,
+    storage: &dyn Storage,
+    timeout: Duration,
+) {
+    let mut last_transferred = storage.transferred_bytes();
     let mut since = Instant::now();
     while idle().is_none_or(|idle| idle.min(since.elapsed()) < timeout) {
-        tokio::time::sleep(LOOK).await;
-        let now = storage.transferred_bytes();
-        if now != moved {
-            (moved, since) = (now, Instant::now());
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let transferred = storage.transferred_bytes();
+        if transferred != last_transferred {
+            last_transferred = transferred;
+            since = Instant::now();
         }
     }
 }
 
 /// Reports the progress of the slowest copy, and passes a cancellation on to all. Never returns.
-async fn show(progress: &Progress, own: &[Progress]) {
+async fn mirror_slowest(progress: &Progress, copies: &[Progress]) {
     loop {
         if progress.is_cancelled() {
-            own.iter().for_each(Progress::cancel);
+            copies.iter().for_each(Progress::cancel);
         }
-        let looks = own.iter().map(Progress::sample).filter(|look| !look.sentence.is_empty());
-        if let Some(slowest) = looks.min_by_key(|l| (l.sentence != "reading", l.done)) {
+        let samples =
+            copies.iter().map(Progress::sample).filter(|sample| !sample.sentence.is_empty());
+        if let Some(slowest) =
+            samples.min_by_key(|sample| (sample.sentence != "reading", sample.done))
+        {
             progress.mirror(&slowest);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

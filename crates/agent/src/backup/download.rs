@@ -26,9 +26,9 @@ use std::{
 };
 
 /// The size of a chunk of the stream.
-const CHUNK: usize = 256 * 1024;
-/// The fastest level, as the network is slower.
-const LEVEL: i32 = 1;
+const CHUNK_BYTES: usize = 256 * 1024;
+/// The fastest zstd level, as the network is slower.
+const ZSTD_LEVEL: i32 = 1;
 
 impl Agent {
     pub(crate) async fn download_snapshot(
@@ -37,13 +37,13 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let storage = self.open_repository(&verb.repository).await?;
-        let out = Chunks::new(context.streams.clone());
+        let writer = ChunkWriter::new(context.streams.clone());
         if let Some(file) = self.backups(&verb.engine)?.download_file().filter(|_| !verb.is_sharded)
         {
-            let sink = Arc::new(OneFile {
+            let sink = Arc::new(SingleFileSink {
                 path: file.into(),
-                out: Mutex::new(Some(out)),
-                whole: Arc::default(),
+                writer: Mutex::new(Some(writer)),
+                is_complete: Arc::default(),
             });
             storage
                 .get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &context.progress)
@@ -51,34 +51,34 @@ impl Agent {
             return sink.finish();
         }
         let engine = Some(Arc::clone(self.engine(&verb.engine)?)).filter(|_| !verb.is_sharded);
-        let archive = Arc::new(TarSink::new(engine, out)?);
-        let got = storage
+        let archive = Arc::new(TarSink::new(engine, writer)?);
+        let result = storage
             .get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn SnapshotSink>, &context.progress)
             .await;
-        // Also dropped in that thread: an archive writes its end when it is dropped, which may
-        // block.
-        blocking(move || got.and_then(|()| archive.finish())).await
+        // The archive is also dropped in that thread, as it writes its end when it is dropped,
+        // which may block.
+        blocking(move || result.and_then(|()| archive.finish())).await
     }
 }
 
-/// Writes to the byte stream of the reply.
-pub(crate) struct Chunks {
-    out: CallStreams,
+/// A writer that sends its bytes as chunks of the reply.
+pub(crate) struct ChunkWriter {
+    streams: CallStreams,
     buffer: Vec<u8>,
 }
 
-impl Chunks {
-    pub(crate) fn new(out: CallStreams) -> Self {
-        Chunks { out, buffer: Vec::with_capacity(CHUNK) }
+impl ChunkWriter {
+    pub(crate) fn new(streams: CallStreams) -> Self {
+        ChunkWriter { streams, buffer: Vec::with_capacity(CHUNK_BYTES) }
     }
 }
 
-impl Write for Chunks {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = CHUNK - self.buffer.len();
+        let room = CHUNK_BYTES - self.buffer.len();
         let taken = bytes.len().min(room);
         self.buffer.extend_from_slice(&bytes[..taken]);
-        if self.buffer.len() == CHUNK {
+        if self.buffer.len() == CHUNK_BYTES {
             self.flush()?;
         }
         Ok(taken)
@@ -87,29 +87,29 @@ impl Write for Chunks {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let full = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK));
-        self.out
+        let full = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
+        self.streams
             .blocking_send_chunk(full)
             .map_err(|e| io::Error::new(io::ErrorKind::BrokenPipe, e.message))
     }
 }
 
 /// Passes on the bytes of one file and ignores the others.
-struct OneFile {
+struct SingleFileSink {
     path: PathBuf,
-    /// Taken when the file arrives.
-    out: Mutex<Option<Chunks>>,
-    whole: Arc<AtomicBool>,
+    /// The writer is taken when the file arrives.
+    writer: Mutex<Option<ChunkWriter>>,
+    is_complete: Arc<AtomicBool>,
 }
 
-struct OneFileWriter {
-    chunks: Chunks,
-    whole: Arc<AtomicBool>,
+struct SingleFileWriter {
+    chunks: ChunkWriter,
+    is_complete: Arc<AtomicBool>,
 }
 
-impl OneFile {
+impl SingleFileSink {
     fn finish(&self) -> Result<Done> {
-        match self.whole.load(Ordering::Acquire) {
+        match self.is_complete.load(Ordering::Acquire) {
             true => Ok(Done {}),
             false => {
                 Err(Error::integrity(format!("the backup has no file {}", self.path.display())))
@@ -118,7 +118,7 @@ impl OneFile {
     }
 }
 
-impl SnapshotSink for OneFile {
+impl SnapshotSink for SingleFileSink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         entry.path == self.path
     }
@@ -130,28 +130,28 @@ impl SnapshotSink for OneFile {
     }
     fn create_file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let chunks = self
-            .out
+            .writer
             .lock()
             .take()
             .ok_or_else(|| io::Error::other("the file to download exists twice"))?;
-        Ok(Box::new(OneFileWriter { chunks, whole: Arc::clone(&self.whole) }))
+        Ok(Box::new(SingleFileWriter { chunks, is_complete: Arc::clone(&self.is_complete) }))
     }
 }
 
-impl FileSink for OneFileWriter {
+impl FileSink for SingleFileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.chunks.write_all(bytes)
     }
     fn finish(mut self: Box<Self>) -> io::Result<()> {
         self.chunks.flush()?;
-        self.whole.store(true, Ordering::Release);
+        self.is_complete.store(true, Ordering::Release);
         Ok(())
     }
 }
 
-type Tar = tar::Builder<zstd::Encoder<'static, Chunks>>;
+type Tar = tar::Builder<zstd::Encoder<'static, ChunkWriter>>;
 
-/// Who may write to the archive.
+/// The state of the archive, which only one thread may write at a time.
 enum TarState {
     Free(Box<Tar>),
     Taken,
@@ -160,32 +160,32 @@ enum TarState {
 }
 
 struct SharedTar {
-    turn: Mutex<TarState>,
+    state: Mutex<TarState>,
     freed: Condvar,
 }
 
 impl SharedTar {
     /// Waits until the archive is free, and takes it.
     fn take(&self) -> io::Result<Box<Tar>> {
-        let mut turn = self.turn.lock();
+        let mut state = self.state.lock();
         loop {
-            match std::mem::replace(&mut *turn, TarState::Taken) {
+            match std::mem::replace(&mut *state, TarState::Taken) {
                 TarState::Free(tar) => return Ok(tar),
-                TarState::Taken => self.freed.wait(&mut turn),
+                TarState::Taken => self.freed.wait(&mut state),
                 TarState::Broken => {
-                    *turn = TarState::Broken;
+                    *state = TarState::Broken;
                     return Err(io::Error::other("the archive is incomplete"));
                 }
             }
         }
     }
 
-    fn put(&self, turn: TarState) {
-        *self.turn.lock() = turn;
+    fn put(&self, state: TarState) {
+        *self.state.lock() = state;
         self.freed.notify_all();
     }
 
-    /// Does one complete step with the archive.
+    /// Takes the archive, runs `work` on it, and puts it back.
     fn with(&self, work: impl FnOnce(&mut Tar) -> io::Result<()>) -> io::Result<()> {
         let mut tar = self.take()?;
         let result = work(&mut tar);
@@ -194,19 +194,20 @@ impl SharedTar {
     }
 }
 
-/// A tar archive of the restored directory. Several threads deliver files, but a tar is written one
-/// file at a time. So each thread waits for its turn and then streams, which needs no buffer.
+/// Writes a tar archive of the restored directory. Several threads deliver files, but a tar is
+/// written one file at a time. So each thread waits for its turn and then streams, which needs no
+/// buffer.
 struct TarSink {
-    /// `None` keeps the paths of the snapshot.
+    /// The engine maps the paths. Without one, the paths of the snapshot are kept.
     engine: Option<Arc<dyn Engine>>,
     shared: Arc<SharedTar>,
 }
 
 impl TarSink {
-    fn new(engine: Option<Arc<dyn Engine>>, out: Chunks) -> Result<TarSink> {
-        let tar = tar::Builder::new(zstd::Encoder::new(out, LEVEL)?);
+    fn new(engine: Option<Arc<dyn Engine>>, writer: ChunkWriter) -> Result<TarSink> {
+        let tar = tar::Builder::new(zstd::Encoder::new(writer, ZSTD_LEVEL)?);
         let shared =
-            SharedTar { turn: Mutex::new(TarState::Free(Box::new(tar))), freed: Condvar::new() };
+            SharedTar { state: Mutex::new(TarState::Free(Box::new(tar))), freed: Condvar::new() };
         Ok(TarSink { engine, shared: Arc::new(shared) })
     }
 
@@ -216,14 +217,14 @@ impl TarSink {
         Ok(Done {})
     }
 
-    fn restored(&self, snapshot_path: &Path) -> Option<PathBuf> {
+    fn restored_path(&self, snapshot_path: &Path) -> Option<PathBuf> {
         let path = self.engine.as_ref().map_or(Some(snapshot_path.into()), |engine| {
             engine.capabilities().backups?.restored_path(snapshot_path)
         });
         path.filter(|p| !p.as_os_str().is_empty())
     }
 
-    fn begin(
+    fn write_header(
         &self,
         tar: &mut Tar,
         entry: &SnapshotEntry,
@@ -231,7 +232,7 @@ impl TarSink {
         size: u64,
     ) -> io::Result<()> {
         let path = self
-            .restored(&entry.path)
+            .restored_path(&entry.path)
             .ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(kind);
@@ -252,20 +253,20 @@ impl TarSink {
 
 impl SnapshotSink for TarSink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
-        self.restored(&entry.path).is_some()
+        self.restored_path(&entry.path).is_some()
     }
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        self.shared.with(|tar| self.begin(tar, entry, tar::EntryType::Directory, 0))
+        self.shared.with(|tar| self.write_header(tar, entry, tar::EntryType::Directory, 0))
     }
     fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
-        self.shared.with(|tar| self.begin(tar, entry, tar::EntryType::Symlink, 0))
+        self.shared.with(|tar| self.write_header(tar, entry, tar::EntryType::Symlink, 0))
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let SnapshotEntryKind::File { size } = entry.kind else {
             return Err(io::Error::other("no file"));
         };
         let mut tar = self.shared.take()?;
-        if let Err(e) = self.begin(&mut tar, entry, tar::EntryType::Regular, size) {
+        if let Err(e) = self.write_header(&mut tar, entry, tar::EntryType::Regular, size) {
             self.shared.put(TarState::Broken);
             return Err(e);
         }
@@ -273,7 +274,7 @@ impl SnapshotSink for TarSink {
             tar: Some(tar),
             shared: Arc::clone(&self.shared),
             size,
-            left: size,
+            remaining: size,
         }))
     }
 }
@@ -282,21 +283,21 @@ struct ArchivedFile {
     tar: Option<Box<Tar>>,
     shared: Arc<SharedTar>,
     size: u64,
-    left: u64,
+    remaining: u64,
 }
 
 impl FileSink for ArchivedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let tar =
             self.tar.as_mut().ok_or_else(|| io::Error::other("data was written after the end"))?;
-        self.left = self
-            .left
+        self.remaining = self
+            .remaining
             .checked_sub(bytes.len() as u64)
             .ok_or_else(|| io::Error::other("a file is longer than expected"))?;
         tar.get_mut().write_all(bytes)
     }
     fn finish(mut self: Box<Self>) -> io::Result<()> {
-        if self.left > 0 {
+        if self.remaining > 0 {
             return Err(io::Error::other("a file is shorter than expected"));
         }
         let padding = (512 - self.size % 512) % 512;

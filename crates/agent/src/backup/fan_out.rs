@@ -2,20 +2,21 @@
 //!
 //! A thread reads the source and passes the data on to each storage's [`QueueSource`], which is a
 //! normal source for that storage. The data that the storages have not taken yet is limited, so the
-//! slowest storage sets the speed. A storage that fails is left out; if the source fails, all views
-//! fail.
+//! slowest storage sets the speed. A storage that fails is left out; if the source fails, all
+//! storages fail.
 //!
-//! A storage that shares disk blocks with the data comes first: the other storages get the same
-//! bytes that it has kept.
+//! A storage that uses reflinks comes first: the other storages read the same bytes that it has
+//! cloned.
 //!
-//! A storage that has an earlier backup only gets what has changed. If this is true of all of them,
-//! unchanged data is not even read.
+//! A storage that has an earlier backup gets only what has changed. If all storages have that
+//! backup, unchanged data is not even read.
 
-use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe, TICK};
+use crate::backup::pipe::{Backlog, Budget, CANCEL_POLL_INTERVAL, CHUNK_BYTES, Pipe};
 use mainstay_drivers::{
     background::exclude_one_cpu,
     progress::Progress,
     storage::{BaseReuse, FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, Result, backup::BackupMetadata};
 use parking_lot::{Condvar, Mutex};
@@ -26,87 +27,90 @@ use std::{
     path::Path,
     sync::{Arc, Weak},
     thread::{self, JoinHandle},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// How many bytes may be read before the slowest storage takes them.
 const AHEAD_BYTES: usize = 4 << 20;
 /// How many entries may be read before the slowest storage takes them.
 const AHEAD_ENTRIES: usize = 256;
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+const CLEANUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What a storage needs from the source.
+/// The properties of a storage that decide which data it needs.
 pub(crate) struct StorageNeeds {
-    /// Whether it keeps files by sharing disk blocks.
-    pub keeps_files: bool,
-    /// The snapshot in it that the new one reuses data from.
+    /// Whether the storage clones files by sharing their disk blocks.
+    pub uses_reflinks: bool,
+    /// The snapshot in this storage that the new one reuses data from.
     pub base: Option<String>,
 }
 
-/// Reads one source.
+/// The thread that reads one source, and the queue of each storage.
 pub(crate) struct FanOut {
-    lines: Vec<Arc<StorageQueue>>,
+    queues: Vec<Arc<StorageQueue>>,
     thread: JoinHandle<()>,
     failure: Arc<Mutex<Option<Error>>>,
 }
 
 impl FanOut {
-    /// Starts reading, and returns a view for each storage. Waits for a storage that keeps files.
+    /// Starts reading, and returns a source for each storage. The reading thread first waits for a
+    /// storage that uses reflinks.
     pub fn start(
         source: Box<dyn SnapshotSource>,
         storages: Vec<StorageNeeds>,
         progress: &Progress,
     ) -> Result<(FanOut, Vec<QueueSource>)> {
-        let everywhere = storages.iter().all(|s| s.base.is_some());
-        let keeping = storages.iter().position(|s| s.keeps_files);
-        let lines: Vec<_> =
+        let all_have_base = storages.iter().all(|s| s.base.is_some());
+        let reflink_index = storages.iter().position(|s| s.uses_reflinks);
+        let queues: Vec<_> =
             storages.into_iter().map(|s| Arc::new(StorageQueue::new(s.base, progress))).collect();
-        let keeping = keeping.map(|n| lines[n].clone());
-        let expected = source.expected_bytes();
-        let views = lines.iter().map(|line| QueueSource { line: line.clone(), expected }).collect();
+        let reflink_queue = reflink_index.map(|index| queues[index].clone());
+        let expected_bytes = source.expected_bytes();
+        let sources = queues
+            .iter()
+            .map(|queue| QueueSource { queue: queue.clone(), expected_bytes })
+            .collect();
         let failure = Arc::<Mutex<Option<Error>>>::default();
-        let told = failure.clone();
         let budget = Budget::new(AHEAD_BYTES);
         let progress = progress.clone();
-        let pump = Pump {
+        let reader = SourceReader {
             source,
-            lines: lines.clone(),
-            keeping,
-            everywhere,
+            queues: queues.clone(),
+            reflink_queue,
+            all_have_base,
             budget,
             progress,
-            failure: told,
+            failure: failure.clone(),
         };
         let thread = thread::Builder::new().name("backup tee".into()).spawn(move || {
             exclude_one_cpu();
-            pump.run();
+            reader.run();
         })?;
-        Ok((FanOut { lines, thread, failure }, views))
+        Ok((FanOut { queues, thread, failure }, sources))
     }
 
-    pub fn line(&self, storage: usize) -> Arc<StorageQueue> {
-        self.lines[storage].clone()
+    pub fn queue(&self, storage: usize) -> Arc<StorageQueue> {
+        self.queues[storage].clone()
     }
 
-    /// The error of the source itself.
+    /// Returns the error of the source itself, as opposed to that of a storage.
     pub fn failure(&self) -> Option<Error> {
         self.failure.lock().clone()
     }
 
     /// Waits a moment for the source to clean up. If it hangs, it is left alone and ends later.
-    pub async fn settle(self) {
-        let start = Instant::now();
-        while !self.thread.is_finished() && start.elapsed() < Duration::from_secs(5) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+    pub async fn wait_for_cleanup(self) {
+        let mut wait = Wait::new(CLEANUP_TIMEOUT, CLEANUP_POLL_INTERVAL);
+        while !self.thread.is_finished() && wait.tick().await {}
     }
 }
 
-/// What is on its way to one storage.
+/// The entries and bytes that one storage has not taken yet.
 pub(crate) struct StorageQueue {
     base: Option<String>,
     state: Mutex<QueueState>,
     changed: Condvar,
-    meter: Arc<Meter>,
+    backlog: Arc<Backlog>,
     progress: Progress,
 }
 
@@ -118,7 +122,7 @@ struct QueueState {
     outcome: Option<Result<BackupMetadata>>,
     /// Whether the storage takes no more data.
     closed: bool,
-    keeper: Option<Arc<dyn Reflinker>>,
+    reflinker: Option<Arc<dyn Reflinker>>,
 }
 
 impl StorageQueue {
@@ -127,7 +131,7 @@ impl StorageQueue {
             base,
             state: Mutex::default(),
             changed: Condvar::new(),
-            meter: Arc::default(),
+            backlog: Arc::default(),
             progress: progress.clone(),
         }
     }
@@ -136,24 +140,24 @@ impl StorageQueue {
         self.state.lock().closed
     }
 
-    /// How long the storage has not taken data that was available.
+    /// Returns how long the storage has not taken data that was available.
     pub fn idle(&self) -> Option<Duration> {
-        self.meter.idle()
+        self.backlog.idle()
     }
 
-    /// Call this when the storage is done or has failed. The remaining data is dropped.
+    /// Closes the queue when the storage is done or has failed. The remaining data is dropped.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
         let entries = std::mem::take(&mut state.entries);
         let pipes = std::mem::take(&mut state.pipes);
         drop(state);
-        self.meter.taken(entries.len());
+        self.backlog.remove(entries.len());
         pipes.iter().filter_map(Weak::upgrade).for_each(|p| p.close());
         self.changed.notify_all();
     }
 
-    fn offer(&self, entry: SourceEntry, pipe: Option<Weak<Pipe>>) {
+    fn push(&self, entry: SourceEntry, pipe: Option<Weak<Pipe>>) {
         let mut state = self.state.lock();
         if state.closed {
             drop(state);
@@ -162,12 +166,12 @@ impl StorageQueue {
         state.pipes.retain(|p| p.strong_count() > 0);
         state.pipes.extend(pipe);
         state.entries.push_back(entry);
-        self.meter.offered();
+        self.backlog.add();
         drop(state);
         self.changed.notify_all();
     }
 
-    fn conclude(&self, outcome: Result<BackupMetadata>) {
+    fn set_outcome(&self, outcome: Result<BackupMetadata>) {
         self.state.lock().outcome.get_or_insert(outcome);
         self.changed.notify_all();
     }
@@ -177,161 +181,164 @@ impl StorageQueue {
         let mut state = self.state.lock();
         loop {
             if let Some(entry) = state.entries.pop_front() {
-                self.meter.taken(1);
+                self.backlog.remove(1);
                 self.changed.notify_all();
                 return Some(Ok(entry));
             }
             match &state.outcome {
-                _ if state.closed || self.progress.is_cancelled() => return Some(Err(given_up())),
+                _ if state.closed || self.progress.is_cancelled() => return Some(Err(cancelled())),
                 Some(Ok(_)) => return None,
                 Some(Err(e)) => return Some(Err(e.clone())),
-                None => _ = self.changed.wait_for(&mut state, TICK),
+                None => _ = self.changed.wait_for(&mut state, CANCEL_POLL_INTERVAL),
             }
         }
     }
 
-    /// Waits until the storage can keep files. `None` if it is already done.
-    fn keeper(&self, over: impl Fn() -> bool) -> Option<Arc<dyn Reflinker>> {
+    /// Waits until the storage offers its reflinker. Returns `None` if the storage has ended, or if
+    /// `should_stop` is true.
+    fn wait_for_reflinker(&self, should_stop: impl Fn() -> bool) -> Option<Arc<dyn Reflinker>> {
         let mut state = self.state.lock();
-        while state.keeper.is_none() && !state.closed && !over() {
-            self.changed.wait_for(&mut state, TICK);
+        while state.reflinker.is_none() && !state.closed && !should_stop() {
+            self.changed.wait_for(&mut state, CANCEL_POLL_INTERVAL);
         }
-        state.keeper.take()
+        state.reflinker.take()
     }
 
-    /// Waits a moment while too many entries are queued. `false` if it is time to check the other
-    /// storages.
+    /// Waits a moment while too many entries are queued. Returns whether there is space now.
     fn wait_for_space(&self) -> bool {
-        let full = |s: &mut QueueState| !s.closed && s.entries.len() >= AHEAD_ENTRIES;
+        let is_full =
+            |state: &mut QueueState| !state.closed && state.entries.len() >= AHEAD_ENTRIES;
         let mut state = self.state.lock();
-        self.changed.wait_while_for(&mut state, full, TICK);
-        !full(&mut state)
+        self.changed.wait_while_for(&mut state, is_full, CANCEL_POLL_INTERVAL);
+        !is_full(&mut state)
     }
 }
 
 /// The error if no storage needs the rest.
-fn given_up() -> Error {
+fn cancelled() -> Error {
     Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")
 }
 
 /// The source for one storage.
 pub(crate) struct QueueSource {
-    line: Arc<StorageQueue>,
-    expected: Option<u64>,
+    queue: Arc<StorageQueue>,
+    expected_bytes: Option<u64>,
 }
 
 impl SnapshotSource for QueueSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        self.line.next()
+        self.queue.next()
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.line.state.lock().outcome.clone().unwrap_or_else(|| Err(given_up()))
+        self.queue.state.lock().outcome.clone().unwrap_or_else(|| Err(cancelled()))
     }
     fn expected_bytes(&self) -> Option<u64> {
-        self.expected
+        self.expected_bytes
     }
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.line.state.lock().keeper = Some(keeper);
-        self.line.changed.notify_all();
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.queue.state.lock().reflinker = Some(reflinker);
+        self.queue.changed.notify_all();
     }
     fn base_snapshot(&self) -> Option<&str> {
-        self.line.base.as_deref()
+        self.queue.base.as_deref()
     }
 }
 
 impl Drop for QueueSource {
     fn drop(&mut self) {
-        self.line.close();
+        self.queue.close();
     }
 }
 
 /// The thread that reads the source.
-struct Pump {
+struct SourceReader {
     source: Box<dyn SnapshotSource>,
-    lines: Vec<Arc<StorageQueue>>,
-    keeping: Option<Arc<StorageQueue>>,
+    queues: Vec<Arc<StorageQueue>>,
+    reflink_queue: Option<Arc<StorageQueue>>,
     /// Whether all storages have the same earlier backup. Then only changed data is read.
-    everywhere: bool,
+    all_have_base: bool,
     budget: Arc<Budget>,
     progress: Progress,
     failure: Arc<Mutex<Option<Error>>>,
 }
 
-/// One file on its way to one storage.
+/// The pipe of one file to one storage.
 struct FileBranch {
     pipe: Arc<Pipe>,
-    /// Whether the storage does not need the bytes.
-    spared: bool,
+    /// Whether the storage has the whole file already, and needs none of its bytes.
+    skips_content: bool,
 }
 
-impl Pump {
+impl SourceReader {
     fn run(mut self) {
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.drain()))
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.read_source()))
             .unwrap_or_else(|_| Err(Error::internal("the source panicked")));
         if let Err(e) = &outcome {
-            self.note(e);
+            self.record_failure(e);
         }
-        let lines = std::mem::take(&mut self.lines);
-        // Releases the source before the result is known: a finished backup must not use the engine
-        // any more.
+        let queues = std::mem::take(&mut self.queues);
+        // The source is released before the result is published, as a finished backup must not use
+        // the engine any more.
         drop(self);
-        lines.iter().for_each(|line| line.conclude(outcome.clone()));
+        queues.iter().for_each(|queue| queue.set_outcome(outcome.clone()));
     }
 
-    fn drain(&mut self) -> Result<BackupMetadata> {
-        if let Some(keeper) =
-            self.keeping.as_ref().and_then(|line| line.keeper(|| self.progress.is_cancelled()))
+    fn read_source(&mut self) -> Result<BackupMetadata> {
+        if let Some(reflinker) = self
+            .reflink_queue
+            .as_ref()
+            .and_then(|queue| queue.wait_for_reflinker(|| self.progress.is_cancelled()))
         {
-            self.source.offer_reflinker(keeper);
+            self.source.offer_reflinker(reflinker);
         }
         while let Some(entry) = self.source.next() {
-            self.pass_on(entry?)?;
-            while !self.lines.iter().all(|line| line.wait_for_space()) {
-                self.going_on()?;
+            self.forward_entry(entry?)?;
+            while !self.queues.iter().all(|queue| queue.wait_for_space()) {
+                self.check_still_wanted()?;
             }
         }
-        self.going_on()?;
+        self.check_still_wanted()?;
         self.source.finish()
     }
 
     /// Records an error of the source, unless reading was stopped on purpose.
-    fn note(&self, e: &Error) {
-        if !self.is_over() {
+    fn record_failure(&self, e: &Error) {
+        if !self.is_abandoned() {
             self.failure.lock().get_or_insert_with(|| e.clone());
         }
     }
 
     /// Whether no storage needs the rest.
-    fn is_over(&self) -> bool {
-        self.progress.is_cancelled() || self.lines.iter().all(|line| line.is_closed())
+    fn is_abandoned(&self) -> bool {
+        self.progress.is_cancelled() || self.queues.iter().all(|queue| queue.is_closed())
     }
 
-    fn going_on(&self) -> Result<()> {
-        if self.is_over() { Err(given_up()) } else { Ok(()) }
+    fn check_still_wanted(&self) -> Result<()> {
+        if self.is_abandoned() { Err(cancelled()) } else { Ok(()) }
     }
 
-    fn pass_on(&self, entry: SourceEntry) -> Result<()> {
+    fn forward_entry(&self, entry: SourceEntry) -> Result<()> {
         let SourceEntry { path, mode, mtime, kind } = entry;
-        let to = |line: &StorageQueue, kind, pipe| {
-            line.offer(SourceEntry { path: path.clone(), mode, mtime, kind }, pipe)
+        let enqueue = |queue: &StorageQueue, kind, pipe| {
+            queue.push(SourceEntry { path: path.clone(), mode, mtime, kind }, pipe)
         };
         match kind {
             SourceEntryKind::Dir => {
-                self.lines.iter().for_each(|line| to(line, SourceEntryKind::Dir, None))
+                self.queues.iter().for_each(|queue| enqueue(queue, SourceEntryKind::Dir, None))
             }
             SourceEntryKind::Symlink { target } => {
-                self.lines.iter().for_each(|line| {
-                    to(line, SourceEntryKind::Symlink { target: target.clone() }, None)
+                self.queues.iter().for_each(|queue| {
+                    enqueue(queue, SourceEntryKind::Symlink { target: target.clone() }, None)
                 });
             }
             SourceEntryKind::File { size, may_vanish, open, reuse } => {
-                let mut lanes = vec![];
-                for line in self.lines.iter().filter(|line| !line.is_closed()) {
-                    let pipe = Pipe::new(&line.meter, &self.progress);
-                    let reuse = self.kept_by(line, &reuse);
-                    let spared = !self.everywhere && reuse == BaseReuse::Whole;
-                    to(
-                        line,
+                let mut branches = vec![];
+                for queue in self.queues.iter().filter(|queue| !queue.is_closed()) {
+                    let pipe = Pipe::new(&queue.backlog, &self.progress);
+                    let reuse = self.reuse_for(queue, &reuse);
+                    let skips_content = !self.all_have_base && reuse == BaseReuse::Whole;
+                    enqueue(
+                        queue,
                         SourceEntryKind::File {
                             size,
                             may_vanish,
@@ -340,52 +347,57 @@ impl Pump {
                         },
                         Some(Arc::downgrade(&pipe)),
                     );
-                    lanes.push(FileBranch { pipe, spared });
+                    branches.push(FileBranch { pipe, skips_content });
                 }
-                let sent = self.send(open, &lanes);
-                let verdict =
-                    sent.as_ref().map_or_else(|e| self.excuse(&path, may_vanish, e), |()| Ok(()));
-                // Recorded before the storages see it, so that it does not count as their error.
-                if let Err(e) = &verdict {
-                    self.note(e);
+                let sent = self.forward_file(open, &branches);
+                let result = sent
+                    .as_ref()
+                    .map_or_else(|e| self.check_read_error(&path, may_vanish, e), |()| Ok(()));
+                // The error is recorded before the storages see it, so that it does not count as
+                // theirs.
+                if let Err(e) = &result {
+                    self.record_failure(e);
                 }
-                lanes.iter().for_each(|lane| lane.pipe.end(sent.as_ref().map(|_| ())));
-                return verdict;
+                branches.iter().for_each(|branch| branch.pipe.end(sent.as_ref().map(|_| ())));
+                return result;
             }
         }
-        self.going_on()
+        self.check_still_wanted()
     }
 
-    /// What this storage takes over from its earlier backup. Only whole files if another storage
-    /// needs all bytes: bytes that are read again may differ in ways that do not matter to the
-    /// engine, but to the file's checksum.
-    fn kept_by(&self, line: &StorageQueue, keep: &BaseReuse) -> BaseReuse {
-        match line.base.is_some() && (self.everywhere || *keep == BaseReuse::Whole) {
-            true => keep.clone(),
+    /// Decides what this storage reuses from its earlier backup. If another storage needs all
+    /// bytes, only whole files are reused: bytes that are read again may differ in ways that do not
+    /// matter to the engine, but that change the file's checksum.
+    fn reuse_for(&self, queue: &StorageQueue, reuse: &BaseReuse) -> BaseReuse {
+        match queue.base.is_some() && (self.all_have_base || *reuse == BaseReuse::Whole) {
+            true => reuse.clone(),
             false => BaseReuse::Nothing,
         }
     }
 
-    fn send(&self, open: FileOpener, lanes: &[FileBranch]) -> io::Result<()> {
+    fn forward_file(&self, open: FileOpener, branches: &[FileBranch]) -> io::Result<()> {
         let mut reader = open()?;
-        lanes.iter().for_each(|lane| lane.pipe.open());
-        let mut buffer = vec![0; CHUNK];
+        branches.iter().for_each(|branch| branch.pipe.open());
+        let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            let n = match reader.read(&mut buffer) {
+            let read = match reader.read(&mut buffer) {
                 Ok(0) => return Ok(()),
-                Ok(n) => n,
+                Ok(read) => read,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
                 Err(e) => return Err(e),
             };
-            let chunk = self.budget.chunk(&buffer[..n], || self.is_over());
+            let chunk = self.budget.chunk(&buffer[..read], || self.is_abandoned());
             let chunk = chunk.ok_or_else(|| io::Error::other("the backup has ended"))?;
-            lanes.iter().filter(|lane| !lane.spared).for_each(|lane| lane.pipe.push(chunk.clone()));
+            branches
+                .iter()
+                .filter(|branch| !branch.skips_content)
+                .for_each(|branch| branch.pipe.push(chunk.clone()));
         }
     }
 
     /// Ignores a file that was deleted before it was opened, if the source allows that.
-    fn excuse(&self, path: &Path, may_vanish: bool, e: &io::Error) -> Result<()> {
-        self.going_on()?;
+    fn check_read_error(&self, path: &Path, may_vanish: bool, e: &io::Error) -> Result<()> {
+        self.check_still_wanted()?;
         match may_vanish && e.kind() == io::ErrorKind::NotFound {
             true => Ok(()),
             false => Err(Error::failed(

@@ -6,18 +6,17 @@
 
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 
-/// Free space that is always needed: for the repository's own files, and for other writers.
-const FLOOR: u64 = 64 << 20;
+/// The free space that is always needed, for the repository's own files and for other writers.
+const MIN_FREE_BYTES: u64 = 64 << 20;
 
-/// `expected` is estimated from earlier backups, `data` is the size of the data. The first backup
-/// needs half of the data's size, as it is compressed, or nothing if files are kept by sharing disk
-/// blocks.
-pub(crate) fn needed(expected: Option<u64>, data: u64, keeps_files: bool) -> u64 {
-    let first = if keeps_files { 0 } else { data / 2 };
-    expected.unwrap_or(first).saturating_add(FLOOR)
+/// Estimates the free space that a backup needs. `expected` comes from earlier backups. The first
+/// backup needs half of the data's size, as it is compressed, or nothing with reflinks.
+pub(crate) fn needed_bytes(expected: Option<u64>, data_bytes: u64, uses_reflinks: bool) -> u64 {
+    let first_backup = if uses_reflinks { 0 } else { data_bytes / 2 };
+    expected.unwrap_or(first_backup).saturating_add(MIN_FREE_BYTES)
 }
 
-pub(crate) fn full(storage: &str, free: u64, needed: u64) -> Error {
+pub(crate) fn no_space_error(storage: &str, free: u64, needed: u64) -> Error {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let message = format!(
         "storage {storage} has {} MiB free, but at least {} MiB are needed; nothing was written. Delete backups there, enlarge it, or \
@@ -35,7 +34,7 @@ mod tests {
     #[test]
     fn what_a_backup_needs() {
         const MIB: u64 = 1 << 20;
-        for (expected, data, keeps_files, wanted) in [
+        for (expected, data_bytes, uses_reflinks, wanted) in [
             (None, 0, false, 64),
             (None, 1000, false, 564),
             (None, 1000, true, 64),
@@ -44,17 +43,17 @@ mod tests {
             (Some(10), 1000, true, 74),
         ] {
             assert_eq!(
-                needed(expected.map(|n| n * MIB), data * MIB, keeps_files),
+                needed_bytes(expected.map(|n| n * MIB), data_bytes * MIB, uses_reflinks),
                 wanted * MIB,
-                "{expected:?} {data} {keeps_files}"
+                "{expected:?} {data_bytes} {uses_reflinks}"
             );
         }
-        assert_eq!(needed(Some(u64::MAX), 0, false), u64::MAX);
+        assert_eq!(needed_bytes(Some(u64::MAX), 0, false), u64::MAX);
     }
 
     #[test]
     fn it_says_which_storage_what_it_has_and_what_to_do() {
-        let e = full("cloud", 10 << 20, (70 << 20) + 1);
+        let e = no_space_error("cloud", 10 << 20, (70 << 20) + 1);
         assert!(!e.is_transient());
         assert!(e.kind == ErrorKind::NoSpace);
         assert!(

@@ -1,8 +1,8 @@
 //! Synchronizes the captures of a group, so that all are of the same point in time.
 //!
 //! Each capture first does everything that takes long. When all members have arrived at the
-//! barrier, writes are stopped on all of them. Then each capture sets its point in time, and writes
-//! continue. No backup is published before that.
+//! barrier, writes are stopped on all of them. Then each capture fixes its point in time, and
+//! writes continue. No backup is published before that.
 //!
 //! If anything goes wrong, all members fail, and the next attempt uses a new barrier. If the agent
 //! stops in the meantime, the engines allow writes again by themselves.
@@ -26,34 +26,34 @@ use std::{
 use tokio::{runtime::Handle, sync::Notify};
 
 /// How often a waiting member checks whether it was cancelled.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a waiting member reports progress, as an operation without progress counts as stuck.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The clients that write to a member.
 #[async_trait]
 pub(crate) trait Writers: Send + Sync {
     fn waits_for_transactions(&self) -> bool;
-    async fn hold(&self, at_most: Duration) -> Result<Box<dyn WriteHold>>;
+    async fn hold(&self, max_duration: Duration) -> Result<Box<dyn WriteHold>>;
 }
 
-/// Of a node on this host.
+/// The writers of a node on this host.
 pub(crate) struct NodeWriters(pub Arc<dyn Engine>, pub Node);
 
 #[async_trait]
 impl Writers for NodeWriters {
     fn waits_for_transactions(&self) -> bool {
-        self.0.capabilities().write_barrier.is_some_and(|able| able.waits_for_transactions())
+        self.0.capabilities().write_barrier.is_some_and(|barrier| barrier.waits_for_transactions())
     }
 
-    async fn hold(&self, at_most: Duration) -> Result<Box<dyn WriteHold>> {
-        able(&*self.0)?.hold_writes(&self.1, at_most).await
+    async fn hold(&self, max_duration: Duration) -> Result<Box<dyn WriteHold>> {
+        write_barrier(&*self.0)?.hold_writes(&self.1, max_duration).await
     }
 }
 
 /// A capture's part in a barrier.
 pub(crate) trait BarrierMember: CaptureGate {
-    /// Blocks until all members have set their points while no writes were acknowledged.
+    /// Blocks until all members have fixed their points while no writes were acknowledged.
     fn wait_for_all(&self) -> Result<()>;
 }
 
@@ -62,7 +62,7 @@ pub(crate) trait BarrierMember: CaptureGate {
 pub(crate) struct Barriers(Mutex<HashMap<String, Weak<Barrier>>>);
 
 struct Barrier {
-    plan: GroupBarrier,
+    spec: GroupBarrier,
     handle: Handle,
     state: Mutex<State>,
     changed: Condvar,
@@ -73,49 +73,57 @@ struct Barrier {
 struct State {
     phase: Phase,
     members: Vec<Arc<dyn Writers>>,
-    came: usize,
+    /// The number of members that wait for the barrier to open.
+    arrived: usize,
+    /// The number of members that have fixed their point in time.
     passed: usize,
-    begun: Instant,
+    created_at: Instant,
 }
 
 #[derive(Clone)]
 enum Phase {
+    /// The barrier waits for all members to arrive.
     Gathering,
+    /// Writes are being stopped.
     Holding,
+    /// Writes are stopped, and the members fix their points in time.
     Open,
-    Good,
-    Bad(Error),
+    Passed,
+    Failed(Error),
 }
 
 impl Barriers {
     /// Adds a member. It leaves when the returned value is dropped.
     pub fn join(
         &self,
-        barrier: &GroupBarrier,
+        spec: &GroupBarrier,
         writers: Arc<dyn Writers>,
         progress: &Progress,
     ) -> Arc<Member> {
-        let mut all = self.0.lock();
-        all.retain(|_, m| m.strong_count() > 0);
-        let open = all.get(&barrier.id).and_then(Weak::upgrade).filter(|m| m.is_open());
-        let shared = open.unwrap_or_else(|| Arc::new(Barrier::new(barrier)));
-        all.insert(barrier.id.clone(), Arc::downgrade(&shared));
-        shared.state.lock().members.push(writers);
-        Arc::new(Member { shared, progress: progress.clone() })
+        let mut barriers = self.0.lock();
+        barriers.retain(|_, barrier| barrier.strong_count() > 0);
+        let existing = barriers
+            .get(&spec.id)
+            .and_then(Weak::upgrade)
+            .filter(|barrier| barrier.accepts_members());
+        let barrier = existing.unwrap_or_else(|| Arc::new(Barrier::new(spec)));
+        barriers.insert(spec.id.clone(), Arc::downgrade(&barrier));
+        barrier.state.lock().members.push(writers);
+        Arc::new(Member { barrier, progress: progress.clone() })
     }
 }
 
 impl Barrier {
-    fn new(barrier: &GroupBarrier) -> Barrier {
+    fn new(spec: &GroupBarrier) -> Barrier {
         let state = State {
             phase: Phase::Gathering,
             members: vec![],
-            came: 0,
+            arrived: 0,
             passed: 0,
-            begun: Instant::now(),
+            created_at: Instant::now(),
         };
         Barrier {
-            plan: barrier.clone(),
+            spec: spec.clone(),
             handle: Handle::current(),
             state: Mutex::new(state),
             changed: Condvar::new(),
@@ -124,9 +132,9 @@ impl Barrier {
     }
 
     /// Whether more members can join.
-    fn is_open(&self) -> bool {
+    fn accepts_members(&self) -> bool {
         let state = self.state.lock();
-        matches!(state.phase, Phase::Gathering) && state.members.len() < self.plan.members
+        matches!(state.phase, Phase::Gathering) && state.members.len() < self.spec.members
     }
 
     fn set_phase(&self, phase: Phase) {
@@ -137,19 +145,19 @@ impl Barrier {
     /// Makes the barrier fail, unless it has already ended.
     fn fail(&self, reason: Error) {
         let mut state = self.state.lock();
-        if !matches!(state.phase, Phase::Good | Phase::Bad(_)) {
-            state.phase = Phase::Bad(reason);
+        if !matches!(state.phase, Phase::Passed | Phase::Failed(_)) {
+            state.phase = Phase::Failed(reason);
             drop(state);
             self.changed.notify_all();
             self.finished.notify_one();
         }
     }
 
-    /// Stops writes, lets every member set its point in time, and allows writes again.
-    async fn lead(self: Arc<Self>) {
+    /// Stops writes, lets every member fix its point in time, and allows writes again.
+    async fn coordinate(self: Arc<Self>) {
         let members = self.state.lock().members.clone();
         let mut holds = vec![];
-        let led = self.hold_and_open(members, &mut holds).await;
+        let result = self.hold_and_open(members, &mut holds).await;
         for e in join_all(holds.into_iter().map(WriteHold::release))
             .await
             .into_iter()
@@ -157,8 +165,8 @@ impl Barrier {
         {
             tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
         }
-        match led {
-            Ok(()) => self.set_phase(Phase::Good),
+        match result {
+            Ok(()) => self.set_phase(Phase::Passed),
             Err(e) => self.fail(e),
         }
     }
@@ -168,25 +176,26 @@ impl Barrier {
         members: Vec<Arc<dyn Writers>>,
         holds: &mut Vec<Box<dyn WriteHold>>,
     ) -> Result<()> {
-        let at_most = Duration::from_millis(self.plan.hold_ms);
+        let max_duration = Duration::from_millis(self.spec.hold_ms);
         let (one_by_one, at_once): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|writers| writers.waits_for_transactions());
         for writers in one_by_one {
-            holds.push(writers.hold(at_most).await?);
+            holds.push(writers.hold(max_duration).await?);
         }
         let mut failure = None;
-        for held in join_all(at_once.iter().map(|writers| writers.hold(at_most))).await {
-            holds.extend(held.map_err(|e| failure = Some(e)));
+        for hold_result in join_all(at_once.iter().map(|writers| writers.hold(max_duration))).await
+        {
+            holds.extend(hold_result.map_err(|e| failure = Some(e)));
         }
         failure.map_or(Ok(()), Err)?;
         self.open()?;
-        if tokio::time::timeout(at_most, self.finished.notified()).await.is_err() {
+        if tokio::time::timeout(max_duration, self.finished.notified()).await.is_err() {
             let message = format!(
-                "the group backup was not ready within {at_most:?}, the maximum time for which writes are paused"
+                "the group backup was not ready within {max_duration:?}, the maximum time for which writes are paused"
             );
             return Err(Error::unavailable(ErrorCode::HoldTooShort, message));
         }
-        if let Phase::Bad(e) = self.state.lock().phase.clone() {
+        if let Phase::Failed(e) = self.state.lock().phase.clone() {
             return Err(e);
         }
         join_all(holds.iter_mut().map(|hold| hold.confirm())).await.into_iter().collect()
@@ -194,7 +203,7 @@ impl Barrier {
 
     fn open(&self) -> Result<()> {
         let mut state = self.state.lock();
-        if let Phase::Bad(e) = &state.phase {
+        if let Phase::Failed(e) = &state.phase {
             return Err(e.clone());
         }
         state.phase = Phase::Open;
@@ -204,8 +213,10 @@ impl Barrier {
     }
 }
 
-/// An error if the engine does not support group backups.
-pub(crate) fn able(engine: &dyn Engine) -> Result<&dyn mainstay_drivers::engine::WriteBarrier> {
+/// Returns the engine's write barrier, or an error if it does not support group backups.
+pub(crate) fn write_barrier(
+    engine: &dyn Engine,
+) -> Result<&dyn mainstay_drivers::engine::WriteBarrier> {
     let title = engine.info().title;
     engine.capabilities().write_barrier.ok_or_else(|| {
         Error::conflict(ErrorCode::NoGroup, format!("{title} does not support group backups"))
@@ -214,28 +225,28 @@ pub(crate) fn able(engine: &dyn Engine) -> Result<&dyn mainstay_drivers::engine:
 
 /// One capture of a group.
 pub(crate) struct Member {
-    shared: Arc<Barrier>,
+    barrier: Arc<Barrier>,
     progress: Progress,
 }
 
 impl Member {
-    /// Waits until `is` is true. An error if the barrier fails.
-    fn wait(&self, is: impl Fn(&Phase) -> bool) -> Result<()> {
-        let mut state = self.shared.state.lock();
+    /// Waits until `is_reached` is true of the phase. Fails if the barrier fails.
+    fn wait(&self, is_reached: impl Fn(&Phase) -> bool) -> Result<()> {
+        let mut state = self.barrier.state.lock();
         let started_at = Instant::now();
         let mut reported = Duration::ZERO;
         loop {
-            if started_at.elapsed() >= reported + TELL_EVERY {
+            if started_at.elapsed() >= reported + REPORT_INTERVAL {
                 reported = started_at.elapsed();
                 self.report(&state, reported);
             }
             match &state.phase {
-                Phase::Bad(e) => return Err(e.clone()),
-                phase if is(phase) => return Ok(()),
-                Phase::Gathering if self.is_late(&state) => {
+                Phase::Failed(e) => return Err(e.clone()),
+                phase if is_reached(phase) => return Ok(()),
+                Phase::Gathering if self.is_gathering_overdue(&state) => {
                     drop(state);
-                    self.shared.fail(self.incomplete());
-                    return Err(self.incomplete());
+                    self.barrier.fail(self.incomplete_error());
+                    return Err(self.incomplete_error());
                 }
                 _ if self.progress.is_cancelled() => {
                     return Err(Error::conflict(
@@ -245,7 +256,7 @@ impl Member {
                 }
                 _ => {}
             }
-            self.shared.changed.wait_for(&mut state, LOOK_EVERY);
+            self.barrier.changed.wait_for(&mut state, CANCEL_POLL_INTERVAL);
         }
     }
 
@@ -253,21 +264,21 @@ impl Member {
     fn report(&self, state: &State, waited: Duration) {
         let message = format!(
             "waiting for members of the group: {} of {} are ready (for {} min)",
-            state.came,
-            self.shared.plan.members,
+            state.arrived,
+            self.barrier.spec.members,
             waited.as_secs() / 60
         );
         self.progress.mirror(&ProgressSample { sentence: message, ..self.progress.sample() });
     }
 
-    fn is_late(&self, state: &State) -> bool {
-        let plan = &self.shared.plan;
-        state.members.len() < plan.members
-            && state.begun.elapsed() > Duration::from_millis(plan.gather_ms)
+    fn is_gathering_overdue(&self, state: &State) -> bool {
+        let spec = &self.barrier.spec;
+        state.members.len() < spec.members
+            && state.created_at.elapsed() > Duration::from_millis(spec.gather_ms)
     }
 
-    fn incomplete(&self) -> Error {
-        let GroupBarrier { members, gather_ms, .. } = &self.shared.plan;
+    fn incomplete_error(&self) -> Error {
+        let GroupBarrier { members, gather_ms, .. } = &self.barrier.spec;
         let message = format!(
             "not all {members} members of the group started their backup within {} s",
             gather_ms / 1000
@@ -278,33 +289,33 @@ impl Member {
 
 impl CaptureGate for Member {
     fn wait_until_open(&self) -> Result<()> {
-        let mut state = self.shared.state.lock();
-        state.came += 1;
-        let lead =
-            state.came == self.shared.plan.members && matches!(state.phase, Phase::Gathering);
-        if lead {
+        let mut state = self.barrier.state.lock();
+        state.arrived += 1;
+        let is_last =
+            state.arrived == self.barrier.spec.members && matches!(state.phase, Phase::Gathering);
+        if is_last {
             state.phase = Phase::Holding;
         }
         drop(state);
-        if lead {
-            self.shared.handle.spawn(self.shared.clone().lead());
+        if is_last {
+            self.barrier.handle.spawn(self.barrier.clone().coordinate());
         }
         self.progress.start_phase("waiting for the other members of the group");
-        self.wait(|phase| matches!(phase, Phase::Open | Phase::Good))
+        self.wait(|phase| matches!(phase, Phase::Open | Phase::Passed))
     }
 
     fn report_point_fixed(&self) {
-        let mut state = self.shared.state.lock();
+        let mut state = self.barrier.state.lock();
         state.passed += 1;
-        if state.passed == self.shared.plan.members {
-            self.shared.finished.notify_one();
+        if state.passed == self.barrier.spec.members {
+            self.barrier.finished.notify_one();
         }
     }
 }
 
 impl BarrierMember for Member {
     fn wait_for_all(&self) -> Result<()> {
-        self.wait(|phase| matches!(phase, Phase::Good))
+        self.wait(|phase| matches!(phase, Phase::Passed))
     }
 }
 
@@ -312,7 +323,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         let message = "the backup of another member of the group failed, so the group backup failed too; see the backup of that member \
                         for the reason";
-        self.shared.fail(Error::unavailable(ErrorCode::GroupBroken, message));
+        self.barrier.fail(Error::unavailable(ErrorCode::GroupBroken, message));
     }
 }
 
@@ -337,8 +348,8 @@ impl SnapshotSource for MemberSource {
         self.source.expected_bytes()
     }
 
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.source.offer_reflinker(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(reflinker);
     }
 
     fn base_snapshot(&self) -> Option<&str> {

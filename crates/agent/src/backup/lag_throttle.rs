@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::backup::pipe::TICK;
+use crate::backup::pipe::CANCEL_POLL_INTERVAL;
 use mainstay_drivers::{
     progress::Progress,
     storage::{FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind},
@@ -22,7 +22,7 @@ use std::{
 };
 
 /// How often the lag is checked.
-pub(crate) const EVERY: Duration = Duration::from_secs(2);
+pub(crate) const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How far a replica is behind.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -32,7 +32,7 @@ struct Lag {
 }
 
 impl Lag {
-    fn of(replica: &NodeObservation, primary: &NodeObservation) -> Lag {
+    fn between(replica: &NodeObservation, primary: &NodeObservation) -> Lag {
         let positions = replica.position.as_ref().zip(primary.position.as_ref());
         Lag {
             bytes: positions.and_then(|(r, p)| r.bytes_behind(p)).or(replica.lag_bytes),
@@ -40,7 +40,7 @@ impl Lag {
         }
     }
 
-    fn is_over(&self, bytes: u64, seconds: f64) -> bool {
+    fn exceeds(&self, bytes: u64, seconds: f64) -> bool {
         self.bytes.is_some_and(|b| b > bytes) || self.seconds.is_some_and(|s| s > seconds)
     }
 
@@ -48,50 +48,51 @@ impl Lag {
         self.bytes.is_some() || self.seconds.is_some()
     }
 
-    fn words(&self) -> String {
+    fn describe(&self) -> String {
         let bytes = self.bytes.map(|b| format!("{} MiB", b >> 20));
         let seconds = self.seconds.map(|s| format!("{s:.0} s"));
         [bytes, seconds].into_iter().flatten().collect::<Vec<_>>().join(" and ")
     }
 }
 
-/// What to do after a check.
+/// The decision after a check of the lag.
 #[derive(Debug, PartialEq)]
 enum ThrottleDecision {
-    Go,
+    Continue,
     Pause(String),
     GiveUp(Error),
 }
 
-/// Decides after each check. The time is an argument, for tests.
+/// Decides after each check whether the backup pauses. The time is an argument, for tests.
 struct LagRule {
     limits: LagLimits,
-    name: String,
-    since: Option<Instant>,
-    last: Lag,
+    replica_name: String,
+    paused_since: Option<Instant>,
+    last_known: Lag,
 }
 
 impl LagRule {
     fn check(&mut self, lag: Lag, now: Instant) -> ThrottleDecision {
         if lag.is_known() {
-            self.last = lag;
+            self.last_known = lag;
         }
         // A pause ends at half of the limit, so that it does not start again at once.
-        let part = if self.since.is_some() { 2 } else { 1 };
-        let bytes = self.limits.lag_bytes / part;
-        let seconds = self.limits.lag_seconds / part as f64;
-        if !self.last.is_over(bytes, seconds) {
-            self.since = None;
-            return ThrottleDecision::Go;
+        let divisor = if self.paused_since.is_some() { 2 } else { 1 };
+        let bytes = self.limits.lag_bytes / divisor;
+        let seconds = self.limits.lag_seconds / divisor as f64;
+        if !self.last_known.exceeds(bytes, seconds) {
+            self.paused_since = None;
+            return ThrottleDecision::Continue;
         }
-        let waited = now.saturating_duration_since(*self.since.get_or_insert(now)).as_secs();
-        let behind = format!("{} is {} behind its primary", self.name, self.last.words());
+        let waited = now.saturating_duration_since(*self.paused_since.get_or_insert(now)).as_secs();
+        let behind =
+            format!("{} is {} behind its primary", self.replica_name, self.last_known.describe());
         match waited >= self.limits.wait_seconds {
             true => {
                 let message = format!("{behind}, even after the backup was paused for {waited} s");
                 ThrottleDecision::GiveUp(Error::unavailable(ErrorCode::SourceBehind, message))
             }
-            // Rounded to half minutes: each new message counts as progress.
+            // The time is rounded to half minutes, as each new message counts as progress.
             false => {
                 ThrottleDecision::Pause(format!("paused: {behind} (for {} s)", waited / 30 * 30))
             }
@@ -109,16 +110,16 @@ pub(crate) struct LagThrottle {
 #[derive(Default)]
 struct State {
     paused: bool,
-    given_up: Option<Error>,
+    failure: Option<Error>,
 }
 
 impl LagThrottle {
     pub fn new(limits: &LagLimits, name: &str, progress: &Progress) -> LagThrottle {
         let rule = LagRule {
             limits: limits.clone(),
-            name: name.to_owned(),
-            since: None,
-            last: Lag::default(),
+            replica_name: name.to_owned(),
+            paused_since: None,
+            last_known: Lag::default(),
         };
         LagThrottle {
             rule: Mutex::new(rule),
@@ -129,14 +130,14 @@ impl LagThrottle {
     }
 
     pub fn check(&self, (replica, primary): (NodeObservation, NodeObservation)) {
-        let decision = self.rule.lock().check(Lag::of(&replica, &primary), Instant::now());
+        let decision = self.rule.lock().check(Lag::between(&replica, &primary), Instant::now());
         self.apply(decision);
     }
 
     fn apply(&self, decision: ThrottleDecision) {
         let mut state = self.state.lock();
         let note = match decision {
-            ThrottleDecision::Go => {
+            ThrottleDecision::Continue => {
                 state.paused = false;
                 None
             }
@@ -145,7 +146,7 @@ impl LagThrottle {
                 Some(message)
             }
             ThrottleDecision::GiveUp(e) => {
-                state.given_up.get_or_insert(e);
+                state.failure.get_or_insert(e);
                 None
             }
         };
@@ -154,23 +155,23 @@ impl LagThrottle {
         self.changed.notify_all();
     }
 
-    /// Why reading from this replica was given up.
+    /// Returns why reading from this replica was given up.
     pub fn failure(&self) -> Option<Error> {
-        self.state.lock().given_up.clone()
+        self.state.lock().failure.clone()
     }
 
-    /// Returns when reading may continue.
+    /// Blocks while the backup is paused.
     fn wait(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         loop {
-            if let Some(e) = &state.given_up {
+            if let Some(e) = &state.failure {
                 return Err(io::Error::other(e.message.clone()));
             }
             // A cancelled backup is ended elsewhere.
             if !state.paused || self.progress.is_cancelled() {
                 return Ok(());
             }
-            self.changed.wait_for(&mut state, TICK);
+            self.changed.wait_for(&mut state, CANCEL_POLL_INTERVAL);
         }
     }
 }
@@ -205,8 +206,8 @@ impl SnapshotSource for ThrottledSource {
     fn expected_bytes(&self) -> Option<u64> {
         self.source.expected_bytes()
     }
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.source.offer_reflinker(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(reflinker);
     }
     fn base_snapshot(&self) -> Option<&str> {
         self.source.base_snapshot()
@@ -216,16 +217,16 @@ impl SnapshotSource for ThrottledSource {
 fn throttled(open: FileOpener, throttle: Arc<LagThrottle>) -> FileOpener {
     Box::new(move || {
         throttle.wait()?;
-        Ok(Box::new(Reader { inner: open()?, throttle }))
+        Ok(Box::new(ThrottledReader { inner: open()?, throttle }))
     })
 }
 
-struct Reader {
+struct ThrottledReader {
     inner: Box<dyn Read + Send>,
     throttle: Arc<LagThrottle>,
 }
 
-impl Read for Reader {
+impl Read for ThrottledReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.throttle.wait()?;
         self.inner.read(buf)

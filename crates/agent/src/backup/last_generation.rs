@@ -1,5 +1,5 @@
-//! The highest generation that has made a backup. A control plane that knows only lower ones has
-//! lost the records of backups.
+//! Stores the highest generation that has made a backup. A control plane that knows only lower ones
+//! has lost the records of backups.
 //!
 //! The generation is not stored in a node's record, because writing that record needs the node's
 //! lock.
@@ -15,9 +15,9 @@ pub(crate) struct LastGeneration {
 
 impl LastGeneration {
     pub async fn open(file: PathBuf) -> LastGeneration {
-        let found = read_json(&file).ok().flatten();
-        let last = LastGeneration { file, value: Mutex::new(found.unwrap_or_default()) };
-        if found.is_none() {
+        let saved = read_json(&file).ok().flatten();
+        let last = LastGeneration { file, value: Mutex::new(saved.unwrap_or_default()) };
+        if saved.is_none() {
             last.raise(0).await;
         }
         last
@@ -27,7 +27,8 @@ impl LastGeneration {
         *self.value.lock().await
     }
 
-    /// Never fails: backups are made even if this disk is full.
+    /// Saves `generation` if it is the highest. An error is only logged, as backups are made even
+    /// if this disk is full.
     pub async fn raise(&self, generation: i64) {
         let mut value = self.value.lock().await;
         *value = generation.max(*value);

@@ -11,11 +11,11 @@ use std::{
 };
 
 /// How often a blocked thread checks whether the work was cancelled.
-pub(crate) const TICK: Duration = Duration::from_millis(100);
+pub(crate) const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The size of a chunk.
-pub(crate) const CHUNK: usize = 256 << 10;
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
-/// The most bytes that may be buffered.
+/// A limit on the bytes that are buffered.
 pub(crate) struct Budget {
     used: Mutex<usize>,
     freed: Condvar,
@@ -27,23 +27,28 @@ impl Budget {
         Arc::new(Budget { used: Mutex::default(), freed: Condvar::new(), limit })
     }
 
-    /// Reserves buffer space. `None` if there is none within a tick. An empty buffer always has
-    /// space.
+    /// Reserves buffer space. Returns `None` if there is none within [`CANCEL_POLL_INTERVAL`]. An
+    /// empty buffer always has space.
     fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
-        let full = |used: &mut usize| *used > 0 && *used + bytes > self.limit;
+        let is_full = |used: &mut usize| *used > 0 && *used + bytes > self.limit;
         let mut used = self.used.lock();
-        self.freed.wait_while_for(&mut used, full, TICK);
-        if full(&mut used) {
+        self.freed.wait_while_for(&mut used, is_full, CANCEL_POLL_INTERVAL);
+        if is_full(&mut used) {
             return None;
         }
         *used += bytes;
         Some(Lease { budget: self.clone(), bytes })
     }
 
-    /// Copies `bytes` to a chunk as soon as there is buffer space. `None` if `over` says to stop.
-    pub fn chunk(self: &Arc<Self>, bytes: &[u8], over: impl Fn() -> bool) -> Option<Arc<Chunk>> {
+    /// Copies `bytes` to a chunk as soon as there is buffer space. Returns `None` once
+    /// `should_stop` is true.
+    pub fn chunk(
+        self: &Arc<Self>,
+        bytes: &[u8],
+        should_stop: impl Fn() -> bool,
+    ) -> Option<Arc<Chunk>> {
         loop {
-            if over() {
+            if should_stop() {
                 return None;
             }
             if let Some(lease) = self.reserve(bytes.len()) {
@@ -53,6 +58,7 @@ impl Budget {
     }
 }
 
+/// Reserved buffer space, which is released on drop.
 struct Lease {
     budget: Arc<Budget>,
     bytes: usize,
@@ -65,49 +71,50 @@ impl Drop for Lease {
     }
 }
 
-/// Its buffer space is free again when the last pipe has passed it on.
+/// A buffered part of a file. Its space is free again when the last pipe has passed it on.
 pub(crate) struct Chunk {
     bytes: Vec<u8>,
     _lease: Lease,
 }
 
-/// How many bytes wait for a storage, and when it last took some.
-pub(crate) struct Meter(Mutex<(usize, Instant)>);
+/// The number of items that wait for a storage, and the time at which it last took one.
+pub(crate) struct Backlog(Mutex<(usize, Instant)>);
 
-impl Default for Meter {
+impl Default for Backlog {
     fn default() -> Self {
-        Meter(Mutex::new((0, Instant::now())))
+        Backlog(Mutex::new((0, Instant::now())))
     }
 }
 
-impl Meter {
-    pub fn offered(&self) {
-        let mut state = self.0.lock();
-        if state.0 == 0 {
-            state.1 = Instant::now();
+impl Backlog {
+    pub fn add(&self) {
+        let (count, waiting_since) = &mut *self.0.lock();
+        if *count == 0 {
+            *waiting_since = Instant::now();
         }
-        state.0 += 1;
+        *count += 1;
     }
-    pub fn taken(&self, count: usize) {
-        let mut state = self.0.lock();
-        *state = (state.0.saturating_sub(count), Instant::now());
+    pub fn remove(&self, taken: usize) {
+        let (count, waiting_since) = &mut *self.0.lock();
+        *count = count.saturating_sub(taken);
+        *waiting_since = Instant::now();
     }
-    /// How long data has been waiting without being taken.
+    /// Returns how long data has been waiting without being taken.
     pub fn idle(&self) -> Option<Duration> {
-        let state = self.0.lock();
-        (state.0 > 0).then(|| state.1.elapsed())
+        let (count, waiting_since) = *self.0.lock();
+        (count > 0).then(|| waiting_since.elapsed())
     }
 }
 
 /// Why a pipe was interrupted.
-type Broken = (io::ErrorKind, String);
+type PipeError = (io::ErrorKind, String);
 
 /// The bytes of one file.
 pub(crate) struct Pipe {
     state: Mutex<State>,
     changed: Condvar,
-    meter: Arc<Meter>,
-    /// Lets the reader stop when the work is cancelled.
+    backlog: Arc<Backlog>,
+    /// The reader stops when this is cancelled.
     progress: Progress,
 }
 
@@ -115,22 +122,22 @@ pub(crate) struct Pipe {
 struct State {
     open: bool,
     chunks: VecDeque<Arc<Chunk>>,
-    end: Option<Result<(), Broken>>,
-    /// The reader is gone.
+    end: Option<Result<(), PipeError>>,
+    /// Whether the reader is gone.
     closed: bool,
 }
 
 impl Pipe {
-    pub fn new(meter: &Arc<Meter>, progress: &Progress) -> Arc<Pipe> {
+    pub fn new(backlog: &Arc<Backlog>, progress: &Progress) -> Arc<Pipe> {
         Arc::new(Pipe {
             state: Mutex::default(),
             changed: Condvar::new(),
-            meter: meter.clone(),
+            backlog: backlog.clone(),
             progress: progress.clone(),
         })
     }
 
-    /// The file was opened.
+    /// Marks the file as opened.
     pub fn open(&self) {
         self.state.lock().open = true;
         self.changed.notify_all();
@@ -139,14 +146,14 @@ impl Pipe {
     pub fn push(&self, chunk: Arc<Chunk>) {
         let mut state = self.state.lock();
         if !state.closed && state.end.is_none() {
-            self.meter.offered();
+            self.backlog.add();
             state.chunks.push_back(chunk);
         }
         drop(state);
         self.changed.notify_all();
     }
 
-    /// The file has ended. Only the first call counts.
+    /// Marks the end of the file, or a read error. Only the first call counts.
     pub fn end(&self, end: Result<(), &io::Error>) {
         let end = end.map_err(|e| (e.kind(), e.to_string()));
         self.state.lock().end.get_or_insert(end);
@@ -160,9 +167,9 @@ impl Pipe {
         state.end.get_or_insert_with(|| {
             Err((io::ErrorKind::BrokenPipe, "it is no longer being sent".into()))
         });
-        let left = std::mem::take(&mut state.chunks);
+        let unread = std::mem::take(&mut state.chunks);
         drop(state);
-        self.meter.taken(left.len());
+        self.backlog.remove(unread.len());
         self.changed.notify_all();
     }
 
@@ -170,34 +177,34 @@ impl Pipe {
         self.state.lock().closed
     }
 
-    /// Waits until the file was opened; an error if that failed.
+    /// Returns an opener that waits until the file was opened, and fails if it could not be.
     pub fn opener(self: Arc<Self>) -> FileOpener {
-        let reader = Reader { pipe: self, chunk: None };
+        let reader = PipeReader { pipe: self, chunk: None };
         Box::new(move || {
-            let there = reader.pipe.wait(|s| s.open || s.end.is_some())?;
-            let broken = there.end.clone().and_then(Result::err).filter(|_| !there.open);
-            drop(there);
-            broken.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, reason)| {
+            let opened = reader.pipe.wait(|state| state.open || state.end.is_some())?;
+            let error = opened.end.clone().and_then(Result::err).filter(|_| !opened.open);
+            drop(opened);
+            error.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, reason)| {
                 Err(io::Error::new(kind, reason))
             })
         })
     }
 
-    fn wait(&self, until: impl Fn(&State) -> bool) -> io::Result<MutexGuard<'_, State>> {
+    fn wait(&self, is_ready: impl Fn(&State) -> bool) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state.lock();
-        while !until(&state) {
+        while !is_ready(&state) {
             if self.progress.is_cancelled() {
                 return Err(io::Error::other("cancelled"));
             }
-            self.changed.wait_for(&mut state, TICK);
+            self.changed.wait_for(&mut state, CANCEL_POLL_INTERVAL);
         }
         Ok(state)
     }
 
     fn take(&self) -> io::Result<Option<Arc<Chunk>>> {
-        let mut state = self.wait(|s| !s.chunks.is_empty() || s.end.is_some())?;
+        let mut state = self.wait(|state| !state.chunks.is_empty() || state.end.is_some())?;
         if let Some(chunk) = state.chunks.pop_front() {
-            self.meter.taken(1);
+            self.backlog.remove(1);
             return Ok(Some(chunk));
         }
         match &state.end {
@@ -208,31 +215,31 @@ impl Pipe {
 }
 
 /// The reading end. Dropping it drops the rest of the file.
-struct Reader {
+struct PipeReader {
     pipe: Arc<Pipe>,
     chunk: Option<(Arc<Chunk>, usize)>,
 }
 
-impl Read for Reader {
+impl Read for PipeReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if buf.is_empty() {
             return Ok(0);
         }
         if self.chunk.is_none() {
-            self.chunk = self.pipe.take()?.map(|c| (c, 0));
+            self.chunk = self.pipe.take()?.map(|chunk| (chunk, 0));
         }
-        let Some((chunk, at)) = &mut self.chunk else { return Ok(0) };
-        let n = (chunk.bytes.len() - *at).min(buf.len());
-        buf[..n].copy_from_slice(&chunk.bytes[*at..*at + n]);
-        *at += n;
-        if *at == chunk.bytes.len() {
+        let Some((chunk, offset)) = &mut self.chunk else { return Ok(0) };
+        let length = (chunk.bytes.len() - *offset).min(buf.len());
+        buf[..length].copy_from_slice(&chunk.bytes[*offset..*offset + length]);
+        *offset += length;
+        if *offset == chunk.bytes.len() {
             self.chunk = None;
         }
-        Ok(n)
+        Ok(length)
     }
 }
 
-impl Drop for Reader {
+impl Drop for PipeReader {
     fn drop(&mut self) {
         self.pipe.close();
     }
@@ -246,40 +253,40 @@ mod tests {
     #[test]
     fn bytes_come_out_as_they_went_in_and_little_lies_between() {
         let budget = Budget::new(1000);
-        let meter = Arc::new(Meter::default());
+        let backlog = Arc::new(Backlog::default());
         let progress = Progress::default();
-        let pipe = Pipe::new(&meter, &progress);
+        let pipe = Pipe::new(&backlog, &progress);
         let sent: Vec<u8> = (0..100_000u32).map(|n| n as u8).collect();
         let wanted = sent.clone();
-        let into = pipe.clone();
+        let writing_end = pipe.clone();
         let shared = budget.clone();
         let writer = thread::spawn(move || {
-            into.open();
+            writing_end.open();
             for part in sent.chunks(300) {
-                into.push(shared.chunk(part, || false).unwrap());
+                writing_end.push(shared.chunk(part, || false).unwrap());
                 assert!(*shared.used.lock() <= 1000);
             }
-            into.end(Ok(()));
+            writing_end.end(Ok(()));
         });
-        let mut out = vec![];
-        pipe.opener()().unwrap().read_to_end(&mut out).unwrap();
+        let mut received = vec![];
+        pipe.opener()().unwrap().read_to_end(&mut received).unwrap();
         writer.join().unwrap();
-        assert_eq!((out, meter.idle(), *budget.used.lock()), (wanted, None, 0));
+        assert_eq!((received, backlog.idle(), *budget.used.lock()), (wanted, None, 0));
     }
 
     #[test]
     fn a_pipe_that_is_closed_holds_up_nobody() {
         let budget = Budget::new(10);
-        let meter = Arc::new(Meter::default());
+        let backlog = Arc::new(Backlog::default());
         let progress = Progress::default();
-        let pipe = Pipe::new(&meter, &progress);
+        let pipe = Pipe::new(&backlog, &progress);
         let chunk = budget.chunk(&[0; 10], || false).unwrap();
         pipe.push(chunk);
-        assert!(meter.idle().is_some());
+        assert!(backlog.idle().is_some());
         assert!(budget.chunk(&[0; 10], || true).is_none(), "full, and told to stop");
         drop(pipe.clone().opener());
         assert!(pipe.is_closed());
-        assert!(meter.idle().is_none());
+        assert!(backlog.idle().is_none());
         pipe.push(budget.chunk(&[0; 10], || false).unwrap());
         assert_eq!(*budget.used.lock(), 0);
     }
@@ -287,9 +294,9 @@ mod tests {
     #[test]
     fn an_error_comes_out_after_what_was_good() {
         let budget = Budget::new(10);
-        let meter = Arc::new(Meter::default());
+        let backlog = Arc::new(Backlog::default());
         let progress = Progress::default();
-        let pipe = Pipe::new(&meter, &progress);
+        let pipe = Pipe::new(&backlog, &progress);
         pipe.open();
         pipe.push(budget.chunk(b"good", || false).unwrap());
         let mut reader = pipe.clone().opener()().unwrap();
@@ -300,8 +307,8 @@ mod tests {
             (&good, reader.read(&mut [0; 1]).unwrap_err().to_string()),
             (b"good", "the disk went bad".to_string())
         );
-        let waits = Pipe::new(&meter, &progress);
+        let unopened = Pipe::new(&backlog, &progress);
         progress.cancel();
-        assert!(waits.opener()().is_err());
+        assert!(unopened.opener()().is_err());
     }
 }

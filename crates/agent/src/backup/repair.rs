@@ -3,7 +3,7 @@
 use crate::{
     agent::{Agent, CallContext},
     backup::{
-        copies::{STORAGE_TIMEOUT, moving, within},
+        copies::{STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
         snapshot_copy,
     },
     text::clean,
@@ -31,12 +31,12 @@ impl Agent {
             }
             opened => opened?,
         };
-        let mut scrubbed = storage.scrub(&verb.snapshots, verb.depth, &context.progress).await?;
+        let mut report = storage.scrub(&verb.snapshots, verb.depth, &context.progress).await?;
         // Only this process may still have the master key, so damaged key files are replaced at
         // once.
         if let Some(keys) = storage
             .keys()
-            .filter(|_| verb.depth == ScrubDepth::Data && !scrubbed.damaged_files.is_empty())
+            .filter(|_| verb.depth == ScrubDepth::Data && !report.damaged_files.is_empty())
             && let Err(e) = keys.add_keys(&verb.repository.keys).await
         {
             tracing::warn!(
@@ -44,8 +44,8 @@ impl Agent {
                 verb.repository.storage.name
             );
         }
-        scrubbed.damaged.values_mut().for_each(|reason| *reason = clean(reason));
-        Ok(scrubbed)
+        report.damaged.values_mut().for_each(|reason| *reason = clean(reason));
+        Ok(report)
     }
 
     pub(crate) async fn repair_repository(
@@ -54,7 +54,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         self.open_repository(&verb.repository).await?;
-        // Opening it to write replaces a damaged config.
+        // Opening the repository for writing replaces a damaged config.
         self.config
             .storages
             .open(&verb.repository, true)
@@ -94,10 +94,11 @@ impl Agent {
         context: &CallContext,
     ) -> Result<StoredSnapshot> {
         let from = self.open_repository(&verb.from).await?;
-        let to = within(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true)).await?;
+        let to = with_storage_timeout(STORAGE_TIMEOUT, self.config.storages.open(&verb.to, true))
+            .await?;
         let (label, facts) = from.metadata(&verb.snapshot).await?;
         let label = SnapshotLabel { backup: verb.part, ..label };
-        moving(
+        with_stall_timeout(
             &context.progress,
             snapshot_copy::copy_as(&from, &verb.snapshot, &to, &label, facts, &context.progress),
         )

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::capture::{delete, deleted},
+    backup::capture::{delete_and_prune, deletion_outcome},
 };
 use mainstay_drivers::test_results::{TEST_RESULTS_KIND, TestResultsSource};
 use mainstay_model::{Error, Result};
@@ -36,14 +36,14 @@ impl Agent {
             verb.label.created_at,
         )?;
         let stored = storage.put(&verb.label, Box::new(record), &context.progress).await?;
-        let before = |s: &mainstay_drivers::storage::Snapshot| {
+        let is_older = |s: &mainstay_drivers::storage::Snapshot| {
             s.label.kind == TEST_RESULTS_KIND && s.id != stored.snapshot
         };
         let old: Vec<String> =
-            storage.list().await?.into_iter().filter(before).map(|s| s.id).collect();
+            storage.list().await?.into_iter().filter(is_older).map(|s| s.id).collect();
         if !old.is_empty() {
-            // Fails if the storage refuses deletions. The next pruning frees the space.
-            deleted(delete(storage.as_ref(), &old, false).await)?;
+            // A storage may refuse the deletion. Otherwise the next prune frees the space.
+            deletion_outcome(delete_and_prune(storage.as_ref(), &old, false).await)?;
         }
         Ok(Done {})
     }

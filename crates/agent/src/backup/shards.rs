@@ -25,30 +25,32 @@ use std::{
     sync::{Arc, mpsc::sync_channel},
 };
 
-/// How long the first shard waits for the last to begin, and how long writes may be paused.
+/// How long the first shard waits for the last one to begin.
 const GATHER_MS: u64 = 60_000;
+/// How long writes may be paused.
 const HOLD_MS: u64 = 10_000;
 
 impl Agent {
-    /// All captures begin at once, as each waits for the others. They are read one after the other.
+    /// Joins the captures of all shards into one source. All captures begin at once, as each waits
+    /// for the others. They are read one after the other.
     pub(super) async fn capture_shards(
         &self,
         verb: &CaptureBackup,
         context: &CallContext,
     ) -> Result<Box<dyn SnapshotSource>> {
-        let own = || GroupBarrier {
+        let new_barrier = || GroupBarrier {
             id: format!("{}/{}", verb.label.backup, rand::random::<u64>()),
             members: verb.shards.len(),
             gather_ms: GATHER_MS,
             hold_ms: HOLD_MS,
         };
-        let barrier = verb.barrier.clone().unwrap_or_else(own);
-        let mut local = vec![];
-        let mut all = Shards {
+        let barrier = verb.barrier.clone().unwrap_or_else(new_barrier);
+        let mut local_sources = vec![];
+        let mut combined = ShardedSource {
             parts: VecDeque::new(),
-            done: vec![],
+            finished: vec![],
             mtime: Some((self.config.clock)()),
-            reading: Progress::default(),
+            read_progress: Progress::default(),
         };
         for shard in &verb.shards {
             let (source, refusal) = match &shard.host {
@@ -56,14 +58,15 @@ impl Agent {
                     let ShardSource { plan, .. } = shard;
                     let node = plan.id.clone();
                     let password = plan.accounts.replication.clone();
-                    let copy = StreamNodeData {
+                    let request = StreamNodeData {
                         node,
                         password,
                         barrier: Some(barrier.clone()),
                         lent: None,
                         compress: true,
                     };
-                    receive(&self.peer(host, &plan.name)?, &copy, &all.reading).await?
+                    receive(&self.peer(host, &plan.name)?, &request, &combined.read_progress)
+                        .await?
                 }
                 None => {
                     let source = self
@@ -75,28 +78,33 @@ impl Agent {
                         )
                         .await?;
                     let (send, messages) = sync_channel(1);
-                    local.push((
+                    local_sources.push((
                         source,
                         Arc::new(move |message| send.send(message).map_err(io::Error::other))
                             as Sender,
                     ));
                     (
-                        RelayedSource::new(move || messages.recv().ok(), None, None, &all.reading),
+                        RelayedSource::new(
+                            move || messages.recv().ok(),
+                            None,
+                            None,
+                            &combined.read_progress,
+                        ),
                         Refusal::default(),
                     )
                 }
             };
-            all.parts.push_back(ShardCapture {
+            combined.parts.push_back(ShardCapture {
                 number: shard.number,
                 source,
                 refusal,
-                ahead: VecDeque::new(),
+                prefetched: VecDeque::new(),
             });
         }
-        for (source, send) in local {
+        for (source, send) in local_sources {
             std::thread::spawn(move || send_source(source, &send));
         }
-        Ok(Box::new(all))
+        Ok(Box::new(combined))
     }
 }
 
@@ -104,14 +112,14 @@ struct ShardCapture {
     number: u32,
     source: RelayedSource,
     refusal: Refusal,
-    /// Entries that were taken from the source early.
-    ahead: VecDeque<SourceEntry>,
+    /// The entries that were taken from the source early.
+    prefetched: VecDeque<SourceEntry>,
 }
 
 impl ShardCapture {
-    /// Takes its directory and its first entry, and opens that.
+    /// Queues the shard's directory and its first entry, and opens that entry if it is a file.
     fn begin(&mut self, mtime: Time) -> Result<()> {
-        self.ahead.push_back(SourceEntry {
+        self.prefetched.push_back(SourceEntry {
             path: PathBuf::new(),
             mode: 0o700,
             mtime,
@@ -123,46 +131,48 @@ impl ShardCapture {
             first.kind =
                 SourceEntryKind::File { size, may_vanish, reuse, open: Box::new(|| Ok(reader)) };
         }
-        self.ahead.push_back(first);
+        self.prefetched.push_back(first);
         Ok(())
     }
 }
 
-struct Shards {
+struct ShardedSource {
     parts: VecDeque<ShardCapture>,
-    done: Vec<ShardMetadata>,
-    /// Taken when reading begins.
+    finished: Vec<ShardMetadata>,
+    /// The time of the shards' directories. It is `None` once reading has begun.
     mtime: Option<Time>,
-    /// Cancelled at the end, so that no shard waits for a reader.
-    reading: Progress,
+    /// The progress of the reads. It is cancelled when the source is dropped, so that no shard
+    /// keeps waiting for a reader.
+    read_progress: Progress,
 }
 
-impl Drop for Shards {
+impl Drop for ShardedSource {
     fn drop(&mut self) {
-        self.reading.cancel();
+        self.read_progress.cancel();
     }
 }
 
-impl Shards {
-    /// One shard that fails makes all fail, so only all of their errors together have the reason.
+impl ShardedSource {
+    /// Begins all captures. One shard that fails makes all fail, so their errors are joined: any of
+    /// them may have the cause.
     fn begin(&mut self, mtime: Time) -> Result<()> {
         let failure = |part: &mut ShardCapture| {
             let e = part.begin(mtime).err()?;
             Some(part.refusal.lock().take().unwrap_or(e).context(format!("shard {}", part.number)))
         };
-        let all = self.parts.iter_mut().filter_map(failure);
-        all.reduce(|all, next| Error {
-            message: format!("{}; {}", all.message, next.message),
-            ..all
-        })
-        .map_or(Ok(()), Err)
+        let failures = self.parts.iter_mut().filter_map(failure);
+        let join = |joined: Error, next: Error| Error {
+            message: format!("{}; {}", joined.message, next.message),
+            ..joined
+        };
+        failures.reduce(join).map_or(Ok(()), Err)
     }
 
     fn next_entry(&mut self) -> Result<Option<SourceEntry>> {
         self.mtime.take().map_or(Ok(()), |mtime| self.begin(mtime))?;
         while let Some(part) = self.parts.front_mut() {
             if let Some(entry) =
-                part.ahead.pop_front().map(Ok).or_else(|| part.source.next()).transpose()?
+                part.prefetched.pop_front().map(Ok).or_else(|| part.source.next()).transpose()?
             {
                 let path = Path::new(&ShardMetadata::directory(part.number))
                     .components()
@@ -170,14 +180,15 @@ impl Shards {
                     .collect();
                 return Ok(Some(SourceEntry { path, ..entry }));
             }
-            self.done.push(ShardMetadata { number: part.number, metadata: part.source.finish()? });
+            self.finished
+                .push(ShardMetadata { number: part.number, metadata: part.source.finish()? });
             self.parts.pop_front();
         }
         Ok(None)
     }
 }
 
-impl SnapshotSource for Shards {
+impl SnapshotSource for ShardedSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.next_entry();
         entry
@@ -189,7 +200,7 @@ impl SnapshotSource for Shards {
         if !self.parts.is_empty() {
             return Err(Error::failed(ErrorCode::CaptureIncomplete, "not all shards were read"));
         }
-        whole(self.done.clone())
+        merge_metadata(self.finished.clone())
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -197,8 +208,9 @@ impl SnapshotSource for Shards {
     }
 }
 
-/// The facts of the cluster. An error unless every slot is in exactly one shard.
-fn whole(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
+/// Merges the metadata of the shards into that of the cluster. Fails unless every slot is in
+/// exactly one shard.
+fn merge_metadata(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
     let slots: Vec<HashSlots> = shards.iter().map(ShardMetadata::slots).collect();
     let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
         let message = "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
@@ -219,6 +231,7 @@ fn whole(shards: Vec<ShardMetadata>) -> Result<BackupMetadata> {
             .iter()
             .for_each(|(name, count)| *facts.estimates.entry(name.clone()).or_default() += count);
     }
+    // A total is exact only if no shard has just an estimate for it.
     facts.exact.retain(|name, _| {
         shards.iter().all(|shard| {
             shard.metadata.exact.contains_key(name) || !shard.metadata.estimates.contains_key(name)
@@ -249,14 +262,14 @@ mod tests {
     #[test]
     fn a_backup_of_shards_has_every_slot_once() {
         assert_eq!(
-            whole(vec![shard(1, "0-99", 2), shard(2, "100-16383", 3), shard(3, "", 0)])
+            merge_metadata(vec![shard(1, "0-99", 2), shard(2, "100-16383", 3), shard(3, "", 0)])
                 .unwrap()
                 .exact["keys"],
             5
         );
         for second in ["101-16383", "99-16383"] {
             assert_eq!(
-                whole(vec![shard(1, "0-99", 2), shard(2, second, 3)]).unwrap_err().code,
+                merge_metadata(vec![shard(1, "0-99", 2), shard(2, second, 3)]).unwrap_err().code,
                 ErrorCode::ShardsMissing
             );
         }

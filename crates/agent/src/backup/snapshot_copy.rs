@@ -1,10 +1,11 @@
 //! Copies a snapshot from one storage to another, which may have another format.
 //!
-//! The first storage writes to a [`SnapshotSink`], the second one reads from a [`SnapshotSource`],
-//! and a pipe connects them for each file ([`Relay`]). All data is verified when it is read and
-//! again after it was written. The copy is published only after both sides have succeeded.
+//! The source storage writes to a [`SnapshotSink`], the target storage reads from a
+//! [`SnapshotSource`], and a [`Relay`] connects them with a pipe for each file. All data is
+//! verified when it is read and again after it was written. The copy is published only after both
+//! sides have succeeded.
 
-use crate::backup::pipe::{Budget, Meter, Pipe, TICK};
+use crate::backup::pipe::{Backlog, Budget, CANCEL_POLL_INTERVAL, Pipe};
 use mainstay_drivers::{
     progress::Progress,
     storage::{
@@ -24,10 +25,10 @@ use std::{
     },
 };
 
-/// The buffer for one file. Each file has its own, so that two files cannot block each other.
-const BETWEEN: usize = 2 << 20;
+/// The size of one file's buffer. Each file has its own, so that two files cannot block each other.
+const FILE_BUFFER_BYTES: usize = 2 << 20;
 /// How many files may be delivered before they are needed.
-const AHEAD: usize = 64;
+const MAX_FILES_AHEAD: usize = 64;
 
 /// Stores `snapshot` of `from` in `to`, with the same label and the same files. Returns the
 /// existing copy if there is one. A copy of another point in time with the same backup ID is
@@ -55,7 +56,7 @@ pub(crate) async fn copy(
     copy_as(from, snapshot, to, &label, facts, progress).await
 }
 
-/// Stores the files of `snapshot` with this label and these facts.
+/// Stores the files of `snapshot` with this label and this metadata.
 pub(crate) async fn copy_as(
     from: &Arc<dyn Storage>,
     snapshot: &str,
@@ -85,127 +86,128 @@ async fn stream(
     progress: &Progress,
 ) -> Result<StoredSnapshot> {
     let sink = relay.clone();
-    let reading = Progress::default().into_background();
-    let give = async {
-        let given = from.get(snapshot, sink, &reading).await;
-        relay.given(given.clone());
-        given
+    let read_progress = Progress::default().into_background();
+    let read = async {
+        let read_result = from.get(snapshot, sink, &read_progress).await;
+        relay.end_source(read_result.clone());
+        read_result
     };
-    let take = async {
-        let taken = to.put(label, Box::new(source), progress).await;
-        // Makes the first storage stop at its next write.
-        reading.cancel();
-        relay.stop();
-        taken
+    let write = async {
+        let write_result = to.put(label, Box::new(source), progress).await;
+        // The source storage stops at its next write.
+        read_progress.cancel();
+        relay.end_target();
+        write_result
     };
-    let (given, taken) = tokio::join!(give, take);
-    match (taken, given) {
+    let (read_result, write_result) = tokio::join!(read, write);
+    match (write_result, read_result) {
         (Ok(stored), _) => Ok(stored),
-        // The error of the first storage is the reason; the second one only missed its data.
-        (Err(_), Err(e)) if relay.broke_first() => Err(e),
+        // The source storage's error is the cause; the target storage only missed its data.
+        (Err(_), Err(e)) if relay.has_source_failed_first() => Err(e),
         (Err(e), _) => Err(e),
     }
 }
 
-/// Files that only one side has reached.
+/// The files that only one of the two storages has reached.
 #[derive(Default)]
-struct Files {
-    asked: HashMap<PathBuf, Arc<Pipe>>,
-    given: HashMap<PathBuf, Arc<Pipe>>,
+struct PendingFiles {
+    requested: HashMap<PathBuf, Arc<Pipe>>,
+    delivered: HashMap<PathBuf, Arc<Pipe>>,
 }
 
-/// Connects the two sides.
+/// Connects the source storage to the target storage.
 struct Relay {
-    meter: Arc<Meter>,
+    backlog: Arc<Backlog>,
     progress: Progress,
-    files: Mutex<Files>,
-    outcome: Mutex<Option<Result<()>>>,
-    came: Condvar,
-    ended: Condvar,
-    stopped: AtomicBool,
-    broke_first: AtomicBool,
+    files: Mutex<PendingFiles>,
+    source_result: Mutex<Option<Result<()>>>,
+    file_requested: Condvar,
+    source_ended: Condvar,
+    has_target_ended: AtomicBool,
+    has_source_failed_first: AtomicBool,
 }
 
 impl Relay {
     fn new(progress: &Progress) -> Relay {
         Relay {
-            meter: Arc::default(),
+            backlog: Arc::default(),
             progress: progress.clone(),
             files: Mutex::default(),
-            outcome: Mutex::default(),
-            came: Condvar::new(),
-            ended: Condvar::new(),
-            stopped: AtomicBool::new(false),
-            broke_first: AtomicBool::new(false),
+            source_result: Mutex::default(),
+            file_requested: Condvar::new(),
+            source_ended: Condvar::new(),
+            has_target_ended: AtomicBool::new(false),
+            has_source_failed_first: AtomicBool::new(false),
         }
     }
 
-    /// The receiving side needs a file.
-    fn ask(&self, path: &Path) -> Arc<Pipe> {
+    /// Returns the pipe from which the target storage reads a file.
+    fn request_file(&self, path: &Path) -> Arc<Pipe> {
         let mut files = self.files.lock();
-        let pipe = files.given.remove(path).unwrap_or_else(|| {
-            let pipe = Pipe::new(&self.meter, &self.progress);
-            files.asked.insert(path.to_owned(), pipe.clone());
+        let pipe = files.delivered.remove(path).unwrap_or_else(|| {
+            let pipe = Pipe::new(&self.backlog, &self.progress);
+            files.requested.insert(path.to_owned(), pipe.clone());
             pipe
         });
         drop(files);
-        self.came.notify_all();
-        if self.is_over() {
-            self.break_off();
+        self.file_requested.notify_all();
+        if self.has_ended() {
+            self.fail_requested_files();
         }
         pipe
     }
 
-    /// The sending side has a file. Does not wait if the file is already needed.
-    fn give(&self, path: &Path) -> io::Result<Arc<Pipe>> {
+    /// Returns the pipe to which the source storage writes a file. It waits while too many files
+    /// are ahead, unless the target storage already needs this one.
+    fn deliver_file(&self, path: &Path) -> io::Result<Arc<Pipe>> {
         let mut files = self.files.lock();
         loop {
-            if let Some(pipe) = files.asked.remove(path) {
+            if let Some(pipe) = files.requested.remove(path) {
                 return Ok(pipe);
             }
-            if self.stopped.load(Ordering::Acquire) || self.progress.is_cancelled() {
-                return Err(unwanted());
+            if self.has_target_ended.load(Ordering::Acquire) || self.progress.is_cancelled() {
+                return Err(abandoned());
             }
-            if files.given.len() < AHEAD {
-                let pipe = Pipe::new(&self.meter, &self.progress);
-                files.given.insert(path.to_owned(), pipe.clone());
+            if files.delivered.len() < MAX_FILES_AHEAD {
+                let pipe = Pipe::new(&self.backlog, &self.progress);
+                files.delivered.insert(path.to_owned(), pipe.clone());
                 return Ok(pipe);
             }
-            self.came.wait_for(&mut files, TICK);
+            self.file_requested.wait_for(&mut files, CANCEL_POLL_INTERVAL);
         }
     }
 
-    /// The sending side has ended. Files that are still needed will not arrive.
-    fn given(&self, outcome: Result<()>) {
-        if outcome.is_err() && !self.stopped.load(Ordering::Acquire) {
-            self.broke_first.store(true, Ordering::Release);
+    /// Records that the source storage has ended. Files that are still requested will not arrive.
+    fn end_source(&self, result: Result<()>) {
+        if result.is_err() && !self.has_target_ended.load(Ordering::Acquire) {
+            self.has_source_failed_first.store(true, Ordering::Release);
         }
-        self.outcome.lock().get_or_insert(outcome);
-        self.ended.notify_all();
-        self.break_off();
+        self.source_result.lock().get_or_insert(result);
+        self.source_ended.notify_all();
+        self.fail_requested_files();
     }
 
-    /// The receiving side has ended.
-    fn stop(&self) {
-        self.stopped.store(true, Ordering::Release);
-        self.break_off();
+    /// Records that the target storage has ended.
+    fn end_target(&self) {
+        self.has_target_ended.store(true, Ordering::Release);
+        self.fail_requested_files();
     }
 
-    fn is_over(&self) -> bool {
-        self.stopped.load(Ordering::Acquire) || self.outcome.lock().is_some()
+    fn has_ended(&self) -> bool {
+        self.has_target_ended.load(Ordering::Acquire) || self.source_result.lock().is_some()
     }
 
-    fn broke_first(&self) -> bool {
-        self.broke_first.load(Ordering::Acquire)
+    fn has_source_failed_first(&self) -> bool {
+        self.has_source_failed_first.load(Ordering::Acquire)
     }
 
-    fn break_off(&self) {
-        let reason = io::Error::other("the source storage did not send it");
-        self.files.lock().asked.values().for_each(|pipe| pipe.end(Err(&reason)));
+    fn fail_requested_files(&self) {
+        let error = io::Error::other("the source storage did not send it");
+        self.files.lock().requested.values().for_each(|pipe| pipe.end(Err(&error)));
     }
 }
 
-fn unwanted() -> io::Error {
+fn abandoned() -> io::Error {
     io::Error::other("the copy is no longer wanted")
 }
 
@@ -217,13 +219,13 @@ impl SnapshotSink for Relay {
         Ok(())
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let pipe = self.give(&entry.path)?;
+        let pipe = self.deliver_file(&entry.path)?;
         pipe.open();
         Ok(Box::new(PipeSink {
             pipe,
-            budget: Budget::new(BETWEEN),
+            budget: Budget::new(FILE_BUFFER_BYTES),
             progress: self.progress.clone(),
-            whole: false,
+            is_complete: false,
         }))
     }
 }
@@ -233,20 +235,20 @@ struct PipeSink {
     pipe: Arc<Pipe>,
     budget: Arc<Budget>,
     progress: Progress,
-    whole: bool,
+    is_complete: bool,
 }
 
 impl FileSink for PipeSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        for part in bytes.chunks(BETWEEN / 2) {
-            let over = || self.pipe.is_closed() || self.progress.is_cancelled();
-            let chunk = self.budget.chunk(part, over).ok_or_else(unwanted)?;
+        for part in bytes.chunks(FILE_BUFFER_BYTES / 2) {
+            let should_stop = || self.pipe.is_closed() || self.progress.is_cancelled();
+            let chunk = self.budget.chunk(part, should_stop).ok_or_else(abandoned)?;
             self.pipe.push(chunk);
         }
         Ok(())
     }
     fn finish(mut self: Box<Self>) -> io::Result<()> {
-        self.whole = true;
+        self.is_complete = true;
         self.pipe.end(Ok(()));
         Ok(())
     }
@@ -254,13 +256,13 @@ impl FileSink for PipeSink {
 
 impl Drop for PipeSink {
     fn drop(&mut self) {
-        if !self.whole {
+        if !self.is_complete {
             self.pipe.end(Err(&io::Error::other("the source storage stopped sending")));
         }
     }
 }
 
-/// The snapshot as a source.
+/// The snapshot as a source for the target storage.
 struct CopiedSnapshot {
     entries: std::vec::IntoIter<SnapshotEntry>,
     bytes: u64,
@@ -277,23 +279,23 @@ impl SnapshotSource for CopiedSnapshot {
             SnapshotEntryKind::File { size } => SourceEntryKind::File {
                 size: Some(size),
                 may_vanish: false,
-                open: self.relay.ask(&path).opener(),
+                open: self.relay.request_file(&path).opener(),
                 reuse: BaseReuse::Nothing,
             },
         };
         Some(Ok(SourceEntry { path, mode, mtime, kind }))
     }
 
-    /// The result of the sending side.
+    /// Waits for the result of the source storage.
     fn finish(&mut self) -> Result<BackupMetadata> {
-        let mut outcome = self.relay.outcome.lock();
+        let mut result = self.relay.source_result.lock();
         loop {
-            match &*outcome {
-                Some(given) => return given.clone().map(|()| self.facts.clone()),
+            match &*result {
+                Some(read_result) => return read_result.clone().map(|()| self.facts.clone()),
                 None if self.relay.progress.is_cancelled() => {
                     return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled"));
                 }
-                None => _ = self.relay.ended.wait_for(&mut outcome, TICK),
+                None => _ = self.relay.source_ended.wait_for(&mut result, CANCEL_POLL_INTERVAL),
             }
         }
     }

@@ -1,9 +1,10 @@
-//! Detects whether a backup with a single storage is stuck. (Several storages have buffers in
-//! between, which detect this; a single storage reads the source directly.)
+//! Detects whether a backup with a single storage is stuck. With several storages, the queues in
+//! between detect this, but a single storage reads the source directly.
 //!
-//! A storage that waits for the source is inside a call to it. If it is not, although it has an
-//! unfinished file or could ask for the next one, it is not taking data. Before its first call and
-//! after the end of the source it has other work, for which the limit is longer.
+//! A storage that waits for the source is inside a call to the source. A storage that is in no such
+//! call, although it has an unfinished file or could ask for the next one, is not taking data.
+//! Before its first call and after the end of the source, the storage has other work, for which the
+//! limit is longer.
 
 use mainstay_drivers::storage::{
     FileOpener, Reflinker, SnapshotSource, SourceEntry, SourceEntryKind,
@@ -16,36 +17,37 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Shared by the source and all files that the storage has opened.
+/// Tracks the calls of a storage to the source and to the files that it has opened.
 #[derive(Default)]
 pub(crate) struct StallWatchdog(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The time of the last event; `None` before the first call.
-    since: Option<Instant>,
+    /// The time of the last event, or `None` before the first call.
+    last_event_at: Option<Instant>,
     /// The number of calls that are asking for the next entry.
-    asking: usize,
+    next_calls: usize,
     /// The number of calls that are opening or reading a file.
-    reading: usize,
+    read_calls: usize,
     /// The number of files that the storage has open.
-    held: usize,
+    open_files: usize,
     ended: bool,
     closed: bool,
 }
 
 impl StallWatchdog {
-    fn note(&self, change: impl FnOnce(&mut State)) {
+    fn record(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.0.lock();
         change(&mut state);
-        state.since = Some(Instant::now());
+        state.last_event_at = Some(Instant::now());
     }
 
-    /// How long the storage has not taken data that was available.
+    /// Returns how long the storage has not taken data that was available.
     pub fn idle(&self) -> Option<Duration> {
         let state = self.0.lock();
-        let waits = state.ended || state.reading > 0 || state.held == 0 && state.asking > 0;
-        state.since.filter(|_| !waits).map(|since| since.elapsed())
+        let is_waiting =
+            state.ended || state.read_calls > 0 || state.open_files == 0 && state.next_calls > 0;
+        state.last_event_at.filter(|_| !is_waiting).map(|since| since.elapsed())
     }
 
     /// Ends the source, so that a storage that continues later publishes nothing.
@@ -62,26 +64,26 @@ impl StallWatchdog {
         if self.is_closed() {
             return Err(io::Error::other("the backup has ended"));
         }
-        self.note(|state| state.reading += 1);
+        self.record(|state| state.read_calls += 1);
         let result = call();
-        self.note(|state| state.reading -= 1);
+        self.record(|state| state.read_calls -= 1);
         result
     }
 }
 
-/// A file that the storage has open.
-struct HeldFile(Arc<StallWatchdog>);
+/// Counts a file as open until the guard is dropped.
+struct OpenFileGuard(Arc<StallWatchdog>);
 
-impl HeldFile {
+impl OpenFileGuard {
     fn new(watchdog: &Arc<StallWatchdog>) -> Self {
-        watchdog.note(|state| state.held += 1);
-        HeldFile(watchdog.clone())
+        watchdog.record(|state| state.open_files += 1);
+        OpenFileGuard(watchdog.clone())
     }
 }
 
-impl Drop for HeldFile {
+impl Drop for OpenFileGuard {
     fn drop(&mut self) {
-        self.0.note(|state| state.held -= 1);
+        self.0.record(|state| state.open_files -= 1);
     }
 }
 
@@ -100,15 +102,15 @@ impl SnapshotSource for WatchedSource {
                 "cancelled before it finished; no backup was stored",
             )));
         }
-        self.watchdog.note(|state| state.asking += 1);
+        self.watchdog.record(|state| state.next_calls += 1);
         let entry = self.source.next();
-        self.watchdog.note(|state| state.asking -= 1);
+        self.watchdog.record(|state| state.next_calls -= 1);
         Some(entry?.map(|entry| {
             let kind = match entry.kind {
                 SourceEntryKind::File { size, may_vanish, open, reuse } => SourceEntryKind::File {
                     size,
                     may_vanish,
-                    open: watched(open, HeldFile::new(&self.watchdog)),
+                    open: watched_opener(open, OpenFileGuard::new(&self.watchdog)),
                     reuse,
                 },
                 other => other,
@@ -118,7 +120,7 @@ impl SnapshotSource for WatchedSource {
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.watchdog.note(|state| state.ended = true);
+        self.watchdog.record(|state| state.ended = true);
         if self.watchdog.is_closed() {
             return Err(Error::failed(
                 ErrorCode::Cancelled,
@@ -132,8 +134,8 @@ impl SnapshotSource for WatchedSource {
         self.source.expected_bytes()
     }
 
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.source.offer_reflinker(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.source.offer_reflinker(reflinker);
     }
 
     fn base_snapshot(&self) -> Option<&str> {
@@ -141,23 +143,24 @@ impl SnapshotSource for WatchedSource {
     }
 }
 
-fn watched(open: FileOpener, held: HeldFile) -> FileOpener {
+fn watched_opener(open: FileOpener, guard: OpenFileGuard) -> FileOpener {
     Box::new(move || {
-        let inner = held.0.read(open)?;
-        Ok(Box::new(WatchedFile { inner, held }))
+        let inner = guard.0.read(open)?;
+        Ok(Box::new(WatchedFile { inner, guard }))
     })
 }
 
-/// The file is closed before it is counted as closed, as a source may wait for that.
+/// The order of the fields closes the file before it is counted as closed, as a source may wait for
+/// that.
 struct WatchedFile {
     inner: Box<dyn Read + Send>,
-    held: HeldFile,
+    guard: OpenFileGuard,
 }
 
 impl Read for WatchedFile {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let WatchedFile { inner, held } = self;
-        held.0.read(|| inner.read(buf))
+        let WatchedFile { inner, guard } = self;
+        guard.0.read(|| inner.read(buf))
     }
 }
 
@@ -168,28 +171,29 @@ mod tests {
     use mainstay_model::Time;
     use std::thread::sleep;
 
-    const A_WHILE: Duration = Duration::from_millis(100);
+    const PAUSE: Duration = Duration::from_millis(100);
 
     /// Two files of one byte. The second one is slow.
-    struct Few(usize);
+    struct TwoFiles(usize);
 
-    struct Slow(u8);
+    struct SlowReader(u8);
 
-    impl Read for Slow {
+    impl Read for SlowReader {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
             if self.0 == 9 {
                 return Ok(0);
             }
-            sleep(A_WHILE * u32::from(std::mem::replace(&mut self.0, 9)));
+            sleep(PAUSE * u32::from(std::mem::replace(&mut self.0, 9)));
             Ok(buf.len().min(1))
         }
     }
 
-    impl SnapshotSource for Few {
+    impl SnapshotSource for TwoFiles {
         fn next(&mut self) -> Option<Result<SourceEntry>> {
             self.0 += 1;
             let n = self.0;
-            let open: FileOpener = Box::new(move || Ok(Box::new(Slow(if n == 2 { 3 } else { 0 }))));
+            let open: FileOpener =
+                Box::new(move || Ok(Box::new(SlowReader(if n == 2 { 3 } else { 0 }))));
             let kind = SourceEntryKind::File {
                 size: None,
                 may_vanish: false,
@@ -219,32 +223,32 @@ mod tests {
     fn what_is_left_lying_is_told_from_what_does_not_come() {
         let watchdog = Arc::<StallWatchdog>::default();
         let mut source =
-            WatchedSource { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
+            WatchedSource { source: Box::new(TwoFiles(0)), base: None, watchdog: watchdog.clone() };
         assert_eq!(watchdog.idle(), None, "it has not begun");
-        let one = file(source.next());
-        sleep(A_WHILE);
-        assert!(watchdog.idle().is_some_and(|idle| idle >= A_WHILE), "a file is not opened");
-        let mut one = one().unwrap();
-        assert!(watchdog.idle().is_some_and(|idle| idle < A_WHILE), "it was opened just now");
-        let mut all = vec![];
-        one.read_to_end(&mut all).unwrap();
-        drop(one);
-        sleep(A_WHILE);
-        assert!(watchdog.idle().is_some_and(|idle| idle >= A_WHILE), "the next is not asked for");
-        let mut two = file(source.next())().unwrap();
-        let seen = std::thread::scope(|scope| {
+        let first = file(source.next());
+        sleep(PAUSE);
+        assert!(watchdog.idle().is_some_and(|idle| idle >= PAUSE), "a file is not opened");
+        let mut first = first().unwrap();
+        assert!(watchdog.idle().is_some_and(|idle| idle < PAUSE), "it was opened just now");
+        let mut bytes = vec![];
+        first.read_to_end(&mut bytes).unwrap();
+        drop(first);
+        sleep(PAUSE);
+        assert!(watchdog.idle().is_some_and(|idle| idle >= PAUSE), "the next is not asked for");
+        let mut second = file(source.next())().unwrap();
+        let idle = std::thread::scope(|scope| {
             let watch = scope.spawn(|| {
-                sleep(A_WHILE * 2);
+                sleep(PAUSE * 2);
                 watchdog.idle()
             });
-            two.read_to_end(&mut all).unwrap();
+            second.read_to_end(&mut bytes).unwrap();
             watch.join().unwrap()
         });
-        assert_eq!(seen, None, "it waits for the source");
-        drop(two);
+        assert_eq!(idle, None, "it waits for the source");
+        drop(second);
         assert!(source.next().is_none());
         assert!(source.finish().is_ok());
-        sleep(A_WHILE);
+        sleep(PAUSE);
         assert_eq!(watchdog.idle(), None, "what it does now is its own");
     }
 
@@ -252,13 +256,13 @@ mod tests {
     fn what_was_given_up_gives_nothing() {
         let watchdog = Arc::<StallWatchdog>::default();
         let mut source =
-            WatchedSource { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
-        let one = file(source.next());
-        let two = file(source.next());
-        let mut one = one().unwrap();
+            WatchedSource { source: Box::new(TwoFiles(0)), base: None, watchdog: watchdog.clone() };
+        let first = file(source.next());
+        let second = file(source.next());
+        let mut first = first().unwrap();
         watchdog.close();
-        assert!(one.read(&mut [0; 4]).is_err());
-        assert!(two().is_err());
+        assert!(first.read(&mut [0; 4]).is_err());
+        assert!(second().is_err());
         assert!(source.next().is_some_and(|entry| entry.is_err()));
         assert!(source.finish().is_err());
     }

@@ -31,29 +31,33 @@ impl Agent {
     ) -> Result<(Vec<DiscoveredBackup>, Vec<DiscoveredWalPart>)> {
         let storage = self.open_repository(&verb.repository).await?;
         let cluster = &verb.repository.cluster;
-        let mut tests =
+        let mut test_verdicts =
             test_results::load_test_results(storage.as_ref(), &verb.snapshots, cluster).await?;
         let mut backups = vec![];
-        let mut parts = vec![];
+        let mut wal_parts = vec![];
         for snapshot in &verb.snapshots {
             if snapshot.label.kind == TEST_RESULTS_KIND {
                 continue;
             }
-            let described = storage.describe(&snapshot.id).await;
+            let description = storage.describe(&snapshot.id).await;
             if snapshot.label.kind != WAL_KIND {
-                let found = recovery::backup(snapshot, described, cluster, (self.config.clock)());
-                backups.push(DiscoveredBackup { tested: tests.remove(&found.backup), ..found });
+                let backup =
+                    recovery::backup(snapshot, description, cluster, (self.config.clock)());
+                backups.push(DiscoveredBackup {
+                    tested: test_verdicts.remove(&backup.backup),
+                    ..backup
+                });
                 continue;
             }
-            match described {
+            match description {
                 Ok(part) => {
-                    parts.extend(DiscoveredWalPart::from_snapshot(snapshot, &part, cluster))
+                    wal_parts.extend(DiscoveredWalPart::from_snapshot(snapshot, &part, cluster))
                 }
                 Err(e) if is_damage(&e) => {}
                 Err(e) => return Err(e),
             }
         }
-        Ok((backups, parts))
+        Ok((backups, wal_parts))
     }
 
     pub(crate) async fn find_deletions(

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::pipe::CHUNK,
+    backup::pipe::CHUNK_BYTES,
     host::files::blocking,
     peers::{remote_storage::next, storage_proxy::sender},
     text::clean,
@@ -365,7 +365,7 @@ impl Agent {
         blocking(move || {
             loop {
                 let mut chunk = vec![];
-                match file.by_ref().take(CHUNK as u64).read_to_end(&mut chunk)? {
+                match file.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? {
                     0 => return Ok(Done {}),
                     _ => send(chunk)?,
                 }

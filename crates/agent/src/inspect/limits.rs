@@ -1,4 +1,4 @@
-//! How long a server may take to answer, and how much of a query is shown.
+//! Limits how long a server may take to answer, and how much of a query is shown.
 
 use crate::text::clean_lines;
 use mainstay_drivers::engine::NodePlan;
@@ -7,20 +7,20 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) async fn in_time<T>(
+pub(super) async fn with_timeout<T>(
     plan: &NodePlan,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    let late = |_| {
+    let timed_out = |_| {
         Error::timed_out(format!(
             "{} did not answer within {} s; try again",
             plan.name,
             TIMEOUT.as_secs()
         ))
     };
-    tokio::time::timeout(TIMEOUT, work).await.map_err(late)?
+    tokio::time::timeout(TIMEOUT, work).await.map_err(timed_out)?
 }
 
-pub(super) fn shown_query(query: Option<String>) -> Option<String> {
+pub(super) fn query_for_display(query: Option<String>) -> Option<String> {
     query.map(|query| clean_lines(&truncate_chars(&query, MAX_QUERY_CHARS)))
 }

@@ -8,22 +8,24 @@ use std::io::{self, BufRead, Read};
 /// A longer line is read in pieces.
 const PIECE_BYTES: u64 = 64 << 10;
 
+/// Receives each entry that matches.
 pub(super) type Sink<'a> = dyn FnMut(LogEntry) -> io::Result<()> + 'a;
 
 pub(super) struct Search<'a> {
     format: Option<&'a dyn LogFormat>,
     filter: &'a LogFilter,
     needle: Option<Finder<'static>>,
-    /// A longer line is cut. The lines after that many bytes of an entry are an entry of their own.
-    entry_bytes: usize,
+    /// A longer line is truncated. The lines after this many bytes of an entry form an entry of
+    /// their own.
+    max_entry_bytes: usize,
 }
 
 #[derive(Default)]
 struct PartialLogEntry {
     entry: LogEntry,
-    /// Its first line is not the one that the server began it with.
-    is_headless: bool,
-    /// The text was found in a part that was cut off.
+    /// Whether the entry lacks the line with which the server began it.
+    is_continuation: bool,
+    /// Whether the search text was found in a part that was cut off.
     has_matched: bool,
 }
 
@@ -31,16 +33,17 @@ impl<'a> Search<'a> {
     pub fn new(
         format: Option<&'a dyn LogFormat>,
         filter: &'a LogFilter,
-        entry_bytes: usize,
+        max_entry_bytes: usize,
     ) -> Search<'a> {
         let needle =
             filter.grep.as_ref().map(|text| Finder::new(&text.to_lowercase()).into_owned());
-        Search { format, filter, needle, entry_bytes }
+        Search { format, filter, needle, max_entry_bytes }
     }
 
-    /// Returns how many bytes it has read, without a last line that is still being written.
-    pub fn read(&self, mut log: impl BufRead, found: &mut Sink<'_>) -> io::Result<u64> {
-        let mut open = PartialLogEntry::default();
+    /// Passes the matching entries of `log` to `sink`. Returns the number of bytes read, without a
+    /// last line that is still being written.
+    pub fn read(&self, mut log: impl BufRead, sink: &mut Sink<'_>) -> io::Result<u64> {
+        let mut current = PartialLogEntry::default();
         let mut piece = vec![];
         let mut read = 0;
         let mut is_within_line = false;
@@ -49,22 +52,23 @@ impl<'a> Search<'a> {
             let length = log.by_ref().take(PIECE_BYTES).read_until(b'\n', &mut piece)? as u64;
             let ends_line = piece.ends_with(b"\n");
             if !ends_line && length < PIECE_BYTES {
-                return self.close(open, found).map(|()| read);
+                return self.emit_if_matching(current, sink).map(|()| read);
             }
             let text = String::from_utf8_lossy(&piece);
             match is_within_line {
-                true => open.has_matched |= self.has_text(&text),
-                false => self.add_line(&mut open, text.trim_end_matches(['\n', '\r']), found)?,
+                true => current.has_matched |= self.matches_text(&text),
+                false => self.add_line(&mut current, text.trim_end_matches(['\n', '\r']), sink)?,
             }
-            (read, is_within_line) = (read + length, !ends_line);
+            read += length;
+            is_within_line = !ends_line;
         }
     }
 
     fn add_line(
         &self,
-        open: &mut PartialLogEntry,
+        current: &mut PartialLogEntry,
         line: &str,
-        found: &mut Sink<'_>,
+        sink: &mut Sink<'_>,
     ) -> io::Result<()> {
         let unknown = LogLine::Begins { at: None, severity: Default::default(), is_slow: false };
         let next = match self.format.map_or(unknown, |format| format.parse_line(line)) {
@@ -74,43 +78,43 @@ impl<'a> Search<'a> {
                 ..PartialLogEntry::default()
             }),
             LogLine::Continues(at) => {
-                open.entry.at = open.entry.at.or(at);
-                let has_room = (1..self.entry_bytes).contains(&open.entry.text.len());
+                current.entry.at = current.entry.at.or(at);
+                let has_room = (1..self.max_entry_bytes).contains(&current.entry.text.len());
                 (!has_room).then(|| PartialLogEntry {
-                    entry: LogEntry { text: String::new(), ..open.entry },
-                    is_headless: true,
+                    entry: LogEntry { text: String::new(), ..current.entry },
+                    is_continuation: true,
                     has_matched: false,
                 })
             }
         };
         match next {
-            Some(next) => self.close(std::mem::replace(open, next), found)?,
-            None => open.entry.text.push('\n'),
+            Some(next) => self.emit_if_matching(std::mem::replace(current, next), sink)?,
+            None => current.entry.text.push('\n'),
         }
-        let kept = &line[..line.floor_char_boundary(self.entry_bytes)];
-        open.entry.text.push_str(kept);
-        if kept.len() < line.len() {
-            open.entry.text.push('…');
-            open.has_matched |= self.has_text(line);
+        let shown = &line[..line.floor_char_boundary(self.max_entry_bytes)];
+        current.entry.text.push_str(shown);
+        if shown.len() < line.len() {
+            current.entry.text.push('…');
+            current.has_matched |= self.matches_text(line);
         }
         Ok(())
     }
 
-    fn has_text(&self, text: &str) -> bool {
+    fn matches_text(&self, text: &str) -> bool {
         self.needle
             .as_ref()
             .is_none_or(|needle| needle.find(text.to_lowercase().as_bytes()).is_some())
     }
 
-    /// For an entry that is not from a file.
-    pub fn offer(&self, entry: LogEntry, found: &mut Sink<'_>) -> io::Result<()> {
-        self.close(PartialLogEntry { entry, ..PartialLogEntry::default() }, found)
+    /// Passes an entry that is not from a file to `sink`, if it matches.
+    pub fn check_entry(&self, entry: LogEntry, sink: &mut Sink<'_>) -> io::Result<()> {
+        self.emit_if_matching(PartialLogEntry { entry, ..PartialLogEntry::default() }, sink)
     }
 
-    fn close(
+    fn emit_if_matching(
         &self,
-        PartialLogEntry { mut entry, is_headless, mut has_matched }: PartialLogEntry,
-        found: &mut Sink<'_>,
+        PartialLogEntry { mut entry, is_continuation, mut has_matched }: PartialLogEntry,
+        sink: &mut Sink<'_>,
     ) -> io::Result<()> {
         let filter = self.filter;
         let is_in_period = filter.since.is_none_or(|since| entry.at >= Some(since))
@@ -123,12 +127,11 @@ impl<'a> Search<'a> {
             return Ok(());
         }
         if let Some(format) = self.format.filter(|_| filter.hides_queries) {
-            (entry.text, has_matched) = (
-                if is_headless { REDACTED.into() } else { format.redact_queries(&entry.text) },
-                false,
-            );
+            entry.text =
+                if is_continuation { REDACTED.into() } else { format.redact_queries(&entry.text) };
+            has_matched = false;
         }
-        if has_matched || self.has_text(&entry.text) { found(entry) } else { Ok(()) }
+        if has_matched || self.matches_text(&entry.text) { sink(entry) } else { Ok(()) }
     }
 }
 
@@ -137,10 +140,10 @@ mod tests {
     use super::*;
     use mainstay_model::{Time, server_log::LogSeverity};
 
-    /// `SECONDS LEVEL text`, and indented lines that continue it.
-    struct Plain;
+    /// A format with lines of `SECONDS LEVEL text`, and indented lines that continue them.
+    struct PlainFormat;
 
-    impl LogFormat for Plain {
+    impl LogFormat for PlainFormat {
         fn parse_line(&self, line: &str) -> LogLine {
             let Some(Ok(seconds)) = line.split(' ').next().map(str::parse) else {
                 return LogLine::Continues(None);
@@ -161,11 +164,13 @@ mod tests {
 
     fn search(log: &str, filter: LogFilter) -> (Vec<String>, u64) {
         let mut texts = vec![];
-        let mut keep = |entry: LogEntry| {
+        let mut collect = |entry: LogEntry| {
             texts.push(entry.text);
             Ok(())
         };
-        let read = Search::new(Some(&Plain), &filter, 40).read(log.as_bytes(), &mut keep).unwrap();
+        let read = Search::new(Some(&PlainFormat), &filter, 40)
+            .read(log.as_bytes(), &mut collect)
+            .unwrap();
         (texts, read)
     }
 

@@ -1,12 +1,12 @@
-//! Searches and downloads the logs of a node, with the files that were rotated away.
+//! Searches and downloads the logs of a node, including rotated files.
 
 use super::{
-    limits::in_time,
+    limits::with_timeout,
     log_search::{Search, Sink},
 };
 use crate::{
     agent::{Agent, CallContext},
-    backup::download::Chunks,
+    backup::download::ChunkWriter,
     host::files::blocking,
     text::clean_lines,
 };
@@ -28,17 +28,19 @@ use std::{
 
 const SHOWN_ENTRY_BYTES: usize = 8 << 10;
 const DOWNLOADED_ENTRY_BYTES: usize = 60 << 10;
-/// Of each log, in one reply.
-const REPLY_BYTES: usize = 1 << 20;
+/// The most bytes of each log in one reply.
+const MAX_REPLY_BYTES: usize = 1 << 20;
 
-struct Logs {
+/// The places of a node's server log and slow log.
+struct NodeLogs {
     engine: Arc<dyn Engine>,
     server: PathBuf,
     slow: Option<PathBuf>,
+    /// The numbered entries of a slow log that the server keeps in memory.
     slow_in_memory: Vec<(u64, LogEntry)>,
 }
 
-/// Where the server's log and the slow log ended, and when.
+/// The ends of the server log and the slow log at the time of an earlier reply.
 #[derive(Clone, Copy)]
 struct Cursor {
     server: u64,
@@ -58,7 +60,7 @@ impl Cursor {
     }
 }
 
-/// The last entries that it was given.
+/// The last matching entries, and the number of all matches.
 #[derive(Default)]
 struct NewestEntries {
     entries: VecDeque<LogEntry>,
@@ -68,9 +70,10 @@ struct NewestEntries {
 
 impl NewestEntries {
     fn push(&mut self, entry: LogEntry, limit: usize) -> io::Result<()> {
-        (self.bytes, self.matches) = (self.bytes + entry.text.len(), self.matches + 1);
+        self.bytes += entry.text.len();
+        self.matches += 1;
         self.entries.push_back(entry);
-        while self.entries.len() > limit || self.bytes > REPLY_BYTES {
+        while self.entries.len() > limit || self.bytes > MAX_REPLY_BYTES {
             self.bytes -= self.entries.pop_front().map_or(0, |oldest| oldest.text.len());
         }
         Ok(())
@@ -78,21 +81,22 @@ impl NewestEntries {
 }
 
 impl Agent {
-    async fn logs(&self, plan: &NodePlan, filter: &LogFilter) -> Result<Logs> {
+    async fn open_logs(&self, plan: &NodePlan, filter: &LogFilter) -> Result<NodeLogs> {
         self.registry.get(&plan.id)?;
         let engine = self.engine(&plan.engine)?.clone();
         let node = self.node(plan).await?;
-        if filter.since.is_some()
+        let needs_format = filter.since.is_some()
             || filter.until.is_some()
             || filter.severity != LogSeverity::Info
-            || filter.only_slow
-        {
+            || filter.only_slow;
+        if needs_format {
             self.capability(plan, "filtering logs by time or severity", |capabilities| {
                 capabilities.log_format
             })?;
         }
         let slow_in_memory = match engine.capabilities().log_format {
-            // The files are what tells why a server does not answer.
+            // The timeout is short, as the log files are needed most when the server does not
+            // answer.
             Some(format) => {
                 tokio::time::timeout(crate::node::ready::LOOK, format.slow_entries(&node))
                     .await
@@ -105,12 +109,12 @@ impl Agent {
             _ if filter.only_slow
                 && let Some(format) = engine.capabilities().log_format =>
             {
-                in_time(plan, format.slow_entries(&node)).await?
+                with_timeout(plan, format.slow_entries(&node)).await?
             }
             _ => vec![],
         };
         let spec = engine.server()?.service(&node).spec;
-        Ok(Logs { engine, server: spec.log_file, slow: spec.slow_log_file, slow_in_memory })
+        Ok(NodeLogs { engine, server: spec.log_file, slow: spec.slow_log_file, slow_in_memory })
     }
 
     pub(crate) async fn search_logs(
@@ -121,16 +125,18 @@ impl Agent {
         let cursor = verb.cursor.as_deref().map(Cursor::parse).transpose()?;
         let limit = verb.limit as usize;
         let now = (self.config.clock)();
-        let logs = self.logs(&verb.plan, &verb.filter).await?;
+        let logs = self.open_logs(&verb.plan, &verb.filter).await?;
         blocking(move || {
             let search =
                 Search::new(logs.engine.capabilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
             let mut server = NewestEntries::default();
             let mut slow = NewestEntries::default();
-            let server_end =
-                read(&search, &logs.server, cursor.map(|c| (c.server, c.at)), &mut |entry| {
-                    server.push(entry, limit)
-                })?;
+            let server_end = read_log(
+                &search,
+                &logs.server,
+                cursor.map(|cursor| (cursor.server, cursor.at)),
+                &mut |entry| server.push(entry, limit),
+            )?;
             let slow_end = logs.read_slow(&search, cursor, &mut |entry| slow.push(entry, limit))?;
             let matches = server.matches + slow.matches;
             let is_mixed = !slow.entries.is_empty();
@@ -153,75 +159,79 @@ impl Agent {
         .await
     }
 
-    /// The server's log, then the slow log.
+    /// Sends the server log, then the slow log.
     pub(crate) async fn download_logs(
         &self,
         verb: DownloadLogs,
         context: &CallContext,
     ) -> Result<Done> {
-        let logs = self.logs(&verb.plan, &verb.filter).await?;
-        let mut out = Chunks::new(context.streams.clone());
+        let logs = self.open_logs(&verb.plan, &verb.filter).await?;
+        let mut writer = ChunkWriter::new(context.streams.clone());
         blocking(move || {
             let search = Search::new(
                 logs.engine.capabilities().log_format,
                 &verb.filter,
                 DOWNLOADED_ENTRY_BYTES,
             );
-            let mut write = |entry: LogEntry| writeln!(out, "{}", clean_lines(&entry.text));
-            read(&search, &logs.server, None, &mut write)?;
+            let mut write = |entry: LogEntry| writeln!(writer, "{}", clean_lines(&entry.text));
+            read_log(&search, &logs.server, None, &mut write)?;
             logs.read_slow(&search, None, &mut write)?;
-            out.flush()?;
+            writer.flush()?;
             Ok(Done {})
         })
         .await
     }
 }
 
-impl Logs {
+impl NodeLogs {
     fn read_slow(
         &self,
         search: &Search<'_>,
         cursor: Option<Cursor>,
-        found: &mut Sink<'_>,
+        sink: &mut Sink<'_>,
     ) -> io::Result<u64> {
         if let Some(file) = &self.slow {
-            return read(search, file, cursor.map(|cursor| (cursor.slow, cursor.at)), found);
+            return read_log(search, file, cursor.map(|cursor| (cursor.slow, cursor.at)), sink);
         }
-        let seen = cursor.map_or(0, |cursor| cursor.slow);
-        let end = self.slow_in_memory.last().map_or(seen, |(number, _)| number + 1);
-        // After a restart the numbers begin anew.
-        let mut new =
-            self.slow_in_memory.iter().filter(|(number, _)| *number >= seen || end < seen);
-        new.try_for_each(|(_, entry)| search.offer(entry.clone(), found)).map(|()| end)
+        let first_unseen = cursor.map_or(0, |cursor| cursor.slow);
+        let end = self.slow_in_memory.last().map_or(first_unseen, |(number, _)| number + 1);
+        // The numbers begin again after a restart of the server.
+        let mut unseen = self
+            .slow_in_memory
+            .iter()
+            .filter(|(number, _)| *number >= first_unseen || end < first_unseen);
+        unseen.try_for_each(|(_, entry)| search.check_entry(entry.clone(), sink)).map(|()| end)
     }
 }
 
-/// Reads all of a log, or what was written after it had this length at this time. Returns its
-/// length.
-fn read(
+/// Reads all of a log, or with `after` only what was written since the log had that length at that
+/// time. Returns the length of the log.
+fn read_log(
     search: &Search<'_>,
     log: &Path,
     after: Option<(u64, Time)>,
-    found: &mut Sink<'_>,
+    sink: &mut Sink<'_>,
 ) -> io::Result<u64> {
-    let from = |file: &Path, offset: u64, found: &mut Sink<'_>| match files::open(file) {
+    let read_from = |file: &Path, offset: u64, sink: &mut Sink<'_>| match files::open(file) {
         Ok(mut file) => Ok(file.seek(SeekFrom::Start(offset))?
-            + search.read(BufReader::with_capacity(1 << 16, file), found)?),
+            + search.read(BufReader::with_capacity(1 << 16, file), sink)?),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
         Err(e) => Err(e),
     };
     match after {
-        Some((offset, _)) if files::metadata(log).map_or(0, |found| found.len()) >= offset => {
-            return from(log, offset, found);
+        Some((offset, _))
+            if files::metadata(log).map_or(0, |metadata| metadata.len()) >= offset =>
+        {
+            return read_from(log, offset, sink);
         }
-        // It was rotated since.
-        Some((_, at)) => from(&log.with_added_extension("1"), 0, &mut |entry| {
-            if entry.at > Some(at) { found(entry) } else { Ok(()) }
+        // The log was rotated since then.
+        Some((_, since)) => read_from(&log.with_added_extension("1"), 0, &mut |entry| {
+            if entry.at > Some(since) { sink(entry) } else { Ok(()) }
         })?,
         None => {
-            from(&log.with_added_extension("2"), 0, found)?
-                + from(&log.with_added_extension("1"), 0, found)?
+            read_from(&log.with_added_extension("2"), 0, sink)?
+                + read_from(&log.with_added_extension("1"), 0, sink)?
         }
     };
-    from(log, 0, found)
+    read_from(log, 0, sink)
 }

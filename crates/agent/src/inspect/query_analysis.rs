@@ -1,8 +1,8 @@
-//! The trend and the plan of a query, and advice on indexes.
+//! Reports the trend and the plan of a query, and gives advice on indexes.
 
 use crate::{
     agent::{Agent, CallContext},
-    inspect::limits::in_time,
+    inspect::limits::with_timeout,
     text::clean_lines,
 };
 use mainstay_drivers::{engine::NodePlan, workload::QueryAnalyzer};
@@ -31,12 +31,12 @@ impl Agent {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
         let now = (self.config.clock)();
-        let found = self.samplers.trend(workload, &node, id, (since, until), now);
-        let Some((mut query, points)) = in_time(&plan, found).await? else { return Ok(None) };
+        let trend = self.samplers.trend(workload, &node, id, (since, until), now);
+        let Some((mut query, points)) = with_timeout(&plan, trend).await? else { return Ok(None) };
         if query.query.as_ref().is_some_and(|text| text.ends_with('…'))
             && let Ok(analyzer) = self.query_analyzer(&plan)
         {
-            let text = in_time(&plan, analyzer.full_text(&node, &query.id)).await?;
+            let text = with_timeout(&plan, analyzer.full_text(&node, &query.id)).await?;
             if let Some(text) = text {
                 query.query = Some(clean_lines(&truncate_chars(&text, MAX_STATEMENT_CHARS)));
             }
@@ -51,7 +51,7 @@ impl Agent {
     ) -> Result<QueryPlan> {
         let analyzer = self.query_analyzer(&plan)?;
         let node = self.running_node(&plan).await?;
-        in_time(&plan, analyzer.explain(&node, &request)).await
+        with_timeout(&plan, analyzer.explain(&node, &request)).await
     }
 
     pub(crate) async fn get_index_advice(
@@ -61,14 +61,16 @@ impl Agent {
     ) -> Result<IndexAdvice> {
         let analyzer = self.query_analyzer(&plan)?;
         let node = self.running_node(&plan).await?;
-        let mut advice = in_time(&plan, analyzer.index_advice(&node, &queries)).await?;
+        let mut advice = with_timeout(&plan, analyzer.index_advice(&node, &queries)).await?;
         if advice.findings.len() > MAX_FINDINGS {
             advice.warnings.push(format!(
                 "{} has {} findings; only the first {MAX_FINDINGS} are used",
                 plan.name,
                 advice.findings.len()
             ));
-            advice.findings.sort_by_key(|one| (one.problem, std::cmp::Reverse(one.size_bytes)));
+            advice
+                .findings
+                .sort_by_key(|finding| (finding.problem, std::cmp::Reverse(finding.size_bytes)));
             advice.findings.truncate(MAX_FINDINGS);
         }
         Ok(advice)

@@ -1,7 +1,7 @@
-//! The top queries of one node over time: a file for each day, with one line of JSON for each
-//! interval.
+//! Stores the top queries of one node over time: a file for each day, with one line of JSON for
+//! each interval.
 
-use super::limits::shown_query;
+use super::limits::query_for_display;
 use crate::host::files::{create_dir_with_mode, error_at};
 use mainstay_model::{Error, Result, Time, query_analysis::TrendPoint, workload::QueryStats};
 use mainstay_rpc::verbs::FoundQueries;
@@ -14,15 +14,15 @@ use std::{
     path::PathBuf,
 };
 
-const DAYS: i64 = 7;
-/// Of each interval, and of a reply.
-const TOP: usize = 50;
+const RETENTION_DAYS: i64 = 7;
+/// How many top queries an interval and a reply have.
+const TOP_COUNT: usize = 50;
 const MAX_POINTS: usize = 300;
 
-/// Calls, seconds and rows of each query, as the server had counted them at one moment.
+/// The calls, seconds and rows of each query, as the server had counted them at one moment.
 pub(super) struct Totals {
     pub at: Time,
-    all: HashMap<String, (u64, f64, u64)>,
+    by_query: HashMap<String, (u64, f64, u64)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -32,14 +32,14 @@ pub(super) struct Interval {
     queries: Vec<QueryStats>,
 }
 
-fn by_time(queries: impl Iterator<Item = QueryStats>) -> Vec<QueryStats> {
-    let mut all: Vec<_> = queries.collect();
-    all.sort_by(|a, b| b.total_seconds.total_cmp(&a.total_seconds));
-    all
+fn slowest_first(queries: impl Iterator<Item = QueryStats>) -> Vec<QueryStats> {
+    let mut stats: Vec<_> = queries.collect();
+    stats.sort_by(|a, b| b.total_seconds.total_cmp(&a.total_seconds));
+    stats
 }
 
 /// Joins neighbours until at most `MAX_POINTS` are left.
-fn thinned(points: &[TrendPoint]) -> Vec<TrendPoint> {
+fn downsample(points: &[TrendPoint]) -> Vec<TrendPoint> {
     let join = |first: TrendPoint, next: TrendPoint| TrendPoint {
         since: first.since,
         until: next.until,
@@ -51,10 +51,10 @@ fn thinned(points: &[TrendPoint]) -> Vec<TrendPoint> {
 }
 
 impl Totals {
-    pub fn new(all: &[QueryStats], at: Time) -> Totals {
+    pub fn new(stats: &[QueryStats], at: Time) -> Totals {
         Totals {
             at,
-            all: all
+            by_query: stats
                 .iter()
                 .map(|query| {
                     (query.id.clone(), (query.calls, query.total_seconds, query.rows.unwrap_or(0)))
@@ -63,13 +63,19 @@ impl Totals {
         }
     }
 
-    /// Where a total has fallen, the server has forgotten the query and counts from nothing.
+    /// Returns the interval from these totals to `stats`. If a total has fallen, the server has
+    /// forgotten the query and counts from zero.
     ///
-    /// Beside its top queries, the interval has as many of those in `followed`. Otherwise the trend
-    /// of a query would end at the moment at which it becomes fast.
-    pub fn growth(&self, all: Vec<QueryStats>, now: Time, followed: &HashSet<String>) -> Interval {
-        let grown = |query: QueryStats| match self
-            .all
+    /// Besides its top queries, the interval has up to as many queries from `followed`. Otherwise
+    /// the trend of a query would end when the query becomes fast.
+    pub fn interval_until(
+        &self,
+        stats: Vec<QueryStats>,
+        now: Time,
+        followed: &HashSet<String>,
+    ) -> Interval {
+        let subtract_totals = |query: QueryStats| match self
+            .by_query
             .get(&query.id)
             .filter(|(calls, ..)| *calls <= query.calls)
         {
@@ -81,13 +87,14 @@ impl Totals {
             },
             None => query,
         };
-        let queries = by_time(all.into_iter().map(grown).filter(|query| query.calls > 0));
+        let queries =
+            slowest_first(stats.into_iter().map(subtract_totals).filter(|query| query.calls > 0));
         let queries = queries
             .into_iter()
             .enumerate()
-            .filter(|(rank, query)| *rank < TOP || followed.contains(&query.id))
-            .take(2 * TOP)
-            .map(|(_, query)| QueryStats { query: shown_query(query.query), ..query })
+            .filter(|(rank, query)| *rank < TOP_COUNT || followed.contains(&query.id))
+            .take(2 * TOP_COUNT)
+            .map(|(_, query)| QueryStats { query: query_for_display(query.query), ..query })
             .collect();
         Interval { from: self.at.min(now), to: now, queries }
     }
@@ -95,7 +102,7 @@ impl Totals {
 
 pub(super) struct QueryHistoryFiles {
     dir: PathBuf,
-    /// A day, and the queries whose text its file has.
+    /// The current day, and the IDs of the queries whose text that day's file has.
     written: Mutex<(i64, HashSet<String>)>,
 }
 
@@ -112,12 +119,12 @@ impl QueryHistoryFiles {
         !self.dir.exists()
     }
 
-    /// The queries that were stored today.
+    /// Returns the IDs of the queries that were stored today.
     pub fn followed(&self) -> HashSet<String> {
         self.written.lock().1.clone()
     }
 
-    fn days(&self) -> impl Iterator<Item = (i64, PathBuf)> {
+    fn day_files(&self) -> impl Iterator<Item = (i64, PathBuf)> {
         let files = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         files.filter_map(|file| Some((file.file_name().to_str()?.parse().ok()?, file.path())))
     }
@@ -127,8 +134,8 @@ impl QueryHistoryFiles {
         let mut written = self.written.lock();
         if written.0 != today {
             create_dir_with_mode(&self.dir, 0o700)?;
-            self.days()
-                .filter(|(day, _)| *day < today - DAYS)
+            self.day_files()
+                .filter(|(day, _)| *day < today - RETENTION_DAYS)
                 .try_for_each(|(_, file)| fs::remove_file(file))?;
             *written = (today, HashSet::new());
         }
@@ -137,7 +144,7 @@ impl QueryHistoryFiles {
             .iter_mut()
             .filter(|query| written.1.contains(&query.id))
             .for_each(|query| query.query = None);
-        // The line before may have been cut by a crash.
+        // The line starts with a line break, as a crash may have cut the line before.
         let line = format!("\n{}", serde_json::to_string(&interval).map_err(Error::internal)?);
         let path = self.dir.join(today.to_string());
         fs::File::options()
@@ -150,23 +157,23 @@ impl QueryHistoryFiles {
         Ok(())
     }
 
-    /// The intervals of the period's days in no order, and then `latest`. Those outside of the
-    /// period are needed too, as a file has each text only once.
+    /// Returns the intervals of the period's days in no order, and then `latest`. The intervals
+    /// outside of the period are needed too, as a file has each query's text only once.
     fn intervals(
         &self,
         (since, until): (Time, Time),
         latest: Option<Interval>,
     ) -> impl Iterator<Item = Interval> {
         let files = self
-            .days()
-            .filter(move |(of, _)| (day(since)..=day(until) + 1).contains(of))
+            .day_files()
+            .filter(move |(file_day, _)| (day(since)..=day(until) + 1).contains(file_day))
             .filter_map(|(_, file)| fs::File::open(file).ok());
         let lines = files.flat_map(|file| BufReader::new(file).split(b'\n').map_while(Result::ok));
         lines.filter_map(|line| serde_json::from_slice::<Interval>(&line).ok()).chain(latest)
     }
 
-    /// One query with its sums in the period, and its figures in each interval that reaches into
-    /// the period. `None` if no interval of those days has the query.
+    /// Returns one query with its sums in the period, and its figures in each interval that
+    /// overlaps the period. `None` if no interval of those days has the query.
     pub fn trend(
         &self,
         id: &str,
@@ -176,8 +183,8 @@ impl QueryHistoryFiles {
         let mut sum: Option<QueryStats> = None;
         let mut points = vec![];
         for Interval { from, to, queries } in self.intervals((since, until), latest) {
-            // Only an interval with room to spare has all queries that ran in it.
-            let mut figures = (queries.len() < TOP).then_some((0, 0.0));
+            // Only an interval that is not full has all queries that ran in it.
+            let mut figures = (queries.len() < TOP_COUNT).then_some((0, 0.0));
             let is_in_period = to > since && from < until;
             if let Some(query) = queries.into_iter().find(|query| query.id == id) {
                 figures = Some((query.calls, query.total_seconds));
@@ -198,10 +205,10 @@ impl QueryHistoryFiles {
             }
         }
         points.sort_by_key(|point| point.since);
-        Some((sum?, thinned(&points)))
+        Some((sum?, downsample(&points)))
     }
 
-    /// Of all intervals that reach into the period.
+    /// Returns the top queries of all intervals that overlap the period.
     pub fn top(
         &self,
         (since, until): (Time, Time),
@@ -227,9 +234,9 @@ impl QueryHistoryFiles {
                 sums.entry(query.id.clone()).and_modify(|sum| sum.add(&query)).or_insert(query);
             }
         }
-        let queries = by_time(sums.into_values())
+        let queries = slowest_first(sums.into_values())
             .into_iter()
-            .take(TOP)
+            .take(TOP_COUNT)
             .map(|query| QueryStats { query: texts.remove(&query.id), ..query })
             .collect();
         Ok(FoundQueries { queries, covers, needs_setting: None })
@@ -264,18 +271,18 @@ mod tests {
         let no_queries = HashSet::new();
         let mut totals = Totals::new(&[query("a", 1000)], minute(0));
         // The server forgets `a` before the last sample.
-        for (n, all) in [
+        for (n, stats) in [
             (5, vec![query("a", 1002)]),
             (10, vec![query("a", 1003), query("b", 7)]),
             (15, vec![query("a", 4), query("b", 7)]),
         ] {
-            history.append(totals.growth(all.clone(), minute(n), &no_queries)).unwrap();
-            totals = Totals::new(&all, minute(n));
+            history.append(totals.interval_until(stats.clone(), minute(n), &no_queries)).unwrap();
+            totals = Totals::new(&stats, minute(n));
         }
         let found = history
             .top(
                 (minute(6), minute(20)),
-                Some(totals.growth(vec![query("a", 5)], minute(16), &no_queries)),
+                Some(totals.interval_until(vec![query("a", 5)], minute(16), &no_queries)),
             )
             .unwrap();
         assert_eq!(
@@ -284,7 +291,13 @@ mod tests {
         );
         assert_eq!(history.top((minute(0), minute(5)), None).unwrap().queries, [query("a", 2)]);
 
-        history.append(totals.growth(vec![], minute(0).plus_days(DAYS + 1), &no_queries)).unwrap();
+        history
+            .append(totals.interval_until(
+                vec![],
+                minute(0).plus_days(RETENTION_DAYS + 1),
+                &no_queries,
+            ))
+            .unwrap();
         assert_eq!(history.top((minute(0), minute(5)), None).unwrap(), FoundQueries::default());
     }
 
@@ -295,9 +308,11 @@ mod tests {
         let minute = |n: i64| Time::default().plus_days(100).plus_seconds(60 * n);
         let busy = || Vec::from_iter((0..60).map(|n| query(&format!("other{n}"), 100)));
         let with = |calls| [busy(), vec![query("a", calls)]].concat();
-        for (n, all) in [(0, with(1)), (5, with(900)), (10, with(2)), (15, vec![query("b", 1)])] {
+        for (n, stats) in [(0, with(1)), (5, with(900)), (10, with(2)), (15, vec![query("b", 1)])] {
             let before = Totals::new(&[], minute(n));
-            history.append(before.growth(all, minute(n + 5), &history.followed())).unwrap();
+            history
+                .append(before.interval_until(stats, minute(n + 5), &history.followed()))
+                .unwrap();
         }
         let (sum, points) = history.trend("a", (minute(0), minute(20)), None).unwrap();
         let calls = Vec::from_iter(points.iter().map(|point| point.calls));
@@ -306,7 +321,7 @@ mod tests {
         assert_eq!((sum, points.len()), (query("a", 2), 1));
         assert_eq!(history.trend("c", (minute(0), minute(20)), None), None);
 
-        let week = thinned(&vec![points[0]; 2016]);
+        let week = downsample(&vec![points[0]; 2016]);
         assert_eq!((week.len(), week[0].calls), (288, Some(14)));
     }
 }

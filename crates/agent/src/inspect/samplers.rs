@@ -2,7 +2,7 @@
 //! measures their nodes.
 
 use super::{
-    limits::in_time,
+    limits::with_timeout,
     query_history::{Interval, QueryHistoryFiles, Totals},
 };
 use crate::host::files::blocking;
@@ -27,19 +27,20 @@ use std::{
     time::Duration,
 };
 
-const COUNTERS_SECONDS: f64 = 14.0;
-const SIZE_SECONDS: f64 = 59.0;
-/// Older rates are unknown.
+/// The intervals at which counters and the size of the data are read.
+const COUNTERS_INTERVAL_SECONDS: f64 = 14.0;
+const SIZE_INTERVAL_SECONDS: f64 = 59.0;
+/// Rates that are older than this count as unknown.
 const STALE_SECONDS: f64 = 45.0;
 /// The totals of a server that started less than this ago count as recent.
-const YOUNG_SECONDS: f64 = 600.0;
+const RECENT_START_SECONDS: f64 = 600.0;
 
-static QUERIES_SECONDS: AtomicU64 = AtomicU64::new(299);
+static QUERY_INTERVAL_SECONDS: AtomicU64 = AtomicU64::new(299);
 
 /// Makes this process store top queries at another interval than 5 minutes, so that a test of a
 /// trend need not wait that long.
 pub fn set_query_interval(interval: Duration) {
-    QUERIES_SECONDS.store(interval.as_secs(), Ordering::Relaxed);
+    QUERY_INTERVAL_SECONDS.store(interval.as_secs(), Ordering::Relaxed);
 }
 
 pub(crate) struct Samplers {
@@ -49,20 +50,21 @@ pub(crate) struct Samplers {
 
 struct Sampler {
     latest: Mutex<LatestSample>,
-    /// Locked while the statistics of queries are read.
+    /// The totals at the end of the last stored interval. They are locked while the statistics of
+    /// queries are read.
     queries: tokio::sync::Mutex<Option<Totals>>,
     history: Arc<QueryHistoryFiles>,
 }
 
 #[derive(Default)]
 struct LatestSample {
-    began_at: Option<Time>,
+    started_at: Option<Time>,
     counters: Option<(Time, ActivityCounters)>,
-    sized_at: Option<Time>,
+    size_read_at: Option<Time>,
     rates: ActivityRates,
 }
 
-/// Also after the clock was set back.
+/// Whether `seconds` have passed since `last`, or the clock was set back.
 fn is_due(last: Option<Time>, now: Time, seconds: f64) -> bool {
     last.is_none_or(|last| !(0.0..seconds).contains(&now.seconds_since(last)))
 }
@@ -84,29 +86,24 @@ impl Samplers {
         self.nodes.lock().entry(node.clone()).or_insert_with(new).clone()
     }
 
-    /// The latest rates, and whether the caller should [`sample`](Self::sample) now.
+    /// Returns the latest rates, and whether the caller should [`sample`](Self::sample) now.
     pub fn rates(&self, node: &NodeId, now: Time) -> (ActivityRates, bool) {
         let sampler = self.get(node);
         let mut latest = sampler.latest.lock();
-        let should_sample = is_due(latest.began_at, now, COUNTERS_SECONDS);
+        let should_sample = is_due(latest.started_at, now, COUNTERS_INTERVAL_SECONDS);
         if should_sample {
-            latest.began_at = Some(now);
+            latest.started_at = Some(now);
         }
-        (
-            if is_due(latest.counters.map(|(at, _)| at), now, STALE_SECONDS) {
-                ActivityRates::default()
-            } else {
-                latest.rates
-            },
-            should_sample,
-        )
+        let is_stale = is_due(latest.counters.map(|(at, _)| at), now, STALE_SECONDS);
+        let rates = if is_stale { ActivityRates::default() } else { latest.rates };
+        (rates, should_sample)
     }
 
     pub fn sample(&self, engine: Arc<dyn Engine>, node: Node, clock: fn() -> Time) {
         let sampler = self.get(&node.plan.id);
         tokio::spawn(async move {
             let Some(workload) = engine.capabilities().workload else { return };
-            if let Err(e) = in_time(&node.plan, sampler.sample(workload, &node, clock)).await {
+            if let Err(e) = with_timeout(&node.plan, sampler.sample(workload, &node, clock)).await {
                 tracing::debug!("the statistics of {} were not read: {e}", node.plan.name);
             }
         });
@@ -120,9 +117,9 @@ impl Samplers {
         now: Time,
     ) -> Result<FoundQueries> {
         let sampler = self.get(&node.plan.id);
-        let mut stored = sampler.queries.lock().await;
+        let mut stored_totals = sampler.queries.lock().await;
         let (latest, needs_setting) =
-            sampler.open_interval(&mut stored, workload, node, now).await?;
+            sampler.current_interval(&mut stored_totals, workload, node, now).await?;
         let history = sampler.history.clone();
         Ok(FoundQueries { needs_setting, ..blocking(move || history.top(period, latest)).await? })
     }
@@ -136,8 +133,8 @@ impl Samplers {
         now: Time,
     ) -> Result<Option<(QueryStats, Vec<TrendPoint>)>> {
         let sampler = self.get(&node.plan.id);
-        let mut stored = sampler.queries.lock().await;
-        let (latest, _) = sampler.open_interval(&mut stored, workload, node, now).await?;
+        let mut stored_totals = sampler.queries.lock().await;
+        let (latest, _) = sampler.current_interval(&mut stored_totals, workload, node, now).await?;
         let history = sampler.history.clone();
         blocking(move || Ok(history.trend(&id, period, latest))).await
     }
@@ -150,29 +147,30 @@ impl Samplers {
 }
 
 impl Sampler {
-    /// The interval that is not stored yet, or the setting that turns recording on.
-    async fn open_interval(
+    /// Returns the interval that is not stored yet, or else the setting that turns recording on.
+    async fn current_interval(
         &self,
-        stored: &mut Option<Totals>,
+        stored_totals: &mut Option<Totals>,
         workload: &dyn WorkloadInspector,
         node: &Node,
         now: Time,
     ) -> Result<(Option<Interval>, Option<String>)> {
         Ok(match workload.statement_stats(node).await? {
             StatementStats::Off { setting } => (None, Some(setting.into())),
-            StatementStats::Recorded { all, uptime_seconds } => {
-                let before =
-                    stored.get_or_insert_with(|| self.first_totals(&all, uptime_seconds, now));
-                (Some(before.growth(all, now, &self.history.followed())), None)
+            StatementStats::Recorded { all: stats, uptime_seconds } => {
+                let before = stored_totals
+                    .get_or_insert_with(|| self.first_totals(&stats, uptime_seconds, now));
+                (Some(before.interval_until(stats, now, &self.history.followed())), None)
             }
         })
     }
 
-    /// What the server counted before cannot be dated, unless it is new.
-    fn first_totals(&self, all: &[QueryStats], uptime_seconds: f64, now: Time) -> Totals {
-        match uptime_seconds < YOUNG_SECONDS && self.history.is_empty() {
+    /// Returns the totals at which the history begins. What the server counted earlier cannot be
+    /// dated, so it counts only if the server has just started.
+    fn first_totals(&self, stats: &[QueryStats], uptime_seconds: f64, now: Time) -> Totals {
+        match uptime_seconds < RECENT_START_SECONDS && self.history.is_empty() {
             true => Totals::new(&[], now.plus_seconds(-(uptime_seconds as i64))),
-            false => Totals::new(all, now),
+            false => Totals::new(stats, now),
         }
     }
 
@@ -187,25 +185,27 @@ impl Sampler {
         let is_size_due = {
             let mut latest = self.latest.lock();
             let previous = latest.counters.map_or(counters, |(_, previous)| previous);
-            let grown = latest.rates.counters.unwrap_or_default().plus_growth(previous, counters);
+            let accumulated =
+                latest.rates.counters.unwrap_or_default().plus_growth(previous, counters);
             let before = latest
                 .counters
                 .replace((now, counters))
                 .filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
             let rates = before
-                .and_then(|(at, before)| rates(before, counters, now.seconds_since(at)))
+                .and_then(|(at, before)| rates_between(before, counters, now.seconds_since(at)))
                 .unwrap_or_default();
             latest.rates = ActivityRates {
                 data_bytes: latest.rates.data_bytes,
-                counters: Some(grown),
+                counters: Some(accumulated),
                 ..rates
             };
-            is_due(latest.sized_at, now, SIZE_SECONDS)
+            is_due(latest.size_read_at, now, SIZE_INTERVAL_SECONDS)
         };
         if is_size_due {
             let bytes = workload.data_bytes(node).await.ok();
             let mut latest = self.latest.lock();
-            (latest.rates.data_bytes, latest.sized_at) = (bytes, Some(now));
+            latest.rates.data_bytes = bytes;
+            latest.size_read_at = Some(now);
         }
         self.sample_queries(workload, node, now).await
     }
@@ -216,33 +216,37 @@ impl Sampler {
         node: &Node,
         now: Time,
     ) -> Result<()> {
-        let mut stored = self.queries.lock().await;
-        let seconds = QUERIES_SECONDS.load(Ordering::Relaxed) as f64;
-        if !is_due(stored.as_ref().map(|totals| totals.at), now, seconds) {
+        let mut stored_totals = self.queries.lock().await;
+        let seconds = QUERY_INTERVAL_SECONDS.load(Ordering::Relaxed) as f64;
+        if !is_due(stored_totals.as_ref().map(|totals| totals.at), now, seconds) {
             return Ok(());
         }
-        let StatementStats::Recorded { all, uptime_seconds } =
+        let StatementStats::Recorded { all: stats, uptime_seconds } =
             workload.statement_stats(node).await?
         else {
-            // When it is turned on, the server starts from nothing.
-            *stored = Some(Totals::new(&[], now));
+            // When recording is turned on, the server counts from zero.
+            *stored_totals = Some(Totals::new(&[], now));
             return Ok(());
         };
-        let Some(before) = stored.as_ref() else {
-            *stored = Some(self.first_totals(&all, uptime_seconds, now));
+        let Some(before) = stored_totals.as_ref() else {
+            *stored_totals = Some(self.first_totals(&stats, uptime_seconds, now));
             return Ok(());
         };
-        let totals = Totals::new(&all, now);
-        let interval = before.growth(all, now, &self.history.followed());
+        let totals = Totals::new(&stats, now);
+        let interval = before.interval_until(stats, now, &self.history.followed());
         let history = self.history.clone();
         blocking(move || history.append(interval)).await?;
-        *stored = Some(totals);
+        *stored_totals = Some(totals);
         Ok(())
     }
 }
 
-/// `None` if the server has restarted in between.
-fn rates(before: ActivityCounters, now: ActivityCounters, seconds: f64) -> Option<ActivityRates> {
+/// Computes the rates between two readings. Returns `None` if the server has restarted in between.
+fn rates_between(
+    before: ActivityCounters,
+    now: ActivityCounters,
+    seconds: f64,
+) -> Option<ActivityRates> {
     let hits = now.cache_hits.saturating_sub(before.cache_hits) as f64;
     let misses = now.cache_misses.checked_sub(before.cache_misses)? as f64;
     let per_second = |now: u64, before: u64| {
@@ -272,16 +276,18 @@ mod tests {
             cache_misses,
             ..ActivityCounters::default()
         };
-        let busy = rates(counters(10, 10, 10), counters(40, 100, 20), 15.0).unwrap();
+        let busy = rates_between(counters(10, 10, 10), counters(40, 100, 20), 15.0).unwrap();
         assert_eq!(
             (busy.operations_per_second, busy.cache_hit_percent, busy.evictions_per_second),
             (Some(2.0), Some(90.0), None)
         );
         assert_eq!(
-            rates(counters(10, 10, 10), counters(10, 10, 10), 15.0).unwrap().cache_hit_percent,
+            rates_between(counters(10, 10, 10), counters(10, 10, 10), 15.0)
+                .unwrap()
+                .cache_hit_percent,
             None
         );
-        assert_eq!(rates(counters(10, 10, 10), counters(5, 20, 20), 15.0), None);
+        assert_eq!(rates_between(counters(10, 10, 10), counters(5, 20, 20), 15.0), None);
     }
 
     #[test]
@@ -291,10 +297,10 @@ mod tests {
             deadlocks: Some(total),
             ..ActivityCounters::default()
         };
-        let mut grown = ActivityCounters::default();
+        let mut accumulated = ActivityCounters::default();
         for (before, now, expected) in [(100, 100, 0), (100, 130, 30), (130, 4, 30), (4, 9, 35)] {
-            grown = grown.plus_growth(reading(before), reading(now));
-            assert_eq!(grown, reading(expected), "from {before} to {now}");
+            accumulated = accumulated.plus_growth(reading(before), reading(now));
+            assert_eq!(accumulated, reading(expected), "from {before} to {now}");
         }
     }
 }

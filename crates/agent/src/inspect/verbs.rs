@@ -1,8 +1,8 @@
-//! Sessions, top queries, sizes and pages of data.
+//! Performs the verbs that list sessions, top queries, sizes and pages of data.
 
 use crate::{
     agent::{Agent, CallContext},
-    inspect::limits::{in_time, shown_query},
+    inspect::limits::{query_for_display, with_timeout},
 };
 use mainstay_drivers::{browse::DataBrowser, engine::NodePlan, workload::WorkloadInspector};
 use mainstay_model::{
@@ -21,27 +21,28 @@ impl Agent {
         self.capability(plan, "showing sessions and queries", |capabilities| capabilities.workload)
     }
 
-    fn browse(&self, plan: &NodePlan) -> Result<&dyn DataBrowser> {
+    fn data_browser(&self, plan: &NodePlan) -> Result<&dyn DataBrowser> {
         self.capability(plan, "browsing data", |capabilities| capabilities.browse)
     }
 
-    /// Those that block others first, then by state, and the longest first.
+    /// Lists the sessions that block others first, then sorts by state, then by duration with the
+    /// longest first.
     pub(crate) async fn list_sessions(
         &self,
         ListSessions { plan }: ListSessions,
         _: &CallContext,
     ) -> Result<Vec<DbSession>> {
-        let mut all =
-            in_time(&plan, self.workload(&plan)?.sessions(&self.running_node(&plan).await?))
+        let mut sessions =
+            with_timeout(&plan, self.workload(&plan)?.sessions(&self.running_node(&plan).await?))
                 .await?;
-        let blocking: std::collections::HashSet<u64> =
-            all.iter().flat_map(|session| session.blocked_by.clone()).collect();
-        let rank = |session: &DbSession| (!blocking.contains(&session.id), session.state);
-        all.sort_by(|a, b| rank(a).cmp(&rank(b)).then(b.seconds.total_cmp(&a.seconds)));
-        Ok(all
+        let blockers: std::collections::HashSet<u64> =
+            sessions.iter().flat_map(|session| session.blocked_by.clone()).collect();
+        let rank = |session: &DbSession| (!blockers.contains(&session.id), session.state);
+        sessions.sort_by(|a, b| rank(a).cmp(&rank(b)).then(b.seconds.total_cmp(&a.seconds)));
+        Ok(sessions
             .into_iter()
             .take(MAX_SESSIONS)
-            .map(|session| DbSession { query: shown_query(session.query), ..session })
+            .map(|session| DbSession { query: query_for_display(session.query), ..session })
             .collect())
     }
 
@@ -54,8 +55,8 @@ impl Agent {
             return Ok(vec![]);
         };
         let node = self.running_node(&plan).await?;
-        let found = in_time(&plan, checks.prepared_transactions(&node)).await?;
-        Ok(self.health.with_ages(&plan.id, found))
+        let transactions = with_timeout(&plan, checks.prepared_transactions(&node)).await?;
+        Ok(self.health.with_ages(&plan.id, transactions))
     }
 
     pub(crate) async fn end_session(
@@ -65,14 +66,15 @@ impl Agent {
     ) -> Result<bool> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
-        let is_idle =
-            |one: &DbSession| one.id == session && one.state >= DbSessionState::IdleInTransaction;
-        if !terminates && in_time(&plan, workload.sessions(&node)).await?.iter().any(is_idle) {
+        let is_idle = |listed: &DbSession| {
+            listed.id == session && listed.state >= DbSessionState::IdleInTransaction
+        };
+        if !terminates && with_timeout(&plan, workload.sessions(&node)).await?.iter().any(is_idle) {
             let message =
                 format!("session {session} runs no query; to release its locks, terminate it");
             return Err(Error::conflict(ErrorCode::NotRunning, message));
         }
-        in_time(&plan, workload.end_session(&node, session, terminates)).await
+        with_timeout(&plan, workload.end_session(&node, session, terminates)).await
     }
 
     pub(crate) async fn list_top_queries(
@@ -82,7 +84,7 @@ impl Agent {
     ) -> Result<FoundQueries> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
-        in_time(
+        with_timeout(
             &plan,
             self.samplers.top_queries(workload, &node, (since, until), (self.config.clock)()),
         )
@@ -94,7 +96,7 @@ impl Agent {
         ListLargest { plan }: ListLargest,
         _: &CallContext,
     ) -> Result<LargestItems> {
-        in_time(&plan, self.workload(&plan)?.largest(&self.running_node(&plan).await?)).await
+        with_timeout(&plan, self.workload(&plan)?.largest(&self.running_node(&plan).await?)).await
     }
 
     pub(crate) async fn list_objects(
@@ -102,13 +104,13 @@ impl Agent {
         ListObjects { plan, filter }: ListObjects,
         _: &CallContext,
     ) -> Result<ClusterObjects> {
-        let what = "listing topics, queues or indices";
-        let lister = self.capability(&plan, what, |capabilities| capabilities.objects)?;
+        let feature = "listing topics, queues or indices";
+        let lister = self.capability(&plan, feature, |capabilities| capabilities.objects)?;
         let node = self.running_node(&plan).await?;
-        let mut found = in_time(&plan, lister.list_objects(&node)).await?;
-        found.filter(&filter);
-        found.limit();
-        Ok(found)
+        let mut objects = with_timeout(&plan, lister.list_objects(&node)).await?;
+        objects.filter(&filter);
+        objects.limit();
+        Ok(objects)
     }
 
     pub(crate) async fn browse_items(
@@ -116,8 +118,11 @@ impl Agent {
         BrowseItems { plan, request }: BrowseItems,
         _: &CallContext,
     ) -> Result<DataItems> {
-        in_time(&plan, self.browse(&plan)?.list_items(&self.running_node(&plan).await?, &request))
-            .await
+        with_timeout(
+            &plan,
+            self.data_browser(&plan)?.list_items(&self.running_node(&plan).await?, &request),
+        )
+        .await
     }
 
     pub(crate) async fn browse_rows(
@@ -125,7 +130,10 @@ impl Agent {
         BrowseRows { plan, request }: BrowseRows,
         _: &CallContext,
     ) -> Result<DataRows> {
-        in_time(&plan, self.browse(&plan)?.read_rows(&self.running_node(&plan).await?, &request))
-            .await
+        with_timeout(
+            &plan,
+            self.data_browser(&plan)?.read_rows(&self.running_node(&plan).await?, &request),
+        )
+        .await
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     agent::{Agent, CallContext},
     backup::{
         group_barrier::{BarrierMember, Writers},
-        pipe::TICK,
+        pipe::CANCEL_POLL_INTERVAL,
     },
     host::files::blocking,
     node::locks::cancelled,
@@ -172,7 +172,7 @@ impl FarMember {
 
     fn wait(&self) -> Result<()> {
         while !self.progress.is_cancelled() {
-            match self.goes.lock().recv_timeout(TICK) {
+            match self.goes.lock().recv_timeout(CANCEL_POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
                 go => return go.map_err(|_| lost())?,
             }

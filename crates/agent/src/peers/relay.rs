@@ -4,7 +4,7 @@
 //! Each message is a [`Frame`]. Every file and the whole have an explicit end, so a lost connection
 //! never looks like one.
 
-use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe};
+use crate::backup::pipe::{Backlog, Budget, CHUNK_BYTES, Pipe};
 use mainstay_drivers::{
     progress::Progress,
     storage::{
@@ -33,7 +33,7 @@ const BYTES: u8 = 0;
 const COMPRESSED: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
 /// The longest frame of bytes.
-const MAX_FRAME: usize = 5 + CHUNK;
+const MAX_FRAME: usize = 5 + CHUNK_BYTES;
 
 /// Files are numbered, as a storage writes several at once. A source sends one after the other, all
 /// as 0.
@@ -163,7 +163,7 @@ fn send_file(open: FileOpener, send: &Sender) -> io::Result<Frame> {
     send(Frame::Opened.write()?)?;
     loop {
         let mut message = bytes_frame(0, &[]);
-        match reader.by_ref().take(CHUNK as u64).read_to_end(&mut message) {
+        match reader.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut message) {
             Ok(0) => return Ok(Frame::End(0)),
             Ok(_) => send(message)?,
             Err(e) => return Ok(unreadable(e)),
@@ -211,7 +211,7 @@ fn take_in(
     progress: &Progress,
 ) -> Option<()> {
     let budget = Budget::new(BUFFERED_BYTES);
-    let meter = Arc::<Meter>::default();
+    let meter = Arc::<Backlog>::default();
     loop {
         match Frame::read(&next()?).ok()? {
             Frame::Entry(Head { path, mode, mtime, kind }) if file.is_none() => {
@@ -314,7 +314,7 @@ struct SendingFile(u32, Sender);
 
 impl FileSink for SendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        bytes.chunks(CHUNK).try_for_each(|chunk| self.1(bytes_frame(self.0, chunk)))
+        bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| self.1(bytes_frame(self.0, chunk)))
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
         self.1(Frame::End(self.0).write()?)

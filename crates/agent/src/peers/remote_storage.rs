@@ -3,7 +3,7 @@
 //! keys stay on one machine.
 
 use crate::{
-    backup::pipe::{CHUNK, TICK},
+    backup::pipe::{CANCEL_POLL_INTERVAL, CHUNK_BYTES},
     host::files::blocking,
     node::locks::cancelled,
     peers::{
@@ -150,7 +150,7 @@ async fn write_all(
 
 pub(crate) async fn next(chunks: &mut ChunkStream, progress: &Progress) -> Result<Option<Vec<u8>>> {
     while !progress.is_cancelled() {
-        if let Ok(chunk) = tokio::time::timeout(TICK, chunks.next()).await {
+        if let Ok(chunk) = tokio::time::timeout(CANCEL_POLL_INTERVAL, chunks.next()).await {
             return Ok(chunk.transpose()?.map(Vec::from));
         }
     }
@@ -222,8 +222,8 @@ impl Storage for RemoteStorage {
         progress: &Progress,
     ) -> Result<()> {
         let json = serde_json::to_vec(&selection).map_err(Error::internal)?;
-        let (parts, input) = mpsc::channel(json.len().div_ceil(CHUNK));
-        json.chunks(CHUNK)
+        let (parts, input) = mpsc::channel(json.len().div_ceil(CHUNK_BYTES));
+        json.chunks(CHUNK_BYTES)
             .try_for_each(|part| parts.try_send(part.to_vec()))
             .map_err(Error::internal)?;
         drop(parts);

@@ -4,7 +4,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::pipe::CHUNK,
+    backup::pipe::CHUNK_BYTES,
     host::{files::blocking, owner::Owner},
     node::volumes::DATA,
     peers::{
@@ -202,7 +202,7 @@ fn write(
     sink: &dyn SnapshotSink,
     progress: &Progress,
 ) -> Result<BackupMetadata> {
-    let mut buffer = vec![0; CHUNK];
+    let mut buffer = vec![0; CHUNK_BYTES];
     while let Some(SourceEntry { path, mode, mtime, kind }) = source.next().transpose()? {
         let entry = |kind| {
             Some(SnapshotEntry { path, mode, mtime, kind }).filter(|entry| sink.wants(entry))

@@ -4,8 +4,8 @@
 use crate::{
     agent::{Agent, CallContext},
     backup::{
-        copies::{STORAGE_TIMEOUT, within},
-        pipe::CHUNK,
+        copies::{STORAGE_TIMEOUT, with_storage_timeout},
+        pipe::CHUNK_BYTES,
     },
     peers::{
         dedup::receive::ReceivedChunks,
@@ -39,7 +39,7 @@ impl Agent {
             );
         let storages = &self.config.storages;
         let is_first = matches!(verb.work, RepositoryCall::Open { .. });
-        let storage = within(
+        let storage = with_storage_timeout(
             STORAGE_TIMEOUT,
             if is_first {
                 storages.open(&repository, create)
@@ -165,7 +165,7 @@ struct Replies<'a> {
 impl Replies<'_> {
     /// Sends it in parts, since the list of a snapshot's files may be longer than one message.
     async fn send(&self, value: &(impl Serialize + Sync)) -> Result<()> {
-        for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK) {
+        for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK_BYTES) {
             let frame = bytes_frame(0, part);
             self.streams
                 .send_chunk(if self.compress { relay::compress(frame)? } else { frame })

@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::download::Chunks,
+    backup::download::ChunkWriter,
     host::files::blocking,
     node::{
         heartbeat::with_heartbeat,
@@ -144,7 +144,7 @@ impl Agent {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
         let (from, to) = io::pipe()?;
         let (mut from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
-        let mut out = Chunks::new(context.streams.clone());
+        let mut out = ChunkWriter::new(context.streams.clone());
         let sending = blocking(move || {
             io::copy(&mut from, &mut out)?;
             Ok(io::Write::flush(&mut out)?)

@@ -9,8 +9,8 @@
 use crate::{
     agent::{Agent, CallContext},
     backup::{
-        capture::{delete, deleted},
-        copies::{STORAGE_TIMEOUT, moving, within},
+        capture::{delete_and_prune, deletion_outcome},
+        copies::{STORAGE_TIMEOUT, with_stall_timeout, with_storage_timeout},
     },
     host::owner::Owner,
     node::lifecycle::refuse_stale_read,
@@ -152,8 +152,11 @@ impl Agent {
                 &context.progress,
             )
             .await?;
-        let storage =
-            within(STORAGE_TIMEOUT, self.config.storages.open(&verb.repository, true)).await?;
+        let storage = with_storage_timeout(
+            STORAGE_TIMEOUT,
+            self.config.storages.open(&verb.repository, true),
+        )
+        .await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
         let has_chain = self.spools.get(cluster)?.is_some_and(|s| s.chain == verb.chain);
         let spool = spool.filter(|_| has_chain).ok_or_else(|| {
@@ -174,8 +177,11 @@ impl Agent {
             ));
         }
         let source = Box::new(SpoolSource::new(&verb, segments));
-        let stored =
-            moving(&context.progress, storage.put(&verb.label, source, &context.progress)).await?;
+        let stored = with_stall_timeout(
+            &context.progress,
+            storage.put(&verb.label, source, &context.progress),
+        )
+        .await?;
         stored_part(stored, delete_superseded_parts(&*storage, &verb).await)
     }
 
@@ -234,7 +240,10 @@ async fn delete_superseded_parts(
     if verb.garbage.is_empty() {
         return Some(DeleteOutcome::default());
     }
-    match deleted(within(STORAGE_TIMEOUT, delete(storage, &verb.garbage, false)).await) {
+    match deletion_outcome(
+        with_storage_timeout(STORAGE_TIMEOUT, delete_and_prune(storage, &verb.garbage, false))
+            .await,
+    ) {
         Ok(outcome) => Some(outcome),
         Err(e) => {
             tracing::warn!(

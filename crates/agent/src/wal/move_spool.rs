@@ -3,7 +3,7 @@
 
 use crate::{
     agent::{Agent, CallContext},
-    backup::pipe::CHUNK,
+    backup::pipe::CHUNK_BYTES,
     host::{files::blocking, owner::Owner},
     peers::{
         relay::{self, Frame, RelaySink},
@@ -73,7 +73,7 @@ impl Agent {
 
 /// Sends the files of a spool, which has no subdirectories.
 fn send_files(spool: &Path, sink: &dyn SnapshotSink) -> std::io::Result<()> {
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; CHUNK_BYTES];
     for entry in files::read_dir(spool)? {
         let entry = entry?;
         if !entry.metadata()?.is_file() {

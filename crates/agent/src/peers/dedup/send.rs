@@ -3,7 +3,7 @@
 
 use super::wire::{NEXT_CHUNK, OFFER, RECORDS, write_record};
 use crate::{
-    backup::pipe::CHUNK,
+    backup::pipe::CHUNK_BYTES,
     peers::relay::{Frame, Sender, bytes_frame, send_source},
 };
 use aws_lc_rs::digest::{SHA256, digest};
@@ -67,7 +67,7 @@ pub(crate) fn send_new_chunks(
         let wanted =
             if batch.offer.is_empty() { vec![] } else { answers.recv().map_err(|_| ended())? };
         records(batch, wanted)?
-            .chunks(CHUNK)
+            .chunks(CHUNK_BYTES)
             .try_for_each(|part| send(bytes_frame(RECORDS, part)))?;
     }
     Ok(())
@@ -91,7 +91,7 @@ fn records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
                     != 0
                 {
                     content
-                        .chunks(CHUNK)
+                        .chunks(CHUNK_BYTES)
                         .for_each(|part| write_record(&mut records, &bytes_frame(0, part)));
                 }
             }

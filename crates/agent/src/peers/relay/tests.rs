@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 struct Files(Vec<SourceEntry>);
 
 fn content() -> Vec<u8> {
-    (0..2 * CHUNK + 7).map(|n| n as u8).collect()
+    (0..2 * CHUNK_BYTES + 7).map(|n| n as u8).collect()
 }
 
 fn file(name: &str, open: FileOpener) -> SourceEntry {
@@ -79,7 +79,7 @@ fn bytes_are_compressed_only_if_that_is_agreed_and_shorter() {
     assert!(sent(false).concat().len() > content().len());
     assert!(sent(true).concat().len() < content().len() / 100);
     let mut random = StdRng::seed_from_u64(1);
-    let noise = bytes_frame(0, &(0..CHUNK).map(|_| random.random()).collect::<Vec<u8>>());
+    let noise = bytes_frame(0, &(0..CHUNK_BYTES).map(|_| random.random()).collect::<Vec<u8>>());
     assert!(recorded(|send| compressing(send.clone(), true)(noise.clone()).unwrap()) == [noise]);
 }
 
@@ -89,10 +89,12 @@ fn a_compressed_frame_that_is_cut_or_too_long_is_refused() {
         recorded(|send| compressing(send.clone(), true)(bytes_frame(7, &vec![9; length])).unwrap())
             .concat()
     };
-    let whole = packed(CHUNK);
-    assert!(matches!(Frame::read(&whole), Ok(Frame::Bytes(7, bytes)) if bytes == vec![9; CHUNK]));
+    let whole = packed(CHUNK_BYTES);
+    assert!(
+        matches!(Frame::read(&whole), Ok(Frame::Bytes(7, bytes)) if bytes == vec![9; CHUNK_BYTES])
+    );
     assert!((0..whole.len()).all(|cut| Frame::read(&whole[..cut]).is_err()));
-    assert!(Frame::read(&packed(CHUNK + 1)).is_err());
+    assert!(Frame::read(&packed(CHUNK_BYTES + 1)).is_err());
 }
 
 #[test]
