@@ -68,7 +68,7 @@ impl Agent {
         self.stop_etcd().await?;
         for record in self.registry.all() {
             // Nobody renews the lease of such a primary, and another node takes over.
-            if !self.failover.kept(&record.plan.id)?.candidates.is_empty() {
+            if !self.failover.saved_state(&record.plan.id)?.candidates.is_empty() {
                 self.config.runtime.stop(&instance_id(&record.plan.id), StopMode::Kill).await?;
             }
         }

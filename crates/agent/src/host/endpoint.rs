@@ -114,7 +114,7 @@ impl Agent {
         let unpooled_cluster = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
         let status = self
-            .lead_by(ClusterRoute {
+            .apply_route(ClusterRoute {
                 cancel_request_code,
                 refusal,
                 plain_text_refusal,
@@ -208,7 +208,7 @@ impl Agent {
     }
 
     pub(crate) async fn remove_route(&self, verb: RemoveRoute, _: &CallContext) -> Result<Done> {
-        self.forget_lead(&verb.cluster).await?;
+        self.forget_leadership(&verb.cluster).await?;
         self.config.endpoint.remove_route(&verb.cluster).await?;
         self.remove_pooler(&verb.cluster).await?;
         self.remove_firewall(&verb.cluster).await;

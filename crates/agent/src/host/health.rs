@@ -62,7 +62,7 @@ impl Agent {
         let coordination = self.failover.setup.lock().coordination.clone();
         coordination.has_etcd().then(|| {
             self.failover
-                .etcd_heard_at
+                .etcd_answered_at
                 .lock()
                 .is_some_and(|at| boot_time() < at + coordination.lease_ms())
         })

@@ -1,5 +1,5 @@
-//! Probes an engine for the failover state machine, and performs the actions on it, such as start,
-//! promote, follow and fence.
+//! Probes an engine for the failover state machine, and performs the machine's actions on it, such
+//! as start, promote, follow and fence.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -21,19 +21,22 @@ use mainstay_rpc::{
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For work that takes moments if all is well. It must not keep a takeover waiting.
-const BRIEF: Duration = Duration::from_secs(3);
+/// The time limit for work that normally takes moments, so that it does not keep a takeover
+/// waiting.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A session that stays open does not show whether new ones are accepted.
-const LOG_IN_AGAIN: Duration = Duration::from_secs(3);
+/// How long one session is used, as a session that stays open does not show whether new ones are
+/// accepted.
+const SESSION_LIFETIME: Duration = Duration::from_secs(3);
 
-/// Between two looks. An engine that waits for its disk or a lock uses less.
+/// An engine that uses this much CPU time between two probes is busy. One that waits for its disk
+/// or a lock uses less.
 const BUSY_CPU_SECONDS: f64 = 0.1;
 
 /// The session on a primary, and when it was opened.
-pub(crate) type Watched = Option<(Box<dyn ReplicationMonitor>, Instant)>;
+pub(crate) type MonitorSession = Option<(Box<dyn ReplicationMonitor>, Instant)>;
 
-fn upstream((id, node): (&NodeId, &MemberNode)) -> ClusterPeer {
+fn to_peer((id, node): (&NodeId, &MemberNode)) -> ClusterPeer {
     ClusterPeer {
         node: id.clone(),
         name: node.name.clone(),
@@ -42,21 +45,23 @@ fn upstream((id, node): (&NodeId, &MemberNode)) -> ClusterPeer {
     }
 }
 
-/// Whether its data is whole and meant to be served.
-fn serves(record: &Record) -> bool {
+/// Whether the node's data is complete and meant to be served.
+fn should_serve(record: &Record) -> bool {
     record.initialised && !record.fenced && record.wanted == DesiredRunState::Running
 }
 
 impl Agent {
-    pub(crate) async fn look_for_lead(
+    /// Observes the node's engine. A primary with synchronous replication is read through
+    /// `session`, which is opened and renewed here.
+    pub(crate) async fn observe_for_failover(
         &self,
         id: &NodeId,
         members: &ClusterMembers,
-        watched: &mut Watched,
+        session: &mut MonitorSession,
     ) -> Result<EngineObservation> {
         let record = self.registry.get(id)?;
-        let by_watch = async |watch: &dyn ReplicationMonitor| {
-            let (position, confirmed) = brief(watch.flushed_positions()).await?;
+        let observe_through = async |monitor: &dyn ReplicationMonitor| {
+            let (position, confirmed) = with_timeout(monitor.flushed_positions()).await?;
             let replicas = members
                 .nodes
                 .iter()
@@ -68,49 +73,52 @@ impl Agent {
                 replicas,
             })
         };
-        if let Some((watch, opened)) =
-            watched.take_if(|(_, opened)| opened.elapsed() < LOG_IN_AGAIN)
+        if let Some((monitor, opened_at)) =
+            session.take_if(|(_, opened_at)| opened_at.elapsed() < SESSION_LIFETIME)
         {
-            match by_watch(watch.as_ref()).await {
-                Ok(look) => {
-                    *watched = Some((watch, opened));
-                    return Ok(look);
+            match observe_through(monitor.as_ref()).await {
+                Ok(observation) => {
+                    *session = Some((monitor, opened_at));
+                    return Ok(observation);
                 }
-                // It hangs. A session that has ended says nothing yet.
-                Err(e) if opened.elapsed() > BRIEF => return Err(e),
+                // The server hangs. An error that came sooner only means that the session has
+                // ended.
+                Err(e) if opened_at.elapsed() > ENGINE_TIMEOUT => return Err(e),
                 Err(_) => {}
             }
         }
-        let seen = self.probe_one(&record.plan).await;
-        if let Some((watch, _)) = watched.as_ref().filter(|_| seen.slow) {
+        let probed = self.probe_one(&record.plan).await;
+        if let Some((monitor, _)) = session.as_ref().filter(|_| probed.slow) {
             // Logins are slow, so the session stays.
-            return by_watch(watch.as_ref()).await;
+            return observe_through(monitor.as_ref()).await;
         }
-        watched.take_if(|_| seen.state != EngineState::Unknown);
-        let engine = match (seen.state, seen.role) {
+        session.take_if(|_| probed.state != EngineState::Unknown);
+        let engine = match (probed.state, probed.role) {
             (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
             (EngineState::Starting, _) => Engine::Starting,
             (EngineState::Ready, Some(NodeRole::Primary)) => Engine::Primary,
-            // One that has stopped applying takes no part. Following the primary anew would clear
-            // its error.
+            // A replica that has stopped applying WAL takes no part. Following the primary again
+            // would clear its error.
             (EngineState::Ready, Some(NodeRole::Replica))
-                if serves(&record) && seen.apply_error.is_none() =>
+                if should_serve(&record) && probed.apply_error.is_none() =>
             {
-                Engine::Replica { is_connected: seen.link_up == Some(true) }
+                Engine::Replica { is_connected: probed.link_up == Some(true) }
             }
             _ => Engine::Unknown,
         };
-        if let Some(able) = self
+        if let Some(synchronous) = self
             .engine(&record.plan.engine)?
             .capabilities()
             .synchronous
             .filter(|_| engine == Engine::Primary)
         {
-            let watch = brief(able.open_monitor(&self.node(&record.plan).await?)).await?;
-            return by_watch(watched.insert((watch, Instant::now())).0.as_ref()).await;
+            let monitor =
+                with_timeout(synchronous.open_monitor(&self.node(&record.plan).await?)).await?;
+            return observe_through(session.insert((monitor, Instant::now())).0.as_ref()).await;
         }
         let is_connected = |node: &MemberNode| {
-            seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string())
+            probed.replicas.contains(&node.name)
+                || probed.replicas.contains(&node.address.to_string())
         };
         let replicas = members
             .nodes
@@ -118,20 +126,21 @@ impl Agent {
             .filter(|(_, node)| is_connected(node))
             .map(|(id, _)| (id.clone(), None))
             .collect();
-        Ok(EngineObservation { engine, position: seen.position, replicas })
+        Ok(EngineObservation { engine, position: probed.position, replicas })
     }
 
+    /// Checks whether an engine that did not answer a probe is alive, busy or neither.
     /// `cpu_seconds` is what the engine had used at the last call.
-    pub(crate) async fn sign_of(
+    pub(crate) async fn sign_of_life(
         &self,
         id: &NodeId,
-        asked_at: Instant,
+        probed_at: Instant,
         cpu_seconds: &mut Option<f64>,
     ) -> Sign {
-        if self.response_tracker.is_alive(id, asked_at) {
+        if self.response_tracker.is_alive(id, probed_at) {
             return Sign::Alive;
         }
-        let used = brief(self.config.runtime.usage(&instance_id(id)))
+        let used = with_timeout(self.config.runtime.usage(&instance_id(id)))
             .await
             .ok()
             .map(|usage| usage.cpu_seconds);
@@ -141,29 +150,30 @@ impl Agent {
         }
     }
 
-    /// All that a replica has, once it has noticed that it is cut off and its position stands
-    /// still.
+    /// Returns the final position of a replica, once it has noticed that it is cut off and its
+    /// position no longer changes.
     pub(crate) async fn sealed_position(&self, id: &NodeId) -> Result<WalPosition> {
         let record = self.registry.get(id)?;
         let engine = self.engine(&record.plan.engine)?;
-        let if_cut_off = async || {
-            let seen = self.probe_one(&record.plan).await;
-            let is_replica = serves(&record)
-                && seen.state == EngineState::Ready
-                && seen.role == Some(NodeRole::Replica);
-            seen.position
-                .filter(|_| is_replica && seen.link_up != Some(true) && seen.apply_error.is_none())
+        let position_if_cut_off = async || {
+            let probed = self.probe_one(&record.plan).await;
+            let is_replica = should_serve(&record)
+                && probed.state == EngineState::Ready
+                && probed.role == Some(NodeRole::Replica);
+            probed.position.filter(|_| {
+                is_replica && probed.link_up != Some(true) && probed.apply_error.is_none()
+            })
         };
-        brief(async {
+        with_timeout(async {
             loop {
-                let before = if_cut_off().await;
+                let before = position_if_cut_off().await;
                 tokio::time::sleep(Duration::from_millis(40)).await;
                 let Some(before) = before else { continue };
                 let now = match engine.capabilities().synchronous {
-                    Some(able) => {
-                        able.confirmed_position(&self.node(&record.plan).await?).await.ok()
+                    Some(synchronous) => {
+                        synchronous.confirmed_position(&self.node(&record.plan).await?).await.ok()
                     }
-                    None => if_cut_off().await,
+                    None => position_if_cut_off().await,
                 };
                 if now.as_ref() == Some(&before) {
                     return Ok(before);
@@ -173,15 +183,16 @@ impl Agent {
         .await
     }
 
-    pub(crate) async fn kill(&self, id: &NodeId) -> Result<()> {
+    pub(crate) async fn kill_node(&self, id: &NodeId) -> Result<()> {
         self.config.runtime.stop(&instance_id(id), StopMode::Kill).await
     }
 
-    /// With the generation that the node has, so that the control plane's next one is not refused.
-    pub(crate) async fn work(
+    /// Performs an action with the node's current generation, so that the control plane's next
+    /// generation is not refused. Returns the WAL position for `WaitFor`, and 0 for other actions.
+    pub(crate) async fn perform_engine_action(
         &self,
         id: &NodeId,
-        work: &EngineAction,
+        action: &EngineAction,
         members: &ClusterMembers,
     ) -> Result<u64> {
         let Record { plan, generation, .. } = self.registry.get(id)?;
@@ -190,35 +201,38 @@ impl Agent {
             progress: Progress::default(),
             streams: CallStreams::pair().0,
         };
-        let some = |wanted: &dyn Fn(&NodeId) -> bool| {
-            members.nodes.iter().filter(|(id, _)| wanted(id)).map(upstream).collect::<Vec<_>>()
+        let peers_where = |is_wanted: &dyn Fn(&NodeId) -> bool| {
+            members.nodes.iter().filter(|(id, _)| is_wanted(id)).map(to_peer).collect::<Vec<_>>()
         };
-        match work {
-            // It goes on starting if this is given up: a replica is ready for failover before it
+        match action {
+            // The node keeps starting after the timeout: a replica is ready for failover before it
             // finds a primary.
             EngineAction::Start => {
-                _ = brief(self.resume_node(ResumeNode { node: id.clone() }, &context)).await?;
+                _ = with_timeout(self.resume_node(ResumeNode { node: id.clone() }, &context))
+                    .await?;
             }
             EngineAction::Fence => {
                 _ = self.fence_node(FenceNode { node: id.clone() }, &context).await?;
             }
             EngineAction::Promote => {
-                // The replaced primary is among them, as its rewind needs the log from now on.
+                // The replicas include the replaced primary, as its rewind needs the WAL from now
+                // on.
                 let nodes = members.nodes.iter().chain(&members.fenced);
-                let replicas = nodes.filter(|(other, _)| *other != id).map(upstream).collect();
+                let replicas = nodes.filter(|(other, _)| *other != id).map(to_peer).collect();
                 self.promote_replica(PromoteReplica { plan, replicas }, &context).await?;
             }
             EngineAction::Follow(primary) => {
-                let primary = some(&|other| other == primary)
+                let primary = peers_where(&|other| other == primary)
                     .pop()
                     .ok_or_else(|| Error::not_found("node", primary.as_str()))?;
-                let _lock = brief(self.locks.hold(id.as_str(), &context.progress)).await?;
+                let _lock = with_timeout(self.locks.hold(id.as_str(), &context.progress)).await?;
                 let node = self.initialised_node(&plan).await?;
-                brief(self.failover_control(&node)?.follow(&node, &primary)).await?;
+                with_timeout(self.failover_control(&node)?.follow(&node, &primary)).await?;
             }
             EngineAction::WaitFor(nodes) => {
-                let replicas = some(&|other| nodes.contains(other));
-                let Some(able) = self.engine(&plan.engine)?.capabilities().synchronous else {
+                let replicas = peers_where(&|other| nodes.contains(other));
+                let Some(synchronous) = self.engine(&plan.engine)?.capabilities().synchronous
+                else {
                     return Ok(0);
                 };
                 if replicas.len() != nodes.len() {
@@ -227,7 +241,7 @@ impl Agent {
                         "a replica that is to confirm writes is no node of the cluster",
                     ));
                 }
-                return Ok(able
+                return Ok(synchronous
                     .set_sync_replicas(&self.node(&plan).await?, &replicas)
                     .await?
                     .bytes);
@@ -237,8 +251,8 @@ impl Agent {
     }
 }
 
-async fn brief<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(BRIEF, work)
+async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(ENGINE_TIMEOUT, work)
         .await
         .unwrap_or_else(|_| Err(Error::timed_out("the node did not answer in time")))
 }

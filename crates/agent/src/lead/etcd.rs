@@ -1,6 +1,6 @@
-//! This host's member of etcd: a process like an engine, which outlives the agent. It speaks mutual
-//! TLS with the host's own certificate. Its data is never backed up, as an old key is worse than
-//! none.
+//! Runs this host's member of etcd. Like an engine, it is a process that outlives the agent. It
+//! uses mutual TLS with the host's own certificate. Its data is never backed up, as an old leader
+//! key is worse than none.
 
 use crate::{
     agent::Agent,
@@ -37,19 +37,20 @@ impl Agent {
             .find(|program| program.is_file())
     }
 
-    /// Whether this host is a member, with the program in this directory.
+    /// Whether this host is a member of etcd, with the program from this directory.
     pub(crate) fn runs_etcd_from(&self, dir: &Path) -> bool {
         let setup = self.failover.setup.lock().clone();
-        let is_member = setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own));
+        let is_member =
+            setup.own.as_ref().is_some_and(|own_host| setup.coordination.etcd.contains(own_host));
         is_member && self.etcd_program().is_some_and(|program| program.starts_with(dir))
     }
 
-    /// Runs if this host is a member, and does not otherwise.
-    pub(crate) async fn keep_etcd(&self) -> Result<()> {
+    /// Starts etcd if this host is a member, and removes it otherwise.
+    pub(crate) async fn reconcile_etcd(&self) -> Result<()> {
         let setup = self.failover.setup.lock().clone();
         let id = InstanceId(INSTANCE.into());
-        if !setup.own.as_ref().is_some_and(|own| setup.coordination.etcd.contains(own)) {
-            return self.end_etcd().await;
+        if !setup.own.as_ref().is_some_and(|own_host| setup.coordination.etcd.contains(own_host)) {
+            return self.remove_etcd().await;
         }
         // A clone has the member's name and data, and would vote in its place.
         if self.config.runtime.inspect(&id).await?.state != InstanceState::Running
@@ -57,40 +58,41 @@ impl Agent {
         {
             let identity = Identity::of(&self.config.data_dir);
             let removed = setup.coordination.removed.clone();
-            let revoked = blocking(move || identity.revoke(&removed)).await?;
+            let revocation_list = blocking(move || identity.revoke(&removed)).await?;
             let pid = self
                 .config
                 .runtime
-                .ensure_running(&id, &self.etcd_spec(&setup, revoked)?)
+                .ensure_running(&id, &self.etcd_spec(&setup, revocation_list)?)
                 .await?
                 .pid;
             if let Some(group) = pid.and_then(rustix::process::Pid::from_raw) {
-                // Without the right to do so it runs like other work.
+                // Without the right to raise it, etcd keeps the usual priority.
                 let _ = rustix::process::setpriority_pgrp(Some(group), PRIORITY);
             }
         }
         Ok(())
     }
 
-    /// Closes the connections that it has. [`Agent::keep_etcd`] starts it again.
+    /// Stops etcd, which closes its connections. [`Agent::reconcile_etcd`] starts it again.
     pub(crate) async fn stop_etcd(&self) -> Result<()> {
         self.config.runtime.stop(&InstanceId(INSTANCE.into()), StopMode::Kill).await
     }
 
-    pub(crate) async fn end_etcd(&self) -> Result<()> {
+    /// Stops etcd, and deletes its data.
+    pub(crate) async fn remove_etcd(&self) -> Result<()> {
         self.stop_etcd().await?;
-        let data = self.etcd_data();
+        let data = self.etcd_data_dir();
         blocking(move || if data.exists() { remove_tree(&data) } else { Ok(()) }).await
     }
 
-    fn etcd_data(&self) -> PathBuf {
+    fn etcd_data_dir(&self) -> PathBuf {
         self.config.data_dir.join("agent/etcd")
     }
 
     fn etcd_spec(
         &self,
-        Setup { own, coordination, .. }: &Setup,
-        revoked: Option<PathBuf>,
+        Setup { own: own_host, coordination, .. }: &Setup,
+        revocation_list: Option<PathBuf>,
     ) -> Result<InstanceSpec> {
         let url = |host, port| {
             coordination
@@ -99,28 +101,28 @@ impl Agent {
                 .map(|ip| format!("https://{}", SocketAddr::new(*ip, port)))
                 .unwrap_or_default()
         };
-        let own = own.as_ref().ok_or_else(|| Error::internal("this host has no ID"))?;
-        let all: Vec<String> = coordination
+        let own_host = own_host.as_ref().ok_or_else(|| Error::internal("this host has no ID"))?;
+        let initial_cluster: Vec<String> = coordination
             .etcd
             .iter()
             .map(|host| format!("{host}={}", url(host, ETCD_PEER_PORT)))
             .collect();
         let mut args = vec![
-            format!("--name={own}"),
-            format!("--data-dir={}/{}", self.etcd_data().display(), coordination.incarnation),
-            format!("--initial-cluster={}", all.join(",")),
+            format!("--name={own_host}"),
+            format!("--data-dir={}/{}", self.etcd_data_dir().display(), coordination.incarnation),
+            format!("--initial-cluster={}", initial_cluster.join(",")),
             format!("--initial-cluster-token=mainstay-{}", coordination.incarnation),
         ];
         for (side, advertise, port) in
             [("client", "advertise", ETCD_PORT), ("peer", "initial-advertise", ETCD_PEER_PORT)]
         {
             let listen = coordination.listen.map_or_else(
-                || url(own, port),
+                || url(own_host, port),
                 |ip| format!("https://{}", SocketAddr::new(ip, port)),
             );
             args.extend([
                 format!("--listen-{side}-urls={listen}"),
-                format!("--{advertise}-{side}-urls={}", url(own, port)),
+                format!("--{advertise}-{side}-urls={}", url(own_host, port)),
             ]);
         }
         let [chain, key, ca] =
@@ -133,10 +135,10 @@ impl Agent {
             ]);
             args.push(format!("--{side}client-cert-auth"));
         }
-        // Engines hold certificates of the same CA for the addresses of hosts. This also applies to
-        // the members that it calls.
+        // Engines hold certificates of the same CA for the addresses of hosts, so the common name
+        // is checked too. The check also applies to the members that this one calls.
         args.push(format!("--peer-cert-allowed-cn={HOST_COMMON_NAME}"));
-        args.extend(revoked.iter().flat_map(|file| {
+        args.extend(revocation_list.iter().flat_map(|file| {
             ["client", "peer"].map(|side| format!("--{side}-crl-file={}", file.display()))
         }));
         let fixed = "--auto-compaction-mode=periodic --auto-compaction-retention=10m --pre-vote --logger=zap --log-level=error";

@@ -12,8 +12,8 @@ use std::{path::Path, time::Duration};
 const APT: &str = "/usr/bin/apt-get";
 const APT_CACHE: &str = "/usr/bin/apt-cache";
 const SYSTEMCTL: &str = "/usr/bin/systemctl";
-/// A new machine may still be installing its updates.
-const INSTALL: &str =
+/// The arguments wait for the package lock, as a new machine may still be installing its updates.
+const INSTALL_ARGS: &str =
     "-q -y -o DPkg::Lock::Timeout=240 install --no-install-recommends --no-remove etcd-server";
 const TIMEOUT: Duration = Duration::from_secs(300);
 const UPDATE_ATTEMPTS: u64 = 4;
@@ -37,7 +37,7 @@ impl Agent {
             // The package would start a server of its own, without a password.
             self.run_as_root(SYSTEMCTL, "mask etcd.service").await?;
         }
-        let mut installed = self.run_as_root(APT, INSTALL).await;
+        let mut installed = self.run_as_root(APT, INSTALL_ARGS).await;
         // The lists of packages may be missing, old, or locked.
         for attempt in 0..UPDATE_ATTEMPTS {
             if installed.is_err() {
@@ -45,7 +45,7 @@ impl Agent {
                 context.progress.start_phase("updating the lists of packages");
                 let _ = self.run_as_root(APT, "-q update").await;
                 self.check_etcd_package().await?;
-                installed = self.run_as_root(APT, INSTALL).await;
+                installed = self.run_as_root(APT, INSTALL_ARGS).await;
             }
         }
         installed.map(|_| Done {})
@@ -55,8 +55,8 @@ impl Agent {
         self.check_etcd_version(APT_CACHE, "policy etcd-server", "Candidate: ").await
     }
 
-    /// An error if the command prints, after `label`, a version that failover cannot rely on. One
-    /// that cannot be read here is judged when etcd runs.
+    /// Fails if the command prints, after `label`, a version that failover cannot rely on. A
+    /// version that cannot be read here is checked when etcd runs.
     async fn check_etcd_version(&self, program: &str, args: &str, label: &str) -> Result<()> {
         let output = self.run_as_root(program, args).await.unwrap_or_default();
         let version = output.lines().find_map(|line| line.trim().strip_prefix(label));
@@ -64,14 +64,14 @@ impl Agent {
             .filter(|version| version.starts_with(|c: char| c.is_ascii_digit()))
             .and_then(etcd_version_problem)
         {
-            Some(flaw) => {
-                Err(Error::conflict(ErrorCode::NoEtcd, format!("{program} shows that {flaw}")))
+            Some(problem) => {
+                Err(Error::conflict(ErrorCode::NoEtcd, format!("{program} shows that {problem}")))
             }
             None => Ok(()),
         }
     }
 
-    /// Returns the command's output.
+    /// Runs a command, and returns its output.
     async fn run_as_root(&self, program: &str, args: &str) -> Result<String> {
         let env = [
             ("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
@@ -79,7 +79,7 @@ impl Agent {
             ("NEEDRESTART_SUSPEND", "1"),
         ];
         let env = env.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        let out = self
+        let output = self
             .config
             .runtime
             .exec(ToolCommand {
@@ -88,9 +88,9 @@ impl Agent {
                 ..ToolCommand::new(program.into(), args.split(' '))
             })
             .await?;
-        let reason = out.stderr.trim().lines().last().unwrap_or_default();
-        if out.status == 0 {
-            Ok(String::from_utf8_lossy(&out.stdout).into_owned())
+        let reason = output.stderr.trim().lines().last().unwrap_or_default();
+        if output.status == 0 {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         } else {
             Err(Error::failed(ErrorCode::ToolFailed, format!("{program} failed: {reason}")))
         }

@@ -1,25 +1,25 @@
-//! The thread that renews leases. It does nothing else, and comes before other work where the agent
-//! may raise its priority.
+//! Runs the thread that renews leases. The thread does nothing else, and has a higher priority than
+//! other work if the agent may raise it.
 
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::JoinError,
 };
 
-/// The nice value of that thread, and of this host's member of etcd.
+/// The nice value of the lease thread, and of this host's member of etcd.
 pub(crate) const PRIORITY: i32 = -10;
 
-/// Its tasks end when it is dropped.
+/// A runtime with one thread. Its tasks end when it is dropped.
 pub(crate) struct LeaseThread(Option<Runtime>);
 
 impl LeaseThread {
-    /// Where no thread can be started, the caller's runtime serves.
+    /// Starts the thread. If that fails, the caller's runtime is used in its place.
     pub fn start() -> LeaseThread {
-        let raise = || _ = rustix::process::setpriority_process(None, PRIORITY);
+        let raise_priority = || _ = rustix::process::setpriority_process(None, PRIORITY);
         let built = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("renewals")
-            .on_thread_start(raise)
+            .on_thread_start(raise_priority)
             .enable_all()
             .build();
         LeaseThread(
@@ -44,8 +44,8 @@ impl Drop for LeaseThread {
     }
 }
 
-/// A node without its state machine must not go unnoticed.
-pub(crate) fn pass_on_panic(ended: Result<(), JoinError>) {
+/// Resumes the panic of a task, as a node without its state machine must not go unnoticed.
+pub(crate) fn resume_panic(ended: Result<(), JoinError>) {
     if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
         std::panic::resume_unwind(panic);
     }

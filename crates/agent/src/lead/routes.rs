@@ -10,8 +10,9 @@ use mainstay_model::{
     route::{ClusterRoute, RouteStatus, RouteTarget},
 };
 
-/// A route that lets nobody in stays as it is.
-fn by_key(
+/// Points the route at the primary and replicas that the leader key names. A route that admits no
+/// clients stays as it is.
+fn route_by_leader_key(
     mut route: ClusterRoute,
     key: Option<&LeaderRecord>,
     members: &ClusterMembers,
@@ -21,16 +22,17 @@ fn by_key(
         return route;
     };
     let address = |node: &NodeId| {
-        members
-            .nodes
-            .get(node)
-            .map(|n| SocketAddress { host: n.address.ip().to_string(), port: n.address.port() })
+        members.nodes.get(node).map(|member| SocketAddress {
+            host: member.address.ip().to_string(),
+            port: member.address.port(),
+        })
     };
-    let to = |targets: Vec<SocketAddress>| {
+    let target_for = |targets: Vec<SocketAddress>| {
         if targets.is_empty() { RouteTarget::HoldAndCut } else { RouteTarget::To(targets) }
     };
-    route.read_write.target =
-        to(address(&key.node).filter(|_| key.phase == LeaderPhase::Open).into_iter().collect());
+    route.read_write.target = target_for(
+        address(&key.node).filter(|_| key.phase == LeaderPhase::Open).into_iter().collect(),
+    );
     if let Some(read_only) = &mut route.read_only
         && let RouteTarget::To(targets) = &read_only.target
     {
@@ -43,91 +45,100 @@ fn by_key(
             .collect();
         // After a takeover, a replica that does not follow may have writes that were given up.
         let candidates: Vec<_> = key.candidates.iter().filter_map(address).collect();
-        read_only.target = to(targets
-            .iter()
-            .filter(|target| {
-                !primaries.contains(target)
-                    && (key.replaced.is_empty() || candidates.contains(target))
-            })
-            .cloned()
-            .collect());
+        read_only.target = target_for(
+            targets
+                .iter()
+                .filter(|target| {
+                    !primaries.contains(target)
+                        && (key.replaced.is_empty() || candidates.contains(target))
+                })
+                .cloned()
+                .collect(),
+        );
     }
     route
 }
 
-fn roles(key: &LeaderRecord) -> impl PartialEq + '_ {
+/// Returns the fields of a leader key that decide the routes.
+fn routing_fields(key: &LeaderRecord) -> impl PartialEq + '_ {
     (key.epoch, key.phase, &key.node, key.paused, &key.candidates)
 }
 
 impl Agent {
-    /// Takes in a value of the key, from wherever it comes.
-    pub(crate) async fn note_key(
+    /// Passes a value of a leader key to the cluster's state machines, and updates the route if the
+    /// value is new.
+    pub(crate) async fn apply_leader_key(
         &self,
         cluster: &ClusterId,
         value: &VersionedRecord,
     ) -> Result<()> {
-        for local in self.failover.locals_of(cluster) {
-            local.lead.lock().saw(value, boot_time());
+        for local in self.failover.nodes_of(cluster) {
+            local.machine.lock().saw(value, boot_time());
             local.wake.notify_one();
         }
-        let _changing = self.failover.changing.lock().await;
-        let Some(mut shared) = self
-            .failover
-            .shared(cluster)
-            .filter(|s| s.seen.as_ref().is_none_or(|seen| seen.revision < value.revision))
-        else {
+        let _lock = self.failover.cluster_lock.lock().await;
+        let Some(mut leadership) = self.failover.leadership(cluster).filter(|leadership| {
+            leadership.seen.as_ref().is_none_or(|known| known.revision < value.revision)
+        }) else {
             return Ok(());
         };
-        let is_news =
-            shared.seen.as_ref().is_none_or(|seen| roles(&seen.record) != roles(&value.record));
-        shared.seen = Some(value.clone());
-        if is_news {
-            self.keep_shared(shared).await?;
+        let have_roles_changed = leadership
+            .seen
+            .as_ref()
+            .is_none_or(|known| routing_fields(&known.record) != routing_fields(&value.record));
+        leadership.seen = Some(value.clone());
+        if have_roles_changed {
+            self.save_leadership(leadership).await?;
         } else {
-            self.failover.clusters.lock().insert(cluster.clone(), shared);
+            self.failover.clusters.lock().insert(cluster.clone(), leadership);
         }
         Ok(())
     }
 
-    /// Applies the route and saves it all. The caller holds `changing`.
-    pub(crate) async fn keep_shared(&self, shared: ClusterLeadership) -> Result<RouteStatus> {
-        let status = match shared.route.clone() {
+    /// Applies the route, and saves the cluster's state. The caller holds `cluster_lock`.
+    pub(crate) async fn save_leadership(
+        &self,
+        leadership: ClusterLeadership,
+    ) -> Result<RouteStatus> {
+        let status = match leadership.route.clone() {
             Some(route) => {
                 self.config
                     .endpoint
-                    .set_route(&by_key(
+                    .set_route(&route_by_leader_key(
                         route,
-                        shared.seen.as_ref().map(|seen| &seen.record),
-                        &shared.members,
+                        leadership.seen.as_ref().map(|known| &known.record),
+                        &leadership.members,
                     ))
                     .await?
             }
             None => RouteStatus::default(),
         };
-        self.failover.save(shared.members.cluster.as_str(), Some(shared.clone())).await?;
-        self.failover.clusters.lock().insert(shared.members.cluster.clone(), shared);
+        self.failover.save(leadership.members.cluster.as_str(), Some(leadership.clone())).await?;
+        self.failover.clusters.lock().insert(leadership.members.cluster.clone(), leadership);
         Ok(status)
     }
 
-    pub(crate) async fn lead_by(&self, route: ClusterRoute) -> Result<RouteStatus> {
-        if self.failover.shared(&route.cluster).is_none() {
+    /// Sets a route in the gateway. For a cluster with failover, the leader key decides the
+    /// targets.
+    pub(crate) async fn apply_route(&self, route: ClusterRoute) -> Result<RouteStatus> {
+        if self.failover.leadership(&route.cluster).is_none() {
             return self.config.endpoint.set_route(&route).await;
         }
-        let _changing = self.failover.changing.lock().await;
-        match self.failover.shared(&route.cluster) {
-            Some(shared) => {
-                self.keep_shared(ClusterLeadership { route: Some(route), ..shared }).await
+        let _lock = self.failover.cluster_lock.lock().await;
+        match self.failover.leadership(&route.cluster) {
+            Some(leadership) => {
+                self.save_leadership(ClusterLeadership { route: Some(route), ..leadership }).await
             }
             None => self.config.endpoint.set_route(&route).await,
         }
     }
 
-    /// The cluster was deleted.
-    pub(crate) async fn forget_lead(&self, cluster: &ClusterId) -> Result<()> {
-        if self.failover.shared(cluster).is_none() {
+    /// Deletes the failover state of a deleted cluster.
+    pub(crate) async fn forget_leadership(&self, cluster: &ClusterId) -> Result<()> {
+        if self.failover.leadership(cluster).is_none() {
             return Ok(());
         }
-        let _changing = self.failover.changing.lock().await;
+        let _lock = self.failover.cluster_lock.lock().await;
         self.failover.save::<ClusterLeadership>(cluster.as_str(), None).await?;
         self.failover.clusters.lock().remove(cluster);
         Ok(())

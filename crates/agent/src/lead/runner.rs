@@ -3,7 +3,7 @@
 
 use crate::{
     agent::Agent,
-    lead::{lease_thread::pass_on_panic, state::FailoverNode},
+    lead::{lease_thread::resume_panic, state::FailoverNode},
 };
 use mainstay_coordination::{Action, Engine, FailoverMachine, HangDetector, OwnGate, Sign};
 use mainstay_gateway::boot_time;
@@ -20,57 +20,63 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-const STEP_EVERY: Duration = Duration::from_millis(100);
-/// How often a primary is looked at, or anything that is not well; and a replica that is connected.
-const LOOK_OFTEN: Duration = Duration::from_millis(500);
-const LOOK_SELDOM: Duration = Duration::from_secs(2);
-/// Gates are sent again after so many milliseconds, as a gateway that was restarted has closed
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause between two probes of a primary, or of any node that is not healthy.
+const SHORT_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause between two probes of a connected replica.
+const LONG_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Gates are sent again after this many milliseconds, as a gateway that was restarted has closed
 /// them.
-const GATES_AGAIN: u64 = 1000;
-const PEER_LIMIT: Duration = Duration::from_secs(4);
+const GATE_RESEND_MS: u64 = 1000;
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl FailoverNode {
-    fn tell(&self, tell: impl FnOnce(&mut FailoverMachine, u64)) {
-        tell(&mut self.lead.lock(), boot_time());
+    /// Passes an event to the state machine, and wakes its loop.
+    fn update(&self, event: impl FnOnce(&mut FailoverMachine, u64)) {
+        event(&mut self.machine.lock(), boot_time());
         self.wake.notify_one();
     }
 }
 
 impl Agent {
-    /// Returns when the node is gone, or no member any more.
-    pub(crate) async fn run_lead(self: &Arc<Self>, local: &Arc<FailoverNode>) {
-        let look = async {
-            let mut silence = HangDetector::default();
-            let mut watched = None;
+    /// Probes the node and runs its state machine, until the node is removed or is no longer a
+    /// member.
+    pub(crate) async fn run_failover_machine(self: &Arc<Self>, local: &Arc<FailoverNode>) {
+        let probing = async {
+            let mut hang_detector = HangDetector::default();
+            let mut session = None;
             let mut cpu_seconds = None;
-            while let Some(members) = self.members_with(local) {
+            while let Some(members) = self.current_members(local) {
                 let epoch = || {
                     self.failover
-                        .shared(&local.cluster)
-                        .and_then(|shared| shared.seen)
-                        .map(|seen| (seen.record.epoch, seen.record.phase))
+                        .leadership(&local.cluster)
+                        .and_then(|leadership| leadership.seen)
+                        .map(|known| (known.record.epoch, known.record.phase))
                 };
                 let before = epoch();
-                let asked_at = boot_time();
+                let probed_at = boot_time();
                 let started_at = Instant::now();
-                let look =
-                    self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
+                let observation = self
+                    .observe_for_failover(&local.id, &members, &mut session)
+                    .await
+                    .unwrap_or_default();
                 let ended_at = boot_time();
-                let sign = if look.engine == Engine::Unknown {
-                    self.sign_of(&local.id, started_at, &mut cpu_seconds).await
+                let sign = if observation.engine == Engine::Unknown {
+                    self.sign_of_life(&local.id, started_at, &mut cpu_seconds).await
                 } else {
                     Sign::Alive
                 };
-                let look = silence.judge(look, sign, self.timing(), (asked_at, ended_at));
-                let pause = if look.engine == (Engine::Replica { is_connected: true }) {
-                    LOOK_SELDOM
+                let observation =
+                    hang_detector.judge(observation, sign, self.timing(), (probed_at, ended_at));
+                let pause = if observation.engine == (Engine::Replica { is_connected: true }) {
+                    LONG_PROBE_INTERVAL
                 } else {
-                    LOOK_OFTEN
+                    SHORT_PROBE_INTERVAL
                 };
-                local.tell(|lead, now| lead.looked(look, now));
+                local.update(|machine, now| machine.looked(observation, now));
                 let _ = timeout(pause, async {
                     while epoch() == before
-                        && timeout(STEP_EVERY, local.look_now.notified()).await.is_err()
+                        && timeout(STEP_INTERVAL, local.probe_now.notified()).await.is_err()
                     {
                     }
                 })
@@ -78,36 +84,41 @@ impl Agent {
             }
         };
         let mut stepping = JoinSet::new();
-        stepping
-            .spawn_on(self.clone().step(local.clone(), Handle::current()), &self.failover.urgent());
-        tokio::select! { () = look => {}, Some(ended) = stepping.join_next() => pass_on_panic(ended) }
+        stepping.spawn_on(
+            self.clone().run_steps(local.clone(), Handle::current()),
+            &self.failover.lease_runtime(),
+        );
+        tokio::select! { () = probing => {}, Some(ended) = stepping.join_next() => resume_panic(ended) }
         stepping.shutdown().await;
     }
 
-    fn members_with(&self, local: &FailoverNode) -> Option<ClusterMembers> {
-        let stays = |members: &ClusterMembers| {
-            members.nodes.contains_key(&local.id) || local.lead.lock().kept.led.is_some()
+    /// Returns the members of the node's cluster, or `None` once the node takes no part in
+    /// failover.
+    fn current_members(&self, local: &FailoverNode) -> Option<ClusterMembers> {
+        let takes_part = |members: &ClusterMembers| {
+            members.nodes.contains_key(&local.id) || local.machine.lock().kept.led.is_some()
         };
         self.failover
-            .shared(&local.cluster)
-            .map(|shared| shared.members)
-            .filter(|members| stays(members) && self.registry.get(&local.id).is_ok())
+            .leadership(&local.cluster)
+            .map(|leadership| leadership.members)
+            .filter(|members| takes_part(members) && self.registry.get(&local.id).is_ok())
     }
 
-    /// What touches the engine runs on `usual`, so that it delays no renewal and no process
-    /// inherits this thread's priority.
-    async fn step(self: Arc<Self>, local: Arc<FailoverNode>, usual: Handle) {
-        while let Some(members) = self.members_with(&local) {
-            let actions = local.lead.lock().step(&members, boot_time());
+    /// Steps the state machine, and performs its actions. Actions on the engine run on
+    /// `main_runtime`, so that they delay no renewal and no process inherits this thread's
+    /// priority.
+    async fn run_steps(self: Arc<Self>, local: Arc<FailoverNode>, main_runtime: Handle) {
+        while let Some(members) = self.current_members(&local) {
+            let actions = local.machine.lock().step(&members, boot_time());
             let applied = self
-                .apply(&local)
+                .save_and_set_gates(&local)
                 .await
                 .inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
             for action in actions {
                 let runtime = if matches!(action, Action::Write { .. } | Action::Promise { .. }) {
                     Handle::current()
                 } else {
-                    usual.clone()
+                    main_runtime.clone()
                 };
                 runtime.spawn(self.clone().perform_action(
                     local.clone(),
@@ -116,97 +127,107 @@ impl Agent {
                     applied.is_ok(),
                 ));
             }
-            let _ = timeout(STEP_EVERY, local.wake.notified()).await;
+            let _ = timeout(STEP_INTERVAL, local.wake.notified()).await;
         }
     }
 
-    /// Saves what must not be forgotten, then sets the gates.
-    pub(crate) async fn apply(&self, local: &FailoverNode) -> Result<()> {
+    /// Saves the state machine's durable state, then sets the gates.
+    pub(crate) async fn save_and_set_gates(&self, local: &FailoverNode) -> Result<()> {
         let mut applied = local.applied.lock().await;
-        let (kept, own) = {
-            let lead = local.lead.lock();
-            (lead.kept.clone(), lead.own_gate())
+        let (durable, own_gate) = {
+            let machine = local.machine.lock();
+            (machine.kept.clone(), machine.own_gate())
         };
-        // A gate is closed even if the disk is full; it is opened only after that was saved.
-        let saved = if kept == applied.0 {
+        // A gate is closed even if the disk is full, but opened only after the state was saved.
+        let saved = if durable == applied.durable {
             Ok(())
         } else {
-            self.failover.save(local.id.as_str(), Some(kept.clone())).await
+            self.failover.save(local.id.as_str(), Some(durable.clone())).await
         };
         let plan = self.registry.get(&local.id)?.plan;
         let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients
             != mainstay_drivers::engine::ClientRouting::ByRole;
         let gates_of = |node: &NodeId, gate: LeaseGate| {
-            let further = self
+            let peer_addresses = self
                 .peer_addresses(&plan.engine, node, gate.address)
                 .into_iter()
                 .filter(|_| replicates_at_peer_ports);
             [gate]
                 .into_iter()
-                .chain(further.map(move |address| LeaseGate { address, freezes: false, ..gate }))
+                .chain(peer_addresses.map(move |address| LeaseGate {
+                    address,
+                    freezes: false,
+                    ..gate
+                }))
                 .collect::<Vec<_>>()
         };
-        let mut gates = match own {
-            OwnGate::Unchanged => return saved.map(|()| applied.0 = kept),
+        let mut gates = match own_gate {
+            OwnGate::Unchanged => return saved.map(|()| applied.durable = durable),
             OwnGate::Open => vec![],
             OwnGate::Until(until) => gates_of(
                 &plan.id,
                 LeaseGate { address: (plan.address, plan.port).into(), until, freezes: true },
             ),
         };
-        let other = kept.cut_off_from.iter().filter_map(|node| {
-            self.failover.shared(&local.cluster)?.members.nodes.remove_entry(node)
+        let cut_off_nodes = durable.cut_off_from.iter().filter_map(|node| {
+            self.failover.leadership(&local.cluster)?.members.nodes.remove_entry(node)
         });
-        gates.extend(other.flat_map(|(id, node)| {
+        gates.extend(cut_off_nodes.flat_map(|(id, node)| {
             gates_of(&id, LeaseGate { address: node.address, until: 0, freezes: false })
         }));
-        let is_set = applied.1.as_ref().is_some_and(|(set, at)| {
-            *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN)
+        let is_set = applied.gates.as_ref().is_some_and(|(set, set_at)| {
+            *set == gates && (gates.is_empty() || boot_time() < set_at + GATE_RESEND_MS)
         });
-        if !is_set && (saved.is_ok() || own != OwnGate::Open) {
-            applied.1 = None;
+        if !is_set && (saved.is_ok() || own_gate != OwnGate::Open) {
+            applied.gates = None;
             self.config.endpoint.set_gates(&local.id, &gates).await?;
-            applied.1 = Some((gates, boot_time()));
+            applied.gates = Some((gates, boot_time()));
         }
-        saved.map(|()| applied.0 = kept)
+        saved.map(|()| applied.durable = durable)
     }
 
-    /// Unless `may`, what needs the disk and the gates to be up to date fails without being tried.
+    /// Performs one action, and reports its result to the state machine. Unless `is_applied`,
+    /// actions that need the saved state and the gates to be up to date fail without being tried.
     async fn perform_action(
         self: Arc<Self>,
         local: Arc<FailoverNode>,
         members: ClusterMembers,
         action: Action,
-        may: bool,
+        is_applied: bool,
     ) {
         let name = members.nodes.get(&local.id).map_or("a node", |node| &node.name);
         match action {
             Action::Write { revision, key: record } => {
                 let written =
-                    if may { self.write_key(&local, revision, &record).await } else { None };
-                local.tell(|lead, now| lead.wrote(written, now));
+                    if is_applied { self.write_key(&local, revision, &record).await } else { None };
+                local.update(|machine, now| machine.wrote(written, now));
                 if let Some(revision) = written {
-                    let _ =
-                        self.note_key(&local.cluster, &VersionedRecord { revision, record }).await;
+                    let _ = self
+                        .apply_leader_key(&local.cluster, &VersionedRecord { revision, record })
+                        .await;
                 }
             }
             Action::Promise { to, epoch, round } => {
                 if self
-                    .ask(&members, DeferTakeover { node: to.clone(), epoch }, &to, async |verb| {
-                        self.promise_here(verb)
-                    })
+                    .call_agent_of(
+                        &members,
+                        DeferTakeover { node: to.clone(), epoch },
+                        &to,
+                        async |verb| self.promise_locally(verb),
+                    )
                     .await
                     == Some(true)
                 {
-                    local.tell(|lead, _| lead.promised(&to, round));
+                    local.update(|machine, _| machine.promised(&to, round));
                 }
             }
             Action::Seal { to, epoch, primary } => {
                 let seal = SealReplica { node: to.clone(), epoch, primary };
-                if let Some(Some(answer)) =
-                    self.ask(&members, seal, &to, async |verb| self.seal_here(verb).await).await
+                if let Some(Some(answer)) = self
+                    .call_agent_of(&members, seal, &to, async |verb| self.seal_locally(verb).await)
+                    .await
                 {
-                    local.tell(|lead, _| lead.answered(to, epoch, answer));
+                    local.update(|machine, _| machine.answered(to, epoch, answer));
                 }
             }
             Action::Kill { has_lost } => {
@@ -226,25 +247,26 @@ impl Agent {
                     self.failover.kills.lock().insert(local.id.clone(), kill);
                 }
                 let _ = self
-                    .kill(&local.id)
+                    .kill_node(&local.id)
                     .await
                     .inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }
-            Action::Work(work) => {
-                let result = if may {
-                    self.work(&local.id, &work, &members).await
+            Action::Work(engine_action) => {
+                let result = if is_applied {
+                    self.perform_engine_action(&local.id, &engine_action, &members).await
                 } else {
                     Err(Error::internal("not tried"))
                 };
                 tracing::info!(
-                    "failover: {name}: {work:?}: {}",
+                    "failover: {name}: {engine_action:?}: {}",
                     result.as_ref().map_or_else(|e| &e.message[..], |_| "done")
                 );
-                local.tell(|lead, now| lead.worked(result.ok(), now));
+                local.update(|machine, now| machine.worked(result.ok(), now));
             }
         }
     }
 
+    /// Replaces the leader key at `revision`. Returns the new revision, or `None` if that failed.
     async fn write_key(
         &self,
         local: &FailoverNode,
@@ -263,46 +285,45 @@ impl Agent {
             None => None,
         };
         if written.is_none() {
-            sleep(STEP_EVERY / 2).await;
+            sleep(STEP_INTERVAL / 2).await;
         }
         written
     }
 
-    /// The answer of the node's agent, which may be this one.
-    async fn ask<V: mainstay_rpc::Verb>(
+    /// Calls the agent of `node`'s host, or `perform_locally` if that is this host.
+    async fn call_agent_of<V: mainstay_rpc::Verb>(
         &self,
         members: &ClusterMembers,
         verb: V,
         node: &NodeId,
-        here: impl AsyncFnOnce(V) -> Result<V::Reply>,
+        perform_locally: impl AsyncFnOnce(V) -> Result<V::Reply>,
     ) -> Option<V::Reply> {
         let peer = self.failover.peers.lock().get(&members.nodes.get(node)?.host).cloned();
         match peer {
-            Some(peer) => timeout(PEER_LIMIT, peer.call(&verb)).await.ok()?.ok(),
-            None => here(verb).await.ok(),
+            Some(peer) => timeout(PEER_TIMEOUT, peer.call(&verb)).await.ok()?.ok(),
+            None => perform_locally(verb).await.ok(),
         }
     }
 
-    pub(crate) fn promise_here(&self, verb: DeferTakeover) -> Result<bool> {
+    pub(crate) fn promise_locally(&self, verb: DeferTakeover) -> Result<bool> {
         Ok(self
             .failover
-            .local(&verb.node)
-            .is_some_and(|local| local.lead.lock().promise(verb.epoch, boot_time())))
+            .node(&verb.node)
+            .is_some_and(|local| local.machine.lock().promise(verb.epoch, boot_time())))
     }
 
-    pub(crate) async fn seal_here(&self, verb: SealReplica) -> Result<Option<ElectionReply>> {
-        let Some(local) = self.failover.local(&verb.node) else { return Ok(None) };
-        if !local.lead.lock().seal(verb.epoch, &verb.primary, boot_time()) {
+    pub(crate) async fn seal_locally(&self, verb: SealReplica) -> Result<Option<ElectionReply>> {
+        let Some(local) = self.failover.node(&verb.node) else { return Ok(None) };
+        if !local.machine.lock().seal(verb.epoch, &verb.primary, boot_time()) {
             return Ok(None);
         }
-        self.apply(&local).await?;
-        let as_primary = local.lead.lock().as_sealed_primary();
+        self.save_and_set_gates(&local).await?;
+        let as_primary = local.machine.lock().as_sealed_primary();
         if as_primary.is_some() {
             return Ok(as_primary);
         }
-        // The question comes twice a second. On a busy host, looks that run beside each other would
-        // all end too late.
-        let Ok(_only_one) = local.sealing.try_lock() else { return Ok(None) };
+        // The request comes twice a second. On a busy host, concurrent probes would all time out.
+        let Ok(_sealing) = local.sealing.try_lock() else { return Ok(None) };
         Ok(Some(ElectionReply::Replica(self.sealed_position(&verb.node).await?)))
     }
 }

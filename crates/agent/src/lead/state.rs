@@ -1,5 +1,5 @@
-//! The agent's failover state: the other hosts and each cluster's leader key, in memory and in
-//! `agent/lead/`.
+//! Holds the agent's failover state, in memory and in `agent/lead/`: the other hosts, and each
+//! cluster's leader key.
 
 use crate::host::files::{blocking, create_dir_with_mode, read_json, remove_file, write_json};
 use mainstay_coordination::{DurableState, Etcd, FailoverMachine};
@@ -15,61 +15,71 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use tokio::runtime::Handle;
 
+/// The hosts and the etcd of the installation, as the control plane last sent them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Setup {
+    /// The ID of this host.
     pub own: Option<HostId>,
     pub coordination: CoordinationConfig,
     pub login: Option<EtcdLogin>,
 }
 
+/// The failover state of one cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ClusterLeadership {
     pub members: ClusterMembers,
-    /// On disk only as of its last change of roles.
+    /// The latest known value of the leader key. It is saved to disk only when the roles change.
     pub seen: Option<VersionedRecord>,
-    /// As the control plane sent it.
+    /// The route as the control plane sent it.
     pub route: Option<ClusterRoute>,
 }
 
-/// Gates, and when they were set.
-type SetAt = (Vec<LeaseGate>, u64);
+/// The part of a state machine's decisions that has taken effect.
+pub(crate) struct AppliedState {
+    /// The state that is saved on disk.
+    pub durable: DurableState,
+    /// The gates that the gateway has confirmed, and the `boot_time` at which they were set.
+    pub gates: Option<(Vec<LeaseGate>, u64)>,
+}
 
-/// One node of this host.
+/// A node of this host, with its failover state machine.
 pub(crate) struct FailoverNode {
     pub id: NodeId,
     pub cluster: ClusterId,
-    pub lead: Mutex<FailoverMachine>,
-    /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to
-    /// date.
-    pub applied: tokio::sync::Mutex<(DurableState, Option<SetAt>)>,
+    pub machine: Mutex<FailoverMachine>,
+    /// The applied state, which is locked while the disk and the gateway are brought up to date.
+    pub applied: tokio::sync::Mutex<AppliedState>,
+    /// Ends the pause between two steps of the state machine.
     pub wake: tokio::sync::Notify,
-    /// Ends the pause between two looks.
-    pub look_now: tokio::sync::Notify,
+    /// Ends the pause between two probes.
+    pub probe_now: tokio::sync::Notify,
     /// Locked while the position of the sealed node is read.
     pub sealing: tokio::sync::Mutex<()>,
 }
 
+/// The failover state of this host.
 pub(crate) struct HostFailoverState {
     dir: PathBuf,
     pub setup: Mutex<Setup>,
     pub etcd: Mutex<Option<Arc<Etcd>>>,
     pub peers: Mutex<BTreeMap<HostId, mainstay_rpc::AgentClient>>,
     pub clusters: Mutex<BTreeMap<ClusterId, ClusterLeadership>>,
-    pub locals: Mutex<BTreeMap<NodeId, Arc<FailoverNode>>>,
-    /// The last one of each node.
+    pub nodes: Mutex<BTreeMap<NodeId, Arc<FailoverNode>>>,
+    /// The last time that failover killed each node.
     pub kills: Mutex<BTreeMap<NodeId, Crash>>,
     /// Locked while a cluster's file is written and its route is applied.
-    pub changing: tokio::sync::Mutex<()>,
-    /// Locked while the setup changes, and while what was read by it is taken in.
-    pub changing_etcd: tokio::sync::Mutex<()>,
-    /// See [`super::urgent`].
-    pub urgent: Mutex<Option<Handle>>,
+    pub cluster_lock: tokio::sync::Mutex<()>,
+    /// Locked while the setup changes, and while keys that were read with that setup are applied.
+    pub setup_lock: tokio::sync::Mutex<()>,
+    /// The runtime of the [lease thread](super::lease_thread).
+    pub lease_runtime: Mutex<Option<Handle>>,
     /// When etcd last answered, by `boot_time`.
-    pub etcd_heard_at: Mutex<Option<u64>>,
+    pub etcd_answered_at: Mutex<Option<u64>>,
 }
 
 impl HostFailoverState {
-    /// A file that is damaged is an error: it may say that a node must not be reached.
+    /// Reads the saved state. A damaged file is an error, as it may say that a node must not be
+    /// reached.
     pub fn open(dir: PathBuf) -> Result<HostFailoverState> {
         let mut clusters = BTreeMap::new();
         for file in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
@@ -78,36 +88,34 @@ impl HostFailoverState {
                 .to_str()
                 .and_then(|name| ClusterId::parse(name.strip_suffix(".json")?));
             if let Some(id) = id {
-                clusters.extend(read_json(&file.path())?.map(|shared| (id, shared)));
+                clusters.extend(read_json(&file.path())?.map(|leadership| (id, leadership)));
             }
         }
         let setup = Mutex::new(read_json(&dir.join("setup.json"))?.unwrap_or_default());
-        let (etcd, peers, locals, kills, changing, changing_etcd, urgent, etcd_heard_at) =
-            Default::default();
         Ok(HostFailoverState {
             dir,
             setup,
-            etcd,
-            peers,
+            etcd: Default::default(),
+            peers: Default::default(),
             clusters: Mutex::new(clusters),
-            locals,
-            kills,
-            changing,
-            changing_etcd,
-            urgent,
-            etcd_heard_at,
+            nodes: Default::default(),
+            kills: Default::default(),
+            cluster_lock: Default::default(),
+            setup_lock: Default::default(),
+            lease_runtime: Default::default(),
+            etcd_answered_at: Default::default(),
         })
     }
 
-    pub fn urgent(&self) -> Handle {
-        self.urgent.lock().clone().unwrap_or_else(Handle::current)
+    pub fn lease_runtime(&self) -> Handle {
+        self.lease_runtime.lock().clone().unwrap_or_else(Handle::current)
     }
 
-    pub fn kept(&self, node: &NodeId) -> Result<DurableState> {
+    pub fn saved_state(&self, node: &NodeId) -> Result<DurableState> {
         Ok(read_json(&self.dir.join(format!("{node}.json")))?.unwrap_or_default())
     }
 
-    /// Durably. `None` removes the file.
+    /// Saves a file durably, or removes it for `None`.
     pub async fn save<T: Serialize + Send + 'static>(
         &self,
         name: &str,
@@ -123,43 +131,45 @@ impl HostFailoverState {
         .await
     }
 
+    /// Whether `etcd` is still the client of the current setup.
     pub fn is_current(&self, etcd: &Arc<Etcd>) -> bool {
         self.etcd.lock().as_ref().is_some_and(|current| Arc::ptr_eq(current, etcd))
     }
 
-    /// The node gets other data, which may say that the engine is to wait for replicas.
-    pub fn note_old_data(&self, node: &NodeId) {
-        self.local(node).into_iter().for_each(|local| local.lead.lock().kept.waits = true);
+    /// Records that the node gets other data, whose settings may make the engine wait for replicas.
+    pub fn mark_data_replaced(&self, node: &NodeId) {
+        self.node(node).into_iter().for_each(|local| local.machine.lock().kept.waits = true);
     }
 
-    pub fn shared(&self, cluster: &ClusterId) -> Option<ClusterLeadership> {
+    pub fn leadership(&self, cluster: &ClusterId) -> Option<ClusterLeadership> {
         self.clusters.lock().get(cluster).cloned()
     }
 
-    pub fn local(&self, node: &NodeId) -> Option<Arc<FailoverNode>> {
-        self.locals.lock().get(node).cloned()
+    pub fn node(&self, node: &NodeId) -> Option<Arc<FailoverNode>> {
+        self.nodes.lock().get(node).cloned()
     }
 
-    pub fn locals_of(&self, cluster: &ClusterId) -> Vec<Arc<FailoverNode>> {
-        self.locals.lock().values().filter(|local| local.cluster == *cluster).cloned().collect()
+    pub fn nodes_of(&self, cluster: &ClusterId) -> Vec<Arc<FailoverNode>> {
+        self.nodes.lock().values().filter(|local| local.cluster == *cluster).cloned().collect()
     }
 
-    /// The node was fenced. It is started again only with other data, whatever the key says.
-    pub async fn end_lead(&self, node: &NodeId, endpoint: &dyn GatewayControl) -> Result<()> {
-        if let Some(local) = self.local(node) {
-            local.lead.lock().fenced();
-        } else if self.kept(node)? != DurableState::default() {
+    /// Records that the node was fenced. It is started again only with other data, whatever the
+    /// leader key says.
+    pub async fn mark_fenced(&self, node: &NodeId, endpoint: &dyn GatewayControl) -> Result<()> {
+        if let Some(local) = self.node(node) {
+            local.machine.lock().fenced();
+        } else if self.saved_state(node)? != DurableState::default() {
             endpoint.set_gates(node, &[]).await?;
             self.save::<DurableState>(node.as_str(), None).await?;
         }
         Ok(())
     }
 
-    /// Whether the node may be started: not as a primary that another node may have replaced.
+    /// Whether the node may be started. A primary that another node may have replaced must not.
     pub fn may_run(&self, node: &NodeId) -> bool {
-        match self.local(node) {
-            Some(local) => local.lead.lock().may_run(mainstay_gateway::boot_time()),
-            None => self.kept(node).is_ok_and(|kept| kept.led.is_none()),
+        match self.node(node) {
+            Some(local) => local.machine.lock().may_run(mainstay_gateway::boot_time()),
+            None => self.saved_state(node).is_ok_and(|saved| saved.led.is_none()),
         }
     }
 }

@@ -19,12 +19,12 @@ use mainstay_rpc::verbs::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// A primary renews its key all the time, so a change may have to be tried again.
-const TRIES: usize = 6;
+/// How often a change of a leader key is tried, as the primary renews the key all the time.
+const ATTEMPTS: usize = 6;
 const MODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Agent {
-    /// The other hosts of the installation, as far as this one was told.
+    /// Returns the other hosts of the installation that this host knows of.
     pub fn peers(&self) -> Vec<HostId> {
         self.failover.peers.lock().keys().cloned().collect()
     }
@@ -34,7 +34,7 @@ impl Agent {
         verb: SetCoordination,
         _: &CallContext,
     ) -> Result<Done> {
-        let _changing = self.failover.changing_etcd.lock().await;
+        let _lock = self.failover.setup_lock.lock().await;
         let before = self.failover.setup.lock().clone();
         let mut setup =
             Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login };
@@ -52,11 +52,11 @@ impl Agent {
         }
         if setup != before {
             if setup.coordination.incarnation > before.coordination.incarnation {
-                // Every state machine of the new life has its lease, also one that is created
-                // before the setup is saved.
+                // Every state machine of the new incarnation gets its lease, including one that is
+                // created before the setup is saved.
                 self.failover.setup.lock().coordination.lease_ms = setup.coordination.lease_ms;
-                self.end_etcd().await?;
-                self.begin_life(&verb.primaries).await?;
+                self.remove_etcd().await?;
+                self.begin_incarnation(&verb.primaries).await?;
             } else if setup.coordination.removed != before.coordination.removed {
                 self.stop_etcd().await?;
             }
@@ -64,78 +64,88 @@ impl Agent {
             *self.failover.setup.lock() = setup;
             self.connect_peers();
         }
-        // It is tried again and again. Until this verb succeeds, the host gets no endpoints.
+        // A failure is only logged, as a background loop retries the start, and the host gets no
+        // endpoints until this verb succeeds.
         let _ = self
-            .keep_etcd()
+            .reconcile_etcd()
             .await
             .inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
         Ok(Done {})
     }
 
-    /// No key counts any more. A node that led goes on if the control plane names it, and is fenced
-    /// otherwise.
-    async fn begin_life(&self, primaries: &[NodeId]) -> Result<()> {
-        let locals: Vec<_> = self.failover.locals.lock().values().cloned().collect();
+    /// Resets the state after etcd was rebuilt, as no old leader key counts any more. A primary
+    /// continues if the control plane names it, and is fenced otherwise.
+    async fn begin_incarnation(&self, primaries: &[NodeId]) -> Result<()> {
+        let locals: Vec<_> = self.failover.nodes.lock().values().cloned().collect();
         for local in locals {
-            let before = local.lead.lock().kept.clone();
-            if let Some(shared) = self
+            let before = local.machine.lock().kept.clone();
+            if let Some(leadership) = self
                 .failover
-                .shared(&local.cluster)
+                .leadership(&local.cluster)
                 .filter(|_| before.led.is_some() && !primaries.contains(&local.id))
             {
-                self.work(&local.id, &EngineAction::Fence, &shared.members).await?;
+                self.perform_engine_action(&local.id, &EngineAction::Fence, &leadership.members)
+                    .await?;
             }
-            *local.lead.lock() = FailoverMachine::new(
+            *local.machine.lock() = FailoverMachine::new(
                 local.id.clone(),
                 DurableState { waits: before.waits, ..DurableState::default() },
                 self.timing(),
                 boot_time(),
             );
-            self.apply(&local).await?;
+            self.save_and_set_gates(&local).await?;
         }
-        let _changing = self.failover.changing.lock().await;
-        let all: Vec<ClusterLeadership> = self.failover.clusters.lock().values().cloned().collect();
-        for shared in all {
-            // Endpoints stay as they lead until the control plane sends a route.
-            self.keep_shared(ClusterLeadership { seen: None, route: None, ..shared }).await?;
+        let _lock = self.failover.cluster_lock.lock().await;
+        let clusters: Vec<ClusterLeadership> =
+            self.failover.clusters.lock().values().cloned().collect();
+        for leadership in clusters {
+            // The endpoints keep their targets until the control plane sends a route.
+            self.save_leadership(ClusterLeadership { seen: None, route: None, ..leadership })
+                .await?;
         }
         Ok(())
     }
 
     pub(crate) async fn set_members(&self, verb: SetMembers, _: &CallContext) -> Result<Done> {
-        let changing = self.failover.changing.lock().await;
-        let mut shared = ClusterLeadership { members: verb.members, seen: None, route: None };
-        if let Some(before) = self.failover.shared(&shared.members.cluster) {
+        let guard = self.failover.cluster_lock.lock().await;
+        let mut leadership = ClusterLeadership { members: verb.members, seen: None, route: None };
+        if let Some(before) = self.failover.leadership(&leadership.members.cluster) {
             // A control plane with an old copy of its database may not know the nodes that the key
             // names.
-            let named = |id: &NodeId| {
-                before.seen.iter().map(|seen| &seen.record).any(|key| {
+            let is_in_key = |id: &NodeId| {
+                before.seen.iter().map(|known| &known.record).any(|key| {
                     !key.paused && (key.last_primary == *id || key.candidates.contains(id))
                 })
             };
-            for (id, node) in before.members.nodes.iter().filter(|(id, _)| named(id)) {
-                shared.members.nodes.entry(id.clone()).or_insert_with(|| node.clone());
+            for (id, node) in before.members.nodes.iter().filter(|(id, _)| is_in_key(id)) {
+                leadership.members.nodes.entry(id.clone()).or_insert_with(|| node.clone());
             }
-            (shared.seen, shared.route) = (before.seen, before.route);
+            leadership.seen = before.seen;
+            leadership.route = before.route;
         }
-        let members = shared.members.clone();
-        self.keep_shared(shared).await?;
-        drop(changing);
+        let members = leadership.members.clone();
+        self.save_leadership(leadership).await?;
+        drop(guard);
         match verb.primary.filter(|primary| members.nodes.contains_key(primary)) {
-            Some(primary) => self.wait_for_mode(&primary, &members).await,
+            Some(primary) => self.wait_for_replication_mode(&primary, &members).await,
             None => Ok(Done {}),
         }
     }
 
-    /// Only `strict` promises that no write is acknowledged before.
-    async fn wait_for_mode(&self, primary: &NodeId, members: &ClusterMembers) -> Result<Done> {
+    /// Waits until the primary applies the cluster's replication mode. A timeout is an error only
+    /// for `strict`, which promises that no write is acknowledged before that.
+    async fn wait_for_replication_mode(
+        &self,
+        primary: &NodeId,
+        members: &ClusterMembers,
+    ) -> Result<Done> {
         let deadline = Instant::now() + MODE_TIMEOUT;
-        self.failover.local(primary).inspect(|local| local.look_now.notify_one());
+        self.failover.node(primary).inspect(|local| local.probe_now.notify_one());
         while self.is_running(primary).await?
             && !self
                 .failover
-                .local(primary)
-                .is_some_and(|local| local.lead.lock().keeps_mode(members, boot_time()))
+                .node(primary)
+                .is_some_and(|local| local.machine.lock().keeps_mode(members, boot_time()))
         {
             match Instant::now() >= deadline {
                 true if members.replication == ReplicationMode::Strict => {
@@ -161,7 +171,7 @@ impl Agent {
             .clusters
             .lock()
             .iter()
-            .filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?)))
+            .filter_map(|(id, leadership)| Some((id.clone(), leadership.seen.clone()?)))
             .collect())
     }
 
@@ -179,7 +189,7 @@ impl Agent {
         verb: NoteLeaderRecord,
         _: &CallContext,
     ) -> Result<Done> {
-        self.note_key(&verb.cluster, &verb.value).await.map(|()| Done {})
+        self.apply_leader_key(&verb.cluster, &verb.value).await.map(|()| Done {})
     }
 
     pub(crate) async fn check_etcd(&self, _: CheckEtcd, _: &CallContext) -> Result<EtcdHealth> {
@@ -192,20 +202,20 @@ impl Agent {
             ..EtcdHealth::default()
         };
         if let Some(etcd) = &etcd {
-            let ask = |member| async move {
-                Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1)
+            let check_member = |member| async move {
+                etcd.health(member).await?;
+                Ok::<_, Error>(etcd.doubt(member).await)
             };
-            for (name, answer) in
-                names.iter().zip(futures::future::join_all((0..names.len()).map(ask)).await)
+            for (name, answer) in names
+                .iter()
+                .zip(futures::future::join_all((0..names.len()).map(check_member)).await)
             {
                 health.members.insert(name.clone(), answer.is_ok());
                 match answer {
                     Ok(warning) => health.warning = health.warning.or(warning),
                     Err(e) => {
-                        (health.has_rolled_back, health.first_error) = (
-                            health.has_rolled_back || e.code == ErrorCode::EtcdSetBack,
-                            health.first_error.or(e.internal_detail),
-                        )
+                        health.has_rolled_back |= e.code == ErrorCode::EtcdSetBack;
+                        health.first_error = health.first_error.or(e.internal_detail);
                     }
                 }
             }
@@ -222,9 +232,9 @@ impl Agent {
         })
     }
 
-    /// Replaces the key by what `change` makes of it, unless that is `None`. Returns the key as it
-    /// is then.
-    async fn change_key(
+    /// Replaces the leader key by the result of `change`, unless that is `None`. Returns the key's
+    /// value afterwards.
+    async fn change_leader_key(
         &self,
         cluster: &ClusterId,
         change: impl Fn(Option<&LeaderRecord>) -> Option<LeaderRecord>,
@@ -242,13 +252,13 @@ impl Agent {
                 .ok_or_else(|| Error::unavailable(ErrorCode::KeyChanged, "the primary is changing"))
         };
         let mut result = attempt().await;
-        for _ in 1..TRIES {
+        for _ in 1..ATTEMPTS {
             if result.is_err() {
                 result = attempt().await;
             }
         }
         if let Ok(Some(value)) = &result {
-            self.note_key(cluster, value).await?;
+            self.apply_leader_key(cluster, value).await?;
         }
         result
     }
@@ -258,40 +268,43 @@ impl Agent {
         verb: EnableFailover,
         _: &CallContext,
     ) -> Result<Option<VersionedRecord>> {
-        for _ in 0..TRIES {
-            // Its members may have come just now.
-            if self.failover.local(&verb.node).is_none() {
+        for _ in 0..ATTEMPTS {
+            // The cluster's members may have just arrived, and the node's state machine starts a
+            // moment later.
+            if self.failover.node(&verb.node).is_none() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
         let local = self
             .failover
-            .local(&verb.node)
+            .node(&verb.node)
             .filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
         let local = local.ok_or_else(|| {
             Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet")
         })?;
-        let first = |before: Option<&LeaderRecord>| {
+        let first_key = |before: Option<&LeaderRecord>| {
             LeaderRecord::with_primary(
                 &verb.node,
                 before.map_or(0, |key| key.epoch) + 1,
                 verb.replication,
             )
         };
-        self.change_key(&local.cluster, |before| {
-            before.is_none_or(|key| key.paused).then(|| first(before))
+        self.change_leader_key(&local.cluster, |before| {
+            before.is_none_or(|key| key.paused).then(|| first_key(before))
         })
         .await
     }
 
-    /// A key that is paused is written again, so that no write that is still under way can succeed.
+    /// Pauses failover. A key that is already paused is written again, so that no write that is
+    /// still under way can succeed.
     pub(crate) async fn pause_failover(
         &self,
         verb: PauseFailover,
         _: &CallContext,
     ) -> Result<Option<VersionedRecord>> {
-        // Until it is promoted, only its agent can make it the primary.
-        let runs = self.is_running(&verb.node).await?;
+        // A running node that holds the key but is not promoted yet can become the primary only
+        // through its agent.
+        let is_running = self.is_running(&verb.node).await?;
         let pause = |before: Option<&LeaderRecord>| {
             let key = before.cloned().unwrap_or_else(|| {
                 LeaderRecord::with_primary(&verb.node, 0, ReplicationMode::Async)
@@ -301,21 +314,21 @@ impl Agent {
             } else {
                 (key.epoch, LeaderPhase::Open)
             };
-            (key.paused
-                || key.last_primary == verb.node && !(runs && key.phase == LeaderPhase::Held))
-                .then(|| LeaderRecord {
-                    phase,
-                    paused: true,
-                    ..LeaderRecord::with_primary(&verb.node, epoch, key.replication)
-                })
+            let is_taking_over = is_running && key.phase == LeaderPhase::Held;
+            let may_pause = key.paused || key.last_primary == verb.node && !is_taking_over;
+            may_pause.then(|| LeaderRecord {
+                phase,
+                paused: true,
+                ..LeaderRecord::with_primary(&verb.node, epoch, key.replication)
+            })
         };
-        let value = self.change_key(&verb.cluster, pause).await?;
+        let value = self.change_leader_key(&verb.cluster, pause).await?;
         if let Some(local) = self
             .failover
-            .local(&verb.node)
+            .node(&verb.node)
             .filter(|_| value.as_ref().is_some_and(|value| value.record.paused))
         {
-            self.apply(&local).await?;
+            self.save_and_set_gates(&local).await?;
         }
         Ok(value)
     }
@@ -325,7 +338,7 @@ impl Agent {
         verb: DeferTakeover,
         _: &CallContext,
     ) -> Result<bool> {
-        self.promise_here(verb)
+        self.promise_locally(verb)
     }
 
     pub(crate) async fn seal_replica(
@@ -333,6 +346,6 @@ impl Agent {
         verb: SealReplica,
         _: &CallContext,
     ) -> Result<Option<ElectionReply>> {
-        self.seal_here(verb).await
+        self.seal_locally(verb).await
     }
 }

@@ -5,8 +5,8 @@ use crate::{
     agent::Agent,
     host::network::{dial, dial_external_etcd},
     lead::{
-        lease_thread::{LeaseThread, pass_on_panic},
-        state::{FailoverNode, Setup},
+        lease_thread::{LeaseThread, resume_panic},
+        state::{AppliedState, FailoverNode, Setup},
     },
 };
 use mainstay_coordination::{DurableState, Etcd, FailoverMachine, Timing};
@@ -15,36 +15,36 @@ use mainstay_model::{ClusterId, HostId, NodeId, Result, fleet::AGENT_PORT, leade
 use std::{sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::sleep};
 
-const READ_EVERY: Duration = Duration::from_millis(150);
-const KEEP_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Agent {
-    /// Never returns. On one machine there is nothing to do.
-    pub async fn lead(self: Arc<Self>) {
-        let urgent = LeaseThread::start();
-        *self.failover.urgent.lock() = Some(urgent.handle());
+    /// Runs all background loops, and never returns. They are idle on a host without other hosts.
+    pub async fn run_failover(self: Arc<Self>) {
+        let lease_thread = LeaseThread::start();
+        *self.failover.lease_runtime.lock() = Some(lease_thread.handle());
         self.connect_peers();
-        let member = async {
+        let etcd_member = async {
             loop {
                 if self.failover.setup.lock().own.is_some() {
-                    let _changing = self.failover.changing_etcd.lock().await;
-                    let _ = self.keep_etcd().await.inspect_err(|e| {
+                    let _lock = self.failover.setup_lock.lock().await;
+                    let _ = self.reconcile_etcd().await.inspect_err(|e| {
                         tracing::warn!("this host's member of etcd does not run: {e}")
                     });
                 }
-                sleep(KEEP_EVERY).await;
+                sleep(RETRY_INTERVAL).await;
             }
         };
-        let reading = urgent.handle().spawn(self.clone().read_keys());
+        let reading = lease_thread.handle().spawn(self.clone().poll_leader_keys());
         tokio::join!(
-            async { pass_on_panic(reading.await) },
-            self.run_leads(),
-            member,
+            async { resume_panic(reading.await) },
+            self.run_failover_machines(),
+            etcd_member,
             self.serve_health()
         );
     }
 
-    /// A new connection, which is made when it is first used.
+    /// Returns a new client of another host's agent. It connects when it is first used.
     pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::AgentClient> {
         let address = *self.failover.setup.lock().coordination.hosts.get(host)?;
         let dial = self.guard_dialer(dial(
@@ -58,27 +58,29 @@ impl Agent {
         )
     }
 
-    /// By the setup as it is now. These connections carry only what failover needs.
+    /// Creates the clients of the other hosts and of etcd from the current setup. These connections
+    /// carry only what failover needs.
     pub(crate) fn connect_peers(&self) {
-        let urgent = self.failover.urgent();
-        let _entered = urgent.enter();
-        let Setup { own, coordination, login } = self.failover.setup.lock().clone();
-        let address = |host| {
+        let lease_runtime = self.failover.lease_runtime();
+        let _entered = lease_runtime.enter();
+        let Setup { own: own_host, coordination, login } = self.failover.setup.lock().clone();
+        let address_of = |host| {
             coordination
                 .listen
-                .filter(|_| Some(host) == own.as_ref())
+                .filter(|_| Some(host) == own_host.as_ref())
                 .or(coordination.hosts.get(host).copied())
         };
-        let to = |host, port| {
-            Some(dial(&self.config.data_dir, (address(host)?, port).into(), Some(host)))
+        let dial_host = |host, port| {
+            Some(dial(&self.config.data_dir, (address_of(host)?, port).into(), Some(host)))
         };
-        let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
+        let others = coordination.hosts.keys().filter(|host| Some(*host) != own_host.as_ref());
         let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
         *self.failover.peers.lock() = peers;
-        let external = login
-            .iter()
-            .flat_map(|login| coordination.external.iter().map(|to| dial_external_etcd(login, to)));
-        let dials = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external);
+        let external = login.iter().flat_map(|login| {
+            coordination.external.iter().map(|address| dial_external_etcd(login, address))
+        });
+        let dials =
+            coordination.etcd.iter().filter_map(|host| dial_host(host, ETCD_PORT)).chain(external);
         let members: Vec<_> =
             dials.map(|dial| mainstay_rpc::channel(self.guard_dialer(dial))).collect();
         *self.failover.etcd.lock() = (!members.is_empty()).then(|| {
@@ -86,71 +88,73 @@ impl Agent {
         });
     }
 
-    async fn read_keys(self: Arc<Self>) {
-        // All keys are read again for another etcd, and for clusters and nodes that are new here.
+    async fn poll_leader_keys(self: Arc<Self>) {
+        // All keys are read again for another etcd, and for clusters and nodes that are new on this
+        // host.
         let mut revision = 0;
-        let mut read_for = (0, vec![], vec![]);
+        let mut last_scope = (0, vec![], vec![]);
         loop {
-            sleep(READ_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let Some(etcd) = self.failover.etcd.lock().clone() else { continue };
-            let life = self.failover.setup.lock().coordination.incarnation;
+            let incarnation = self.failover.setup.lock().coordination.incarnation;
             let locals: Vec<Arc<FailoverNode>> =
-                self.failover.locals.lock().values().cloned().collect();
-            let now_for = (
-                life,
+                self.failover.nodes.lock().values().cloned().collect();
+            let scope = (
+                incarnation,
                 self.failover.clusters.lock().keys().cloned().collect(),
-                locals.iter().map(|l| l.id.clone()).collect(),
+                locals.iter().map(|local| local.id.clone()).collect(),
             );
-            let Ok((now, changed)) =
-                etcd.since(if now_for == read_for { revision } else { 0 }).await
+            let Ok((latest_revision, changed)) =
+                etcd.since(if scope == last_scope { revision } else { 0 }).await
             else {
                 continue;
             };
-            let _life = self.failover.changing_etcd.lock().await;
+            let _setup_lock = self.failover.setup_lock.lock().await;
             if !self.failover.is_current(&etcd) {
                 continue;
             }
-            *self.failover.etcd_heard_at.lock() = Some(boot_time());
-            locals.iter().for_each(|local| local.lead.lock().heard_etcd(boot_time()));
-            let mut is_noted = true;
+            *self.failover.etcd_answered_at.lock() = Some(boot_time());
+            locals.iter().for_each(|local| local.machine.lock().heard_etcd(boot_time()));
+            let mut are_all_applied = true;
             for (cluster, value) in changed {
-                is_noted &= self
-                    .note_key(&cluster, &value)
+                are_all_applied &= self
+                    .apply_leader_key(&cluster, &value)
                     .await
                     .inspect_err(|e| tracing::warn!("{cluster} is not led by its key: {e}"))
                     .is_ok();
             }
-            if is_noted {
-                (revision, read_for) = (now, now_for);
+            if are_all_applied {
+                revision = latest_revision;
+                last_scope = scope;
             }
         }
     }
 
-    async fn run_leads(self: &Arc<Self>) {
+    async fn run_failover_machines(self: &Arc<Self>) {
         let mut running = JoinSet::new();
         loop {
-            let all: Vec<_> = self
+            let clusters: Vec<_> = self
                 .failover
                 .clusters
                 .lock()
                 .values()
-                .map(|shared| shared.members.clone())
+                .map(|leadership| leadership.members.clone())
                 .collect();
-            for (cluster, node) in all
+            for (cluster, node) in clusters
                 .iter()
                 .flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node)))
             {
-                if self.failover.local(node).is_none() && self.registry.get(node).is_ok() {
-                    match self.new_local(cluster, node) {
-                        Ok(local) => drop(running.spawn(self.clone().run_to_its_end(local))),
+                if self.failover.node(node).is_none() && self.registry.get(node).is_ok() {
+                    match self.add_failover_node(cluster, node) {
+                        Ok(local) => drop(running.spawn(self.clone().run_and_clean_up(local))),
                         Err(e) => tracing::error!("{node} takes no part in failover: {e}"),
                     }
                 }
             }
             while let Some(ended) = running.try_join_next() {
-                pass_on_panic(ended);
+                resume_panic(ended);
             }
-            sleep(READ_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -158,27 +162,27 @@ impl Agent {
         Timing::with_lease(self.failover.setup.lock().coordination.lease_ms())
     }
 
-    fn new_local(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<FailoverNode>> {
-        let kept = self.failover.kept(node)?;
-        let lead =
-            FailoverMachine::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
-        let (wake, look_now, sealing) = Default::default();
+    fn add_failover_node(&self, cluster: &ClusterId, node: &NodeId) -> Result<Arc<FailoverNode>> {
+        let durable = self.failover.saved_state(node)?;
+        let machine =
+            FailoverMachine::new(node.clone(), durable.clone(), self.timing(), boot_time()).into();
         let local = Arc::new(FailoverNode {
             id: node.clone(),
             cluster: cluster.clone(),
-            lead,
-            applied: (kept, None).into(),
-            wake,
-            look_now,
-            sealing,
+            machine,
+            applied: AppliedState { durable, gates: None }.into(),
+            wake: Default::default(),
+            probe_now: Default::default(),
+            sealing: Default::default(),
         });
-        self.failover.locals.lock().insert(node.clone(), local.clone());
+        self.failover.nodes.lock().insert(node.clone(), local.clone());
         Ok(local)
     }
 
-    /// Its address may be given to another node, so its gates must not stay.
-    async fn run_to_its_end(self: Arc<Self>, local: Arc<FailoverNode>) {
-        self.run_lead(&local).await;
+    /// Runs the node's state machine, and then removes its gates and its saved state, as its
+    /// address may be given to another node.
+    async fn run_and_clean_up(self: Arc<Self>, local: Arc<FailoverNode>) {
+        self.run_failover_machine(&local).await;
         while self
             .config
             .endpoint
@@ -187,8 +191,8 @@ impl Agent {
             .and(self.failover.save::<DurableState>(local.id.as_str(), None).await)
             .is_err()
         {
-            sleep(KEEP_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
-        self.failover.locals.lock().remove(&local.id);
+        self.failover.nodes.lock().remove(&local.id);
     }
 }

@@ -182,7 +182,7 @@ impl Agent {
     fn other_hosts(&self, plan: &NodePlan) -> BTreeSet<HostId> {
         let members = self
             .failover
-            .shared(&plan.cluster)
+            .leadership(&plan.cluster)
             .into_iter()
             .flat_map(|shared| shared.members.nodes.into_values());
         let own = self.failover.setup.lock().own.clone();

@@ -311,7 +311,7 @@ impl Agent {
                 .await?;
         }
         self.config.runtime.stop(&registry::instance_id(&verb.node), StopMode::Kill).await?;
-        self.failover.end_lead(&verb.node, &*self.config.endpoint).await.map(|()| Done {})
+        self.failover.mark_fenced(&verb.node, &*self.config.endpoint).await.map(|()| Done {})
     }
 
     pub(crate) async fn release_fence(

@@ -21,7 +21,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Vec<HostedNode>> {
         let hosted = |Record { plan, .. }| {
-            self.failover.shared(&plan.cluster)?.members.nodes.get(&plan.id)?;
+            self.failover.leadership(&plan.cluster)?.members.nodes.get(&plan.id)?;
             let has_own_failover = plan.peers.is_some() || plan.shard.is_some();
             let address = (plan.address, plan.port).into();
             Some(HostedNode {

@@ -85,7 +85,7 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
 
 impl Agent {
     pub(crate) async fn swap_data(&self, verb: SwapData, context: &CallContext) -> Result<Done> {
-        self.failover.note_old_data(&verb.plan.id);
+        self.failover.mark_data_replaced(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
@@ -123,7 +123,7 @@ impl Agent {
     }
 
     pub(crate) async fn swap_back(&self, verb: SwapBack, context: &CallContext) -> Result<Done> {
-        self.failover.note_old_data(&verb.plan.id);
+        self.failover.mark_data_replaced(&verb.plan.id);
         let (label, aside) = labels(&verb.label, &verb.aside)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;

@@ -38,7 +38,7 @@ impl Agent {
         let storage = self.open_repository(repository).await?;
         let (_, facts) = storage.metadata(snapshot).await?;
         let ahead = self.comparisons.take(plan, true).await?;
-        self.failover.note_old_data(&plan.id);
+        self.failover.mark_data_replaced(&plan.id);
         self.registry.change(&plan.id, forget_data).await?;
         blocking(move || move_data(&root, DATA)).await?;
         let node = self.prepared_node(plan).await?;
