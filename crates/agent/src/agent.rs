@@ -100,7 +100,7 @@ pub struct Agent {
     pub(crate) consoles: consoles::Consoles,
     pub(crate) directory_check_lock: DirectoryCheckLock,
     pub(crate) failover: HostFailoverState,
-    pub(crate) maintenance: crate::node::upkeep::Findings,
+    pub(crate) maintenance: crate::node::upkeep::MaintenanceResults,
     pub(crate) health: crate::node::health::HealthResults,
     pub(crate) response_tracker: crate::node::slow_probes::ResponseTracker,
     pub(crate) plan_cache: crate::node::plan_cache::PlanCache,
@@ -201,7 +201,7 @@ impl Agent {
 
     /// Finishes interrupted deletions in the background.
     fn finish_interrupted_deletions(&self) {
-        for remnant in self.volumes.remnants() {
+        for remnant in self.volumes.interrupted_deletions() {
             tokio::task::spawn_blocking(move || {
                 if let Err(e) = volumes::remove_tree(&remnant) {
                     tracing::warn!("an interrupted deletion could not be finished: {e}");

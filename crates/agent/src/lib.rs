@@ -32,5 +32,5 @@ pub use host::{
 };
 pub use inspect::samplers::set_query_interval;
 pub use node::registry::DesiredRunState;
-pub use peers::remote_storage::BorrowedStorages;
+pub use peers::remote_storage::RemoteStorages;
 pub use restore::recovery;

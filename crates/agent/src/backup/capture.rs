@@ -12,7 +12,7 @@ use crate::{
     host::files::blocking,
     host::tree::tree_bytes,
     node::{lifecycle::refuse_stale_read, registry::DesiredRunState, volumes::DATA},
-    peers::barrier::FarMember,
+    peers::barrier::RemoteMember,
     text,
 };
 use mainstay_drivers::{
@@ -185,7 +185,7 @@ impl Agent {
         replica: &NodePlan,
         limits: &LagLimits,
     ) -> (NodeObservation, NodeObservation) {
-        futures::join!(self.probe_one(replica), self.probe_one(&limits.primary))
+        futures::join!(self.probe_node(replica), self.probe_node(&limits.primary))
     }
 
     /// Checks the lag regularly. Never returns.
@@ -269,7 +269,7 @@ impl Agent {
         let member: Arc<dyn BarrierMember> = match self.first_host.get() {
             None => self.barriers.join(barrier, writers, &context.progress),
             Some(first_host) => {
-                Arc::new(FarMember::join(first_host, barrier, writers, &context.progress).await?)
+                Arc::new(RemoteMember::join(first_host, barrier, writers, &context.progress).await?)
             }
         };
         let source = match base {

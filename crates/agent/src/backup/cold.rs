@@ -11,7 +11,7 @@ use crate::{
         registry::DesiredRunState,
         volumes::{DATA, DirectoryState, make_dir},
     },
-    peers::seed::{LENT_COPY, LENT_DATA, Refusal, receive},
+    peers::seed::{COPY_FILE_SET, RemoteError, STOPPED_FILE_SET, stream_from_peer},
 };
 use mainstay_drivers::{
     engine::{ColdBackups, NodePlan},
@@ -54,7 +54,7 @@ impl Agent {
     ) -> Result<u64> {
         let plan = &verb.plan;
         self.cold_backups(&plan.engine)?;
-        self.volumes.has_data(plan)?;
+        self.volumes.require_data(plan)?;
         let data = self.volumes.root_path(&plan.id).join(DATA);
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         let Some(reserved) = verb.copy_after else { return Ok(bytes) };
@@ -133,10 +133,10 @@ impl Agent {
         };
         for member in &cold.nodes {
             let plan = &member.plan;
-            let (source, refusal) = match &member.host {
-                None => (self.cold_source(plan, cold.is_copied).await?, Refusal::default()),
+            let (source, remote_error) = match &member.host {
+                None => (self.cold_source(plan, cold.is_copied).await?, RemoteError::default()),
                 Some(host) => {
-                    let file_set = if cold.is_copied { LENT_COPY } else { LENT_DATA };
+                    let file_set = if cold.is_copied { COPY_FILE_SET } else { STOPPED_FILE_SET };
                     let verb = StreamNodeData {
                         node: plan.id.clone(),
                         password: plan.accounts.replication.clone(),
@@ -144,13 +144,19 @@ impl Agent {
                         lent: Some(file_set.into()),
                         compress: true,
                     };
-                    let peer = self.peer(host, &plan.name)?;
-                    let (source, refusal) = receive(&peer, &verb, &combined.read_progress).await?;
-                    (Box::new(source) as Box<dyn SnapshotSource>, refusal)
+                    let peer = self.peer_client(host, &plan.name)?;
+                    let (source, remote_error) =
+                        stream_from_peer(&peer, &verb, &combined.read_progress).await?;
+                    (Box::new(source) as Box<dyn SnapshotSource>, remote_error)
                 }
             };
             let directory = format!("node-{:02}", member.number).into();
-            combined.parts.push(NodePart { directory, source, refusal, is_directory_sent: false });
+            combined.parts.push(NodePart {
+                directory,
+                source,
+                remote_error,
+                is_directory_sent: false,
+            });
         }
         Ok(Box::new(combined))
     }
@@ -216,7 +222,7 @@ fn copy_tree(source_dir: &Path, target_dir: &OwnedFd, progress: &Progress) -> Re
 struct NodePart {
     directory: PathBuf,
     source: Box<dyn SnapshotSource>,
-    refusal: Refusal,
+    remote_error: RemoteError,
     /// Whether the entry for the node's directory was returned.
     is_directory_sent: bool,
 }
@@ -250,7 +256,7 @@ impl SnapshotSource for ClusterSource {
                     let path = part.directory.join(&entry.path);
                     return Some(Ok(SourceEntry { path, ..entry }));
                 }
-                Some(Err(e)) => return Some(Err(part.refusal.lock().take().unwrap_or(e))),
+                Some(Err(e)) => return Some(Err(part.remote_error.lock().take().unwrap_or(e))),
                 None => self.current += 1,
             }
         }

@@ -5,7 +5,7 @@ use crate::{
     agent::{Agent, CallContext},
     peers::{
         relay::{RelayedSource, Sender, send_source},
-        seed::{Refusal, receive},
+        seed::{RemoteError, stream_from_peer},
     },
 };
 use mainstay_drivers::{
@@ -53,7 +53,7 @@ impl Agent {
             read_progress: Progress::default(),
         };
         for shard in &verb.shards {
-            let (source, refusal) = match &shard.host {
+            let (source, remote_error) = match &shard.host {
                 Some(host) => {
                     let ShardSource { plan, .. } = shard;
                     let node = plan.id.clone();
@@ -65,8 +65,12 @@ impl Agent {
                         lent: None,
                         compress: true,
                     };
-                    receive(&self.peer(host, &plan.name)?, &request, &combined.read_progress)
-                        .await?
+                    stream_from_peer(
+                        &self.peer_client(host, &plan.name)?,
+                        &request,
+                        &combined.read_progress,
+                    )
+                    .await?
                 }
                 None => {
                     let source = self
@@ -90,14 +94,14 @@ impl Agent {
                             None,
                             &combined.read_progress,
                         ),
-                        Refusal::default(),
+                        RemoteError::default(),
                     )
                 }
             };
             combined.parts.push_back(ShardCapture {
                 number: shard.number,
                 source,
-                refusal,
+                remote_error,
                 prefetched: VecDeque::new(),
             });
         }
@@ -111,7 +115,7 @@ impl Agent {
 struct ShardCapture {
     number: u32,
     source: RelayedSource,
-    refusal: Refusal,
+    remote_error: RemoteError,
     /// The entries that were taken from the source early.
     prefetched: VecDeque<SourceEntry>,
 }
@@ -158,7 +162,13 @@ impl ShardedSource {
     fn begin(&mut self, mtime: Time) -> Result<()> {
         let failure = |part: &mut ShardCapture| {
             let e = part.begin(mtime).err()?;
-            Some(part.refusal.lock().take().unwrap_or(e).context(format!("shard {}", part.number)))
+            Some(
+                part.remote_error
+                    .lock()
+                    .take()
+                    .unwrap_or(e)
+                    .context(format!("shard {}", part.number)),
+            )
         };
         let failures = self.parts.iter_mut().filter_map(failure);
         let join = |joined: Error, next: Error| Error {
@@ -192,7 +202,9 @@ impl SnapshotSource for ShardedSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.next_entry();
         entry
-            .map_err(|e| self.parts.iter().find_map(|part| part.refusal.lock().take()).unwrap_or(e))
+            .map_err(|e| {
+                self.parts.iter().find_map(|part| part.remote_error.lock().take()).unwrap_or(e)
+            })
             .transpose()
     }
 

@@ -5,7 +5,7 @@ use crate::{
     agent::{Agent, CallContext},
     backup::pipe::CHUNK_BYTES,
     host::files::blocking,
-    peers::{remote_storage::next, storage_proxy::sender},
+    peers::{remote_storage::next_chunk, storage_proxy::blocking_sender},
     text::clean,
 };
 use mainstay_builds::{ARCH, refuse_unsupported};
@@ -328,7 +328,7 @@ impl Agent {
             let mut chunks =
                 first_host.call_streaming(&SendPackage { sha256: package.sha256.clone() }).await?;
             let mut file = cache.begin()?;
-            while let Some(chunk) = next(&mut chunks, progress).await? {
+            while let Some(chunk) = next_chunk(&mut chunks, progress).await? {
                 file.write(&chunk)?;
                 progress.add(chunk.len() as u64);
             }
@@ -361,7 +361,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Done> {
         let mut file = self.installs.cache.open(&verb.sha256)?;
-        let send = sender(&context.streams);
+        let send = blocking_sender(&context.streams);
         blocking(move || {
             loop {
                 let mut chunk = vec![];

@@ -16,7 +16,7 @@ impl Agent {
     ) -> Result<HostReport> {
         let report_node = |Record { plan, fenced, .. }| async move {
             ReportedNode {
-                seen: self.probe_one(&plan).await,
+                seen: self.probe_node(&plan).await,
                 name: plan.name,
                 cluster: plan.cluster_name.to_string(),
                 is_fenced: fenced,

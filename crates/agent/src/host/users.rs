@@ -101,7 +101,7 @@ impl Agent {
                 .registry
                 .ids_of(&plan.cluster)
                 .into_iter()
-                .map(|node| self.volumes.served(&node));
+                .map(|node| self.volumes.node_paths(&node));
             sandbox.writable.extend(paths.flat_map(|paths| [paths.root, paths.sockets]));
         }
         let companion_user = cluster_user(UserKind::Companion).or(user.clone());

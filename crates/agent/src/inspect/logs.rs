@@ -97,11 +97,12 @@ impl Agent {
         let slow_in_memory = match engine.capabilities().log_format {
             // The timeout is short, as the log files are needed most when the server does not
             // answer.
-            Some(format) => {
-                tokio::time::timeout(crate::node::ready::LOOK, format.slow_entries(&node))
-                    .await
-                    .ok()
-            }
+            Some(format) => tokio::time::timeout(
+                crate::node::ready::ENGINE_PROBE_TIMEOUT,
+                format.slow_entries(&node),
+            )
+            .await
+            .ok(),
             None => None,
         };
         let slow_in_memory = match slow_in_memory {

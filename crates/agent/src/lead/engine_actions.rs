@@ -87,7 +87,7 @@ impl Agent {
                 Err(_) => {}
             }
         }
-        let probed = self.probe_one(&record.plan).await;
+        let probed = self.probe_node(&record.plan).await;
         if let Some((monitor, _)) = session.as_ref().filter(|_| probed.slow) {
             // Logins are slow, so the session stays.
             return observe_through(monitor.as_ref()).await;
@@ -156,7 +156,7 @@ impl Agent {
         let record = self.registry.get(id)?;
         let engine = self.engine(&record.plan.engine)?;
         let position_if_cut_off = async || {
-            let probed = self.probe_one(&record.plan).await;
+            let probed = self.probe_node(&record.plan).await;
             let is_replica = should_serve(&record)
                 && probed.state == EngineState::Ready
                 && probed.role == Some(NodeRole::Replica);

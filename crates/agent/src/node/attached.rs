@@ -1,4 +1,5 @@
-//! Clusters that run without Mainstay. Their one node has no process.
+//! Handles attached clusters, which run without Mainstay. Such a cluster has one node without a
+//! process.
 
 use crate::agent::{Agent, CallContext};
 use mainstay_drivers::{
@@ -11,10 +12,10 @@ use mainstay_rpc::verbs::{CheckAttached, Done, GetRestoreSteps};
 
 impl Agent {
     pub(crate) fn is_attached(&self, plan: &NodePlan) -> bool {
-        self.attached(&plan.engine).is_ok()
+        self.attached_backups(&plan.engine).is_ok()
     }
 
-    fn attached(&self, engine: &str) -> Result<&dyn AttachedBackups> {
+    fn attached_backups(&self, engine: &str) -> Result<&dyn AttachedBackups> {
         let engine = self.engine(engine)?;
         let message = || {
             format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title)
@@ -30,7 +31,7 @@ impl Agent {
         verb: CheckAttached,
         _: &CallContext,
     ) -> Result<Done> {
-        self.attached(&verb.plan.engine)?
+        self.attached_backups(&verb.plan.engine)?
             .check_ready(&self.node(&verb.plan).await?)
             .await
             .map(|()| Done {})
@@ -41,11 +42,12 @@ impl Agent {
         verb: GetRestoreSteps,
         _: &CallContext,
     ) -> Result<Vec<RestoreStep>> {
-        Ok(self.attached(&verb.facts.engine)?.restore_steps(&verb.facts))
+        Ok(self.attached_backups(&verb.facts.engine)?.restore_steps(&verb.facts))
     }
 
-    /// Before its notes are deleted. A cluster that is gone for good can be removed too.
-    pub(crate) async fn leave_attached(&self, plan: &NodePlan) {
+    /// Ends an interrupted backup before the node's files are deleted. A failure is only logged, so
+    /// that a cluster that no longer exists can be removed too.
+    pub(crate) async fn release_attached(&self, plan: &NodePlan) {
         if let Err(e) =
             async { self.engine(&plan.engine)?.after_start(&self.node(plan).await?).await }.await
         {
@@ -57,8 +59,8 @@ impl Agent {
     }
 }
 
-/// An empty directory would count as lost data.
-pub(crate) async fn prepare_notes(node: &Node) -> Result<()> {
+/// Puts a file into the node's data directory, as an empty directory would count as lost data.
+pub(crate) async fn write_attached_marker(node: &Node) -> Result<()> {
     node.put_files(vec![FileSpec {
         path: node.paths.data.join("attached"),
         content: vec![],

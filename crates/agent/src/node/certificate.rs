@@ -1,12 +1,12 @@
-//! The certificate of a node that speaks TLS itself.
+//! Installs the certificate of a node that handles TLS itself.
 
 use crate::agent::{Agent, CallContext};
 use mainstay_model::{Error, Result};
 use mainstay_rpc::verbs::{Done, SetNodeCertificate};
 
 impl Agent {
-    /// It changes no data and is repeated every few seconds, so it does not wait for the node's
-    /// lock.
+    /// This verb changes no data and is repeated every few seconds, so it does not wait for the
+    /// node's lock.
     pub(crate) async fn set_node_certificate(
         &self,
         verb: SetNodeCertificate,

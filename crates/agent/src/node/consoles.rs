@@ -1,6 +1,6 @@
-//! The open terminals of this host. A terminal is one long call that ends when the client closes
-//! it. Input lines and interrupts arrive in calls of their own and name the terminal by an id that
-//! only the client that opened it knows.
+//! Tracks the open terminals of this host. A terminal is one long call that ends when the client
+//! closes it. Input lines and interrupts arrive in separate calls, which name the terminal by an ID
+//! that only its client knows.
 
 mod output;
 pub(crate) mod session;
@@ -18,16 +18,16 @@ use std::{
 use tokio::sync::{Notify, mpsc};
 
 /// How many terminals may be open on one host. The control plane's own limit is lower.
-const MOST: usize = 200;
+const MAX_TERMINALS: usize = 200;
 /// How long opening a terminal may take.
-pub(crate) const OPEN_WITHIN: Duration = Duration::from_secs(15);
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How many input lines may wait while a statement runs.
-pub(crate) const WAITING_LINES: usize = 64;
+pub(crate) const MAX_WAITING_LINES: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Consoles(Mutex<HashMap<String, OpenTerminal>>);
 
-/// What other calls need to reach an open terminal.
+/// The handles through which other calls reach an open terminal.
 #[derive(Clone)]
 pub(crate) struct OpenTerminal {
     pub(crate) node: NodeId,
@@ -36,40 +36,42 @@ pub(crate) struct OpenTerminal {
     pub(crate) interrupter: Arc<dyn Interrupter>,
 }
 
-/// Interrupts by the user. Each also skips the remaining statements of the line that runs.
+/// The user's interrupts. Each also skips the remaining statements of the current line.
 #[derive(Default)]
 pub(crate) struct Interrupts {
     pub(crate) count: AtomicU64,
-    pub(crate) came: Notify,
+    pub(crate) arrived: Notify,
 }
 
 impl Consoles {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, OpenTerminal>> {
+    fn terminals(&self) -> MutexGuard<'_, HashMap<String, OpenTerminal>> {
         self.0.lock()
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<OpenTerminal> {
-        let gone =
+        let closed =
             || Error::new(ErrorKind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed");
-        self.all().get(id).cloned().ok_or_else(gone)
+        self.terminals().get(id).cloned().ok_or_else(closed)
     }
 
-    pub(crate) fn insert(&self, id: &str, open: OpenTerminal) -> Result<TerminalGuard<'_>> {
-        let mut all = self.all();
-        if all.len() >= MOST {
+    pub(crate) fn insert(&self, id: &str, terminal: OpenTerminal) -> Result<TerminalGuard<'_>> {
+        let mut terminals = self.terminals();
+        if terminals.len() >= MAX_TERMINALS {
             return Err(Error::new(
                 ErrorKind::TooMany,
                 ErrorCode::TooManyTerminals,
-                format!("{MOST} terminals are open on this host, the maximum; close one first"),
+                format!(
+                    "{MAX_TERMINALS} terminals are open on this host, the maximum; close one first"
+                ),
             ));
         }
-        if all.contains_key(id) {
+        if terminals.contains_key(id) {
             return Err(Error::conflict(
                 ErrorCode::ConsoleExists,
                 "a terminal with this id is already open",
             ));
         }
-        all.insert(id.into(), open);
+        terminals.insert(id.into(), terminal);
         Ok(TerminalGuard { consoles: self, id: id.into() })
     }
 }
@@ -82,6 +84,6 @@ pub(crate) struct TerminalGuard<'a> {
 
 impl Drop for TerminalGuard<'_> {
     fn drop(&mut self) {
-        self.consoles.all().remove(&self.id);
+        self.consoles.terminals().remove(&self.id);
     }
 }

@@ -1,5 +1,5 @@
-//! Measures what nodes keep on their disks besides their databases, and holds it within limits that
-//! follow the disk.
+//! Measures what nodes store besides their databases, such as WAL and temporary files, and keeps it
+//! within limits that depend on the disk's size.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -25,11 +25,12 @@ use std::{
 };
 
 /// How many nodes are limited at the same time.
-const AT_ONCE: usize = 16;
-/// A server that hangs must not keep the others from freeing space.
+const CONCURRENT_NODES: usize = 16;
+/// The time limit for one node, so that a server that hangs does not keep the others from freeing
+/// space.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A user waits for a checkpoint.
-const TIMEOUT_FOR_USERS: Duration = Duration::from_secs(300);
+/// The time limit if a user has requested the cleanup, which may need a checkpoint.
+const USER_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Agent {
     pub(crate) async fn measure_disk_use(
@@ -37,21 +38,22 @@ impl Agent {
         verb: MeasureDiskUse,
         _: &CallContext,
     ) -> Result<Vec<NodeDiskUse>> {
-        let mut all = vec![];
+        let mut uses = vec![];
         for node in &verb.nodes {
             if let Some(record) = self.registry.find(node)? {
-                let sizes = self.sizes(&record).await?.into_iter().filter(|(_, bytes)| *bytes > 0);
-                all.extend(sizes.map(|(kind, bytes)| NodeDiskUse {
+                let sizes =
+                    self.sizes_by_kind(&record).await?.into_iter().filter(|(_, bytes)| *bytes > 0);
+                uses.extend(sizes.map(|(kind, bytes)| NodeDiskUse {
                     node: node.clone(),
                     kind,
                     bytes,
                 }));
             }
         }
-        Ok(all)
+        Ok(uses)
     }
 
-    async fn sizes(&self, record: &Record) -> Result<[(DiskUseKind, u64); 4]> {
+    async fn sizes_by_kind(&self, record: &Record) -> Result<[(DiskUseKind, u64); 4]> {
         let plan = &record.plan;
         let root = self.volumes.root_path(&plan.id);
         let asides: Vec<PathBuf> = record.asides.keys().map(|label| root.join(label)).collect();
@@ -59,7 +61,7 @@ impl Agent {
             blocking(move || Ok(asides.iter().map(|dir| tree_bytes(dir)).sum::<u64>())).await?;
         let temporary = self.temporary_bytes(plan).await?;
         Ok([
-            (DiskUseKind::Log, self.log_bytes(plan)),
+            (DiskUseKind::Log, self.wal_bytes(plan)),
             (DiskUseKind::WalBuffer, self.spool_bytes(plan)),
             (DiskUseKind::TemporaryFiles, temporary),
             (DiskUseKind::ReplacedData, replaced),
@@ -84,64 +86,63 @@ impl Agent {
         nodes.retain(|(plan, _)| !self.is_attached(plan));
         let mut outcomes = vec![];
         if verb.goal == CleanupLevel::Emergency {
-            // One after the other and the largest first, so that no more is lost than is necessary.
+            // The nodes are cleaned one after the other and the largest first, so that no more is
+            // lost than is necessary.
             nodes.sort_by_cached_key(|(plan, _)| {
-                Reverse(self.log_bytes(plan) + self.spool_bytes(plan))
+                Reverse(self.wal_bytes(plan) + self.spool_bytes(plan))
             });
             for (plan, readers) in &nodes {
                 outcomes.push(self.trim_spool(plan).await);
-                outcomes.push(self.limit_in_time(plan, readers, verb.goal).await);
+                outcomes.push(self.limit_with_timeout(plan, readers, verb.goal).await);
             }
         } else {
-            for some in nodes.chunks(AT_ONCE) {
-                let limiting: Vec<_> = some
+            for batch in nodes.chunks(CONCURRENT_NODES) {
+                let limiting: Vec<_> = batch
                     .iter()
-                    .map(|(plan, readers)| self.limit_in_time(plan, readers, verb.goal))
+                    .map(|(plan, readers)| self.limit_with_timeout(plan, readers, verb.goal))
                     .collect();
                 outcomes.extend(futures::future::join_all(limiting).await);
             }
         }
-        let mut limited = DiskCleanupReport::default();
+        let mut report = DiskCleanupReport::default();
         for outcome in outcomes {
             match outcome {
-                Ok(reclaimed) => limited.forced_cleanups.extend(reclaimed),
-                Err(e) => limited.failures.push(e),
+                Ok(cleanup) => report.forced_cleanups.extend(cleanup),
+                Err(e) => report.failures.push(e),
             }
         }
-        // The files of a cancelled query are deleted in a moment, and nothing else has to give way
-        // for them.
-        if limited
-            .forced_cleanups
-            .iter()
-            .any(|reclaimed| reclaimed.kind == DiskUseKind::TemporaryFiles)
+        // The files of a cancelled query are deleted in a moment, so nothing else has to be deleted
+        // yet.
+        if report.forced_cleanups.iter().any(|cleanup| cleanup.kind == DiskUseKind::TemporaryFiles)
         {
-            return Ok(limited);
+            return Ok(report);
         }
         for (plan, _) in nodes {
-            if self.space_of(&plan.id).await.is_ok_and(DiskSpace::is_almost_full) {
-                limited.short_of_space.push(plan.id);
+            if self.disk_space(&plan.id).await.is_ok_and(DiskSpace::is_almost_full) {
+                report.short_of_space.push(plan.id);
             }
         }
-        Ok(limited)
+        Ok(report)
     }
 
-    async fn limit_in_time(
+    async fn limit_with_timeout(
         &self,
         plan: &NodePlan,
         readers: &[WalConsumer],
         goal: CleanupLevel,
     ) -> Result<Option<ForcedCleanup>> {
-        let most = if goal == CleanupLevel::DeleteSpare { TIMEOUT_FOR_USERS } else { TIMEOUT };
-        let late = || {
+        let timeout =
+            if goal == CleanupLevel::DeleteSpare { USER_REQUEST_TIMEOUT } else { TIMEOUT };
+        let timed_out = || {
             Error::timed_out(format!(
                 "{} did not free disk space within {} s",
                 plan.name,
-                most.as_secs()
+                timeout.as_secs()
             ))
         };
-        tokio::time::timeout(most, self.limit_server(plan, readers, goal))
+        tokio::time::timeout(timeout, self.limit_server(plan, readers, goal))
             .await
-            .unwrap_or_else(|_| Err(late()))
+            .unwrap_or_else(|_| Err(timed_out()))
     }
 
     async fn limit_server(
@@ -151,7 +152,7 @@ impl Agent {
         goal: CleanupLevel,
     ) -> Result<Option<ForcedCleanup>> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(None) };
-        let space = self.space_of(&plan.id).await?;
+        let space = self.disk_space(&plan.id).await?;
         let is_needless =
             space.total_bytes == 0 || goal == CleanupLevel::Emergency && !space.is_almost_full();
         if is_needless || !self.is_running(&plan.id).await? {
@@ -163,45 +164,45 @@ impl Agent {
             && space.is_almost_full()
             && temporary_bytes > space.min_limit();
         if should_cancel && limits.cancel_spilling_query(&node).await? {
-            let message =
+            let sentence =
                 format!("a query on {} that wrote temporary files was cancelled", plan.name);
             return Ok(Some(ForcedCleanup {
                 node: plan.id.clone(),
                 kind: DiskUseKind::TemporaryFiles,
-                sentence: message,
+                sentence,
             }));
         }
-        let spool = self.spool_of(plan)?;
+        let spool = self.spool_filled_by(plan)?;
         let request =
             LimitRequest { space, goal, readers, spool: spool.as_deref(), temporary_bytes };
         let loss = limits.apply_limits(&node, &request).await?;
-        Ok(loss.map(|message| ForcedCleanup {
+        Ok(loss.map(|sentence| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::Log,
-            sentence: message,
+            sentence,
         }))
     }
 
-    /// The lock of the archive is not taken, as its holder may be waiting for a server that waits
-    /// for space.
+    /// Deletes the oldest WAL of the spool if the disk is almost full. The archive's lock is not
+    /// taken, as its holder may be waiting for a server that waits for space.
     async fn trim_spool(&self, plan: &NodePlan) -> Result<Option<ForcedCleanup>> {
-        let Some(spool) = self.spool_of(plan)? else { return Ok(None) };
+        let Some(spool) = self.spool_filled_by(plan)? else { return Ok(None) };
         let space = DiskSpace::from(&self.config.runtime.host_resources(&spool).await?);
         if !space.is_almost_full() {
             return Ok(None);
         }
-        let archive = self.wal_archiver(&plan.engine)?;
+        let archiver = self.wal_archiver(&plan.engine)?;
         let oldest = || {
             Ok::<_, Error>(
-                archive
+                archiver
                     .list_segments(&spool, 0, u64::MAX)?
                     .into_iter()
-                    .find_map(|piece| piece.range.map(|(from, _)| from)),
+                    .find_map(|segment| segment.range.map(|(from, _)| from)),
             )
         };
         let before = oldest()?;
-        trim_segments(archive, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
-        let message = format!(
+        trim_segments(archiver, &spool, u64::MAX, 0, space.max_size(size_of_entries(&spool, "")))?;
+        let sentence = format!(
             "the oldest WAL in the buffer of point-in-time recovery was deleted. A backup storage that had not received it has a gap; \
              see `mainstay cluster pitr {}`",
             plan.cluster_name
@@ -209,7 +210,7 @@ impl Agent {
         Ok((oldest()? != before).then(|| ForcedCleanup {
             node: plan.id.clone(),
             kind: DiskUseKind::WalBuffer,
-            sentence: message,
+            sentence,
         }))
     }
 
@@ -217,14 +218,14 @@ impl Agent {
         self.engine(&plan.engine).ok()?.capabilities().disk_limits
     }
 
-    async fn space_of(&self, node: &NodeId) -> Result<DiskSpace> {
+    async fn disk_space(&self, node: &NodeId) -> Result<DiskSpace> {
         Ok(DiskSpace::from(
             &self.config.runtime.host_resources(&self.volumes.root_path(node)).await?,
         ))
     }
 
-    /// The cluster's spool, if it is filled from this node.
-    fn spool_of(&self, plan: &NodePlan) -> Result<Option<PathBuf>> {
+    /// Returns the cluster's spool, if it is filled from this node.
+    fn spool_filled_by(&self, plan: &NodePlan) -> Result<Option<PathBuf>> {
         match self.spools.get(&plan.cluster)?.is_some_and(|spooled| spooled.node == plan.id) {
             true => spool::path(&self.volumes.spools()?, &plan.cluster),
             false => Ok(None),
@@ -232,26 +233,27 @@ impl Agent {
     }
 
     fn spool_bytes(&self, plan: &NodePlan) -> u64 {
-        self.spool_of(plan).ok().flatten().map_or(0, |spool| size_of_entries(&spool, ""))
+        self.spool_filled_by(plan).ok().flatten().map_or(0, |spool| size_of_entries(&spool, ""))
     }
 
-    fn log_bytes(&self, plan: &NodePlan) -> u64 {
-        self.disk_limits(plan).map_or(0, |limits| limits.wal_bytes(&self.volumes.served(&plan.id)))
+    fn wal_bytes(&self, plan: &NodePlan) -> u64 {
+        self.disk_limits(plan)
+            .map_or(0, |limits| limits.wal_bytes(&self.volumes.node_paths(&plan.id)))
     }
 
     async fn temporary_bytes(&self, plan: &NodePlan) -> Result<u64> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(0) };
-        let paths = self.volumes.served(&plan.id);
+        let paths = self.volumes.node_paths(&plan.id);
         let named = limits.temporary_bytes(&paths);
         let Some(pid) = self.config.runtime.inspect(&instance_id(&plan.id)).await?.pid else {
             return Ok(named);
         };
-        blocking(move || Ok(named + unnamed_bytes(pid, &paths.run))).await
+        blocking(move || Ok(named + deleted_open_bytes(pid, &paths.run))).await
     }
 }
 
-/// The size of the files in `dir` that are deleted, but that the process still has open.
-fn unnamed_bytes(pid: i32, dir: &Path) -> u64 {
+/// Returns the size of the files in `dir` that are deleted, but that the process still has open.
+fn deleted_open_bytes(pid: i32, dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(dir) = dir.canonicalize() else { return 0 };
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd"))
@@ -278,8 +280,8 @@ mod tests {
         let file = tempfile::tempfile_in(dir.path()).unwrap();
         file.set_len(4096).unwrap();
         let pid = i32::try_from(std::process::id()).unwrap();
-        assert_eq!(unnamed_bytes(pid, dir.path()), 4096);
+        assert_eq!(deleted_open_bytes(pid, dir.path()), 4096);
         drop(file);
-        assert_eq!(unnamed_bytes(pid, dir.path()), 0);
+        assert_eq!(deleted_open_bytes(pid, dir.path()), 0);
     }
 }

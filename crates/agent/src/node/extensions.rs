@@ -1,4 +1,4 @@
-//! Database extensions.
+//! Lists, creates and removes database extensions.
 
 use crate::{
     agent::{Agent, CallContext},

@@ -23,14 +23,14 @@ use std::{
 
 const CHECK_PAUSE: Duration = Duration::from_secs(15);
 /// Slow answers of a busy server must not hide a new fault for hours.
-const LONGEST_CHECK_PAUSE: Duration = Duration::from_secs(300);
+const MAX_CHECK_PAUSE: Duration = Duration::from_secs(300);
 /// A warning must end soon after its cause, even if the check is slow.
 const PAUSE_AFTER_WARNING: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct HealthResults(Mutex<HashMap<NodeId, Arc<ProcessChecks>>>);
 
-/// A new server process may have other data, so its checks begin anew.
+/// The checks of one server process. A new process may have other data, so it gets new checks.
 struct ProcessChecks {
     pid: Option<i32>,
     report: PacedCheck<HealthReport>,
@@ -42,17 +42,17 @@ struct ProcessChecks {
 }
 
 impl ProcessChecks {
-    /// `found` are all prepared transactions of the server. They are returned oldest first, with
-    /// texts that are safe to print.
-    fn with_ages(&self, mut found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
+    /// Takes all prepared transactions of the server and adds their ages. Returns them oldest
+    /// first, with texts that are safe to print.
+    fn with_ages(&self, mut transactions: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
         let mut first_seen = self.first_seen.lock();
-        first_seen.retain(|name, _| found.iter().any(|prepared| prepared.name == *name));
-        for prepared in &mut found {
+        first_seen.retain(|name, _| transactions.iter().any(|prepared| prepared.name == *name));
+        for prepared in &mut transactions {
             let since = first_seen.entry(prepared.name.clone()).or_insert_with(Instant::now);
             prepared.seconds = prepared.seconds.or(Some(since.elapsed().as_secs()));
         }
-        found.sort_by_key(|prepared| Reverse(prepared.seconds));
-        found.into_iter().map(cleaned).collect()
+        transactions.sort_by_key(|prepared| Reverse(prepared.seconds));
+        transactions.into_iter().map(cleaned).collect()
     }
 }
 
@@ -67,10 +67,10 @@ fn cleaned(prepared: PreparedTransaction) -> PreparedTransaction {
 }
 
 impl HealthResults {
-    fn of_process(&self, node: &NodeId, pid: Option<i32>) -> Arc<ProcessChecks> {
-        let mut all = self.0.lock();
-        if let Some(known) = all.get(node).filter(|known| known.pid == pid) {
-            return known.clone();
+    fn for_process(&self, node: &NodeId, pid: Option<i32>) -> Arc<ProcessChecks> {
+        let mut processes = self.0.lock();
+        if let Some(process) = processes.get(node).filter(|process| process.pid == pid) {
+            return process.clone();
         }
         let new = Arc::new(ProcessChecks {
             pid,
@@ -80,7 +80,7 @@ impl HealthResults {
             first_seen: Mutex::default(),
             replaced_files: ReplacedFiles::default(),
         });
-        all.insert(node.clone(), new.clone());
+        processes.insert(node.clone(), new.clone());
         new
     }
 
@@ -88,29 +88,29 @@ impl HealthResults {
         self.0.lock().remove(node);
     }
 
-    /// Adds the ages that the server does not know.
+    /// Adds the ages of prepared transactions, where the server does not know them.
     pub(crate) fn with_ages(
         &self,
         node: &NodeId,
-        found: Vec<PreparedTransaction>,
+        transactions: Vec<PreparedTransaction>,
     ) -> Vec<PreparedTransaction> {
-        let known = self.0.lock().get(node).cloned();
-        match known {
-            Some(known) => known.with_ages(found),
-            None => found.into_iter().map(cleaned).collect(),
+        let process = self.0.lock().get(node).cloned();
+        match process {
+            Some(process) => process.with_ages(transactions),
+            None => transactions.into_iter().map(cleaned).collect(),
         }
     }
 
     pub(crate) async fn replaced_files(&self, node: &Node, pid: Option<i32>) -> Vec<String> {
-        let known = self.of_process(&node.plan.id, pid);
-        known.replaced_files.latest(node).await
+        let process = self.for_process(&node.plan.id, pid);
+        process.replaced_files.latest(node).await
     }
 
-    /// `seen` is a probe of the server process `pid`, which is ready. Starts the checks that are
-    /// due, and waits for none.
+    /// Adds the latest results to an observation of the ready server process `pid`. Starts the
+    /// checks that are due, and waits for none.
     pub(crate) fn add_to(
         &self,
-        seen: &mut NodeObservation,
+        observation: &mut NodeObservation,
         engine: &Arc<dyn Engine>,
         node: &Node,
         pid: Option<i32>,
@@ -118,37 +118,40 @@ impl HealthResults {
         if engine.capabilities().health.is_none() {
             return;
         }
-        let known = self.of_process(&node.plan.id, pid);
-        let now = seen.at;
-        seen.health.report = known
+        let process = self.for_process(&node.plan.id, pid);
+        let now = observation.at;
+        observation.health.report = process
             .report
-            .latest(&node.plan.name, || check(known.clone(), engine.clone(), node.clone(), now))
+            .latest(&node.plan.name, || {
+                check_health(process.clone(), engine.clone(), node.clone(), now)
+            })
             .map(Box::new);
-        let has_warnings = !seen.health.warnings().is_empty();
-        known.report.repeat_within(if has_warnings {
+        let has_warnings = !observation.health.warnings().is_empty();
+        process.report.repeat_within(if has_warnings {
             PAUSE_AFTER_WARNING
         } else {
-            LONGEST_CHECK_PAUSE
+            MAX_CHECK_PAUSE
         });
-        seen.health.sequences = match seen.role {
-            Some(NodeRole::Primary) => known
-                .sequences
-                .latest(&node.plan.name, || sequences(known.clone(), engine.clone(), node.clone())),
+        observation.health.sequences = match observation.role {
+            Some(NodeRole::Primary) => process.sequences.latest(&node.plan.name, || {
+                check_sequences(process.clone(), engine.clone(), node.clone())
+            }),
             _ => Some(vec![]),
         };
     }
 }
 
-/// Of the prepared transactions, a probe carries only the oldest.
-async fn check(
-    known: Arc<ProcessChecks>,
+/// Runs the engine's health check. The report keeps only the oldest prepared transaction, as every
+/// probe carries it.
+async fn check_health(
+    process: Arc<ProcessChecks>,
     engine: Arc<dyn Engine>,
     node: Node,
     now: Time,
 ) -> Result<HealthReport> {
     let Some(checks) = engine.capabilities().health else { return Ok(HealthReport::default()) };
     let report = checks.check_health(&node, now).await?;
-    let oldest = known.with_ages(report.prepared).into_iter().take(1);
+    let oldest = process.with_ages(report.prepared).into_iter().take(1);
     Ok(HealthReport {
         prepared: oldest
             .filter(|prepared| prepared.seconds >= Some(SLOW_SESSION_SECONDS))
@@ -162,12 +165,12 @@ async fn check(
     })
 }
 
-async fn sequences(
-    known: Arc<ProcessChecks>,
+async fn check_sequences(
+    process: Arc<ProcessChecks>,
     engine: Arc<dyn Engine>,
     node: Node,
 ) -> Result<Vec<NodeLimit>> {
     let Some(checks) = engine.capabilities().health else { return Ok(vec![]) };
-    let mut cache = known.sequence_cache.lock().await;
+    let mut cache = process.sequence_cache.lock().await;
     Ok(checks.fullest_sequence(&node, &mut cache).await?.into_iter().collect())
 }

@@ -1,27 +1,27 @@
-//! Reports progress for work that cannot tell how far it is. An operation without any progress
-//! counts as stuck and is started again; the work itself has to notice whether it hangs.
+//! Reports progress for work that cannot measure it. An operation without any progress counts as
+//! stuck and is started again, so the work itself has to notice whether it hangs.
 
 use crate::node::locks::cancelled;
 use mainstay_drivers::progress::Progress;
 use mainstay_model::Result;
 use std::{pin::pin, time::Duration};
 
-const EVERY: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reports every minute for how long `work` has been running. `doing` is for example
+/// Runs `work`, and reports every minute how long it has been running. `action` is for example
 /// `checking the files`.
 pub(crate) async fn with_heartbeat<T>(
     progress: &Progress,
-    doing: &str,
+    action: &str,
     work: impl Future<Output = T>,
 ) -> T {
-    heard(EVERY, progress, doing, work).await
+    report_every(REPORT_INTERVAL, progress, action, work).await
 }
 
-/// The same, and the work is dropped when its call is cancelled.
-pub(crate) async fn cancellable<T>(
+/// Runs `work` like [`with_heartbeat`], and drops it when the call is cancelled.
+pub(crate) async fn cancellable_with_heartbeat<T>(
     progress: &Progress,
-    doing: &str,
+    action: &str,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let cancellation = async {
@@ -30,22 +30,22 @@ pub(crate) async fn cancellable<T>(
         }
     };
     tokio::select! {
-        result = with_heartbeat(progress, doing, work) => result,
+        result = with_heartbeat(progress, action, work) => result,
         () = cancellation => Err(cancelled()),
     }
 }
 
-async fn heard<T>(
-    every: Duration,
+async fn report_every<T>(
+    interval: Duration,
     progress: &Progress,
-    doing: &str,
+    action: &str,
     work: impl Future<Output = T>,
 ) -> T {
     let mut work = pin!(work);
     for minutes in 1u64.. {
-        match tokio::time::timeout(every, &mut work).await {
+        match tokio::time::timeout(interval, &mut work).await {
             Ok(result) => return result,
-            Err(_) => progress.start_phase(&format!("{doing}, for {minutes} min")),
+            Err(_) => progress.start_phase(&format!("{action}, for {minutes} min")),
         }
     }
     work.await
@@ -65,7 +65,7 @@ mod tests {
             7
         };
         assert_eq!(
-            heard(Duration::from_millis(20), &progress, "checking the files", work).await,
+            report_every(Duration::from_millis(20), &progress, "checking the files", work).await,
             7
         );
     }

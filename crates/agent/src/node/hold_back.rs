@@ -1,6 +1,6 @@
-//! Holds back a primary if a replica has more than its files. Started, it would serve old data, and
-//! its replicas would copy that or stop following. Failover then treats it like a primary that does
-//! not start.
+//! Holds back the start of a primary if a replica has writes that the primary's files lack. Such a
+//! primary would serve old data, and its replicas would copy that or stop following. Failover
+//! treats it like a primary that does not start.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -25,30 +25,31 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{sleep, timeout};
 
 const HOST_TIMEOUT: Duration = Duration::from_secs(1);
-/// A host may have to read a replica's whole log.
+/// The time limit for a host's answer, which may need a replica's whole WAL to be read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// After a power cut, the hosts of the replicas may take longer to boot. They get so long from this
-/// agent's start.
+/// How long after this agent's start it waits for silent hosts. After a power cut, the hosts of the
+/// replicas may take longer to boot.
 const BOOT_GRACE: Duration = Duration::from_secs(20);
-/// A replica that started within so many seconds may not have replayed all of its files.
+/// A replica that started within this many seconds may not have replayed all of its files.
 const REPLAY_SECONDS: f64 = 60.0;
 
 enum StartVerdict {
     Start,
-    /// No replica that answered has more than the primary's log, but a host is silent.
+    /// No replica that answered is ahead of the primary, but a host is silent.
     Unsure,
     Hold(HeldBackPrimary),
 }
 
 #[async_trait]
 impl RestartGuard for Agent {
-    /// The hold is recorded by the next attempt to start the node, which has the node's lock.
+    /// Returns why a crashed node must not be restarted. A hold is recorded by the next attempt to
+    /// start the node, which has the node's lock.
     async fn veto_reason(&self, instance: &InstanceId) -> Option<String> {
         let record = self.registry.find(&NodeId::parse(&instance.0)?).ok()??;
-        if let StartVerdict::Hold(held) = self.compare(&record).await {
-            return Some(held.reason);
+        if let StartVerdict::Hold(hold) = self.compare_with_replicas(&record).await {
+            return Some(hold.reason);
         }
-        // Started empty, a node that votes could elect one that lacks acknowledged writes.
+        // A voting node that starts empty could elect a node that lacks acknowledged writes.
         if let Some(loss) = self.data_loss(&record).await {
             return Some(loss.message);
         }
@@ -63,8 +64,8 @@ impl RestartGuard for Agent {
 }
 
 impl Agent {
-    /// An error if the node must not be started. Needs its lock.
-    pub(crate) async fn hold_back(&self, id: &NodeId, context: &CallContext) -> Result<()> {
+    /// Fails if the node must be held back, and records the hold. The caller has the node's lock.
+    pub(crate) async fn check_hold_back(&self, id: &NodeId, context: &CallContext) -> Result<()> {
         let record = self.registry.get(id)?;
         // An operation has given such a node other data on purpose.
         let has_new_data = record.wanted == DesiredRunState::Stopped
@@ -73,15 +74,15 @@ impl Agent {
         if has_new_data || self.is_running(id).await? {
             return Ok(());
         }
-        let held = loop {
+        let hold = loop {
             match with_heartbeat(
                 &context.progress,
                 "comparing the primary with its replicas",
-                self.compare(&record),
+                self.compare_with_replicas(&record),
             )
             .await
             {
-                StartVerdict::Hold(held) => break Some(held),
+                StartVerdict::Hold(hold) => break Some(hold),
                 StartVerdict::Unsure if record.held_back.is_some() => {
                     break record.held_back.clone();
                 }
@@ -93,16 +94,16 @@ impl Agent {
                 StartVerdict::Start | StartVerdict::Unsure => break None,
             }
         };
-        self.registry.change(id, |record| record.held_back.clone_from(&held)).await?;
-        held.map_or(Ok(()), |held| {
+        self.registry.change(id, |record| record.held_back.clone_from(&hold)).await?;
+        hold.map_or(Ok(()), |hold| {
             Err(Error::conflict(
                 ErrorCode::HeldBack,
-                format!("{} is {}", record.plan.name, held.reason),
+                format!("{} is {}", record.plan.name, hold.reason),
             ))
         })
     }
 
-    async fn compare(&self, record: &Record) -> StartVerdict {
+    async fn compare_with_replicas(&self, record: &Record) -> StartVerdict {
         let plan = &record.plan;
         let failover =
             self.engine(&plan.engine).ok().and_then(|engine| engine.capabilities().failover);
@@ -113,24 +114,26 @@ impl Agent {
         else {
             return StartVerdict::Start;
         };
-        let Some(NodeDiskState { role: NodeRole::Primary, data }) = self.stored(plan).await else {
+        let Some(NodeDiskState { role: NodeRole::Primary, data }) =
+            self.read_disk_state(plan).await
+        else {
             return StartVerdict::Start;
         };
         let with_stopped = record.held_back.is_some();
         let stopped_by = record.stop.map(|stop| stop.generation);
-        let ask = GetReplicaPositions {
+        let request = GetReplicaPositions {
             cluster: plan.cluster.clone(),
             primary: plan.id.clone(),
             with_stopped,
             stopped_by,
         };
-        let (own, others) = tokio::join!(
-            self.replicas_here(&ask),
-            join_all(hosts.iter().map(|host| self.replicas_on(host, &ask)))
+        let (local, remote) = tokio::join!(
+            self.local_replicas(&request),
+            join_all(hosts.iter().map(|host| self.remote_replicas(host, &request)))
         );
-        let is_silent = others.iter().any(Option::is_none);
+        let has_silent_host = remote.iter().any(Option::is_none);
         let mut replicas: Vec<ReplicaPositions> =
-            own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
+            local.into_iter().chain(remote.into_iter().flatten().flatten()).collect();
         if ended_cleanly(record) && data != DataOnDisk::Nothing {
             // A running replica has also received what a server sends as it shuts down, which is in
             // no file.
@@ -144,28 +147,28 @@ impl Agent {
             });
         }
         let has_crashed_before_stop = record.stop.is_some_and(|stop| !stop.was_running);
-        let best = best_copies(
+        let ahead = furthest_ahead(
             &data,
             &replicas,
             with_stopped || has_crashed_before_stop,
             |end, replica| failover.missing_bytes(end, replica),
         );
-        match best.first() {
+        match ahead.first() {
             Some(first) => StartVerdict::Hold(HeldBackPrimary {
-                replicas: best.iter().map(|replica| replica.node.clone()).collect(),
+                replicas: ahead.iter().map(|replica| replica.node.clone()).collect(),
                 reason: format!("held back, as the replica {} has writes that its files lack", first.name),
             }),
-            None if is_silent && is_incomplete(record, &data) => StartVerdict::Hold(HeldBackPrimary {
+            None if has_silent_host && lacks_writes(record, &data) => StartVerdict::Hold(HeldBackPrimary {
                 replicas: vec![],
                 reason: "held back, as its files lack recent writes that a replica on a host that does not answer may have".into(),
             }),
-            None if is_silent => StartVerdict::Unsure,
+            None if has_silent_host => StartVerdict::Unsure,
             None => StartVerdict::Start,
         }
     }
 
-    /// Files that cannot be read are left to the engine, which does not start from them.
-    async fn stored(&self, plan: &NodePlan) -> Option<NodeDiskState> {
+    /// Returns `None` for files that cannot be read. The engine does not start from those anyway.
+    async fn read_disk_state(&self, plan: &NodePlan) -> Option<NodeDiskState> {
         let failover = self.engine(&plan.engine).ok()?.capabilities().failover?;
         let stored = async { failover.read_disk_state(&self.node(plan).await?).await }.await;
         stored
@@ -184,21 +187,22 @@ impl Agent {
             .failover
             .leadership(&plan.cluster)
             .into_iter()
-            .flat_map(|shared| shared.members.nodes.into_values());
-        let own = self.failover.setup.lock().own.clone();
+            .flat_map(|leadership| leadership.members.nodes.into_values());
+        let own_host = self.failover.setup.lock().own.clone();
         let hosts = members.map(|member| member.host).chain(plan.remote_nodes.values().cloned());
-        hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
+        hosts.filter(|host| own_host.as_ref().is_some_and(|own_host| own_host != host)).collect()
     }
 
-    /// `None` if the host is silent, cannot read its replicas, or is too old for the question.
-    async fn replicas_on(
+    /// Asks a host for its replicas. Returns `None` if the host is silent, cannot read its
+    /// replicas, or is too old for the verb.
+    async fn remote_replicas(
         &self,
         host: &HostId,
-        ask: &GetReplicaPositions,
+        request: &GetReplicaPositions,
     ) -> Option<Vec<ReplicaPositions>> {
         let Some(peer) = self.dial_peer(host) else { return Some(vec![]) };
         timeout(HOST_TIMEOUT, peer.call(&IsFirstHostAlertHandled {})).await.ok()?.ok()?;
-        timeout(READ_TIMEOUT, peer.call(ask)).await.ok()?.ok()
+        timeout(READ_TIMEOUT, peer.call(request)).await.ok()?.ok()
     }
 
     pub(crate) async fn get_replica_positions(
@@ -206,36 +210,38 @@ impl Agent {
         verb: GetReplicaPositions,
         _: &CallContext,
     ) -> Result<Vec<ReplicaPositions>> {
-        Ok(self.replicas_here(&verb).await)
+        Ok(self.local_replicas(&verb).await)
     }
 
-    async fn replicas_here(&self, ask: &GetReplicaPositions) -> Vec<ReplicaPositions> {
-        let others = self.registry.ids_of(&ask.cluster).into_iter().filter(|id| *id != ask.primary);
+    async fn local_replicas(&self, request: &GetReplicaPositions) -> Vec<ReplicaPositions> {
+        let others =
+            self.registry.ids_of(&request.cluster).into_iter().filter(|id| *id != request.primary);
         let stopped_with_primary = |record: &Record| {
-            record.stop.is_some_and(|stop| Some(stop.generation) == ask.stopped_by)
+            record.stop.is_some_and(|stop| Some(stop.generation) == request.stopped_by)
         };
         let is_current = |record: &Record| {
-            ask.with_stopped
+            request.with_stopped
                 || record.wanted == DesiredRunState::Running
                 || stopped_with_primary(record)
         };
-        let counts = |record: &Record| record.initialised && !record.fenced && is_current(record);
+        let is_relevant =
+            |record: &Record| record.initialised && !record.fenced && is_current(record);
         let records: Vec<Record> =
-            others.filter_map(|id| self.registry.get(&id).ok()).filter(counts).collect();
-        join_all(records.iter().map(|record| self.replica_data(&record.plan)))
+            others.filter_map(|id| self.registry.get(&id).ok()).filter(is_relevant).collect();
+        join_all(records.iter().map(|record| self.replica_positions(&record.plan)))
             .await
             .into_iter()
             .flatten()
             .collect()
     }
 
-    /// `None` if the node is no replica, or has no data.
-    async fn replica_data(&self, plan: &NodePlan) -> Option<ReplicaPositions> {
-        let seen = self.probe_one(plan).await;
-        if seen.role == Some(NodeRole::Primary) {
+    /// Returns `None` if the node is not a replica, or has no data.
+    async fn replica_positions(&self, plan: &NodePlan) -> Option<ReplicaPositions> {
+        let observation = self.probe_node(plan).await;
+        if observation.role == Some(NodeRole::Primary) {
             return None;
         }
-        let running = seen.position.clone().filter(|_| seen.is_serving());
+        let running = observation.position.clone().filter(|_| observation.is_serving());
         let started_at = self
             .config
             .runtime
@@ -244,7 +250,7 @@ impl Agent {
             .ok()
             .and_then(|instance| instance.started_at);
         let has_replayed = running.is_some()
-            && started_at.is_some_and(|at| seen.at.seconds_since(at) > REPLAY_SECONDS);
+            && started_at.is_some_and(|at| observation.at.seconds_since(at) > REPLAY_SECONDS);
         let compares_files = self
             .engine(&plan.engine)
             .ok()?
@@ -254,7 +260,7 @@ impl Agent {
         let files = if has_replayed && !compares_files {
             None
         } else {
-            self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica)
+            self.read_disk_state(plan).await.filter(|stored| stored.role == NodeRole::Replica)
         };
         let stored = match files.map(|files| files.data) {
             Some(DataOnDisk::Wal(end)) => Some(end.position),
@@ -269,7 +275,7 @@ impl Agent {
 
 /// Whether the files of a primary are known to lack writes. Its replicas would delete theirs as
 /// soon as they follow it again.
-fn is_incomplete(record: &Record, data: &DataOnDisk) -> bool {
+fn lacks_writes(record: &Record, data: &DataOnDisk) -> bool {
     match data {
         DataOnDisk::Nothing => true,
         DataOnDisk::Snapshot => !ended_cleanly(record),
@@ -281,20 +287,21 @@ fn ended_cleanly(record: &Record) -> bool {
     record.held_back.is_none() && record.stop.is_some_and(|stop| stop.was_running)
 }
 
-/// Of the replicas that have more than the primary, those with the most. `lacks` is the engine's
-/// comparison.
-fn best_copies<'a>(
+/// Returns the replicas that are furthest ahead of the primary, or none if none is ahead.
+/// `missing_bytes` is the engine's comparison.
+fn furthest_ahead<'a>(
     primary: &DataOnDisk,
     replicas: &'a [ReplicaPositions],
     replicas_ran_longer: bool,
-    lacks: impl Fn(&WalEnd, &WalPosition) -> u64,
+    missing_bytes: impl Fn(&WalEnd, &WalPosition) -> u64,
 ) -> Vec<&'a ReplicaPositions> {
-    let lead = |replica: &ReplicaPositions| {
+    let advantage = |replica: &ReplicaPositions| {
         let positions = replica.running.iter().chain(&replica.stored);
         match primary {
-            DataOnDisk::Wal(end) => {
-                positions.map(|position| lacks(end, position)).max().filter(|ahead| *ahead > 0)
-            }
+            DataOnDisk::Wal(end) => positions
+                .map(|position| missing_bytes(end, position))
+                .max()
+                .filter(|ahead| *ahead > 0),
             // After a boot, a replica has only a snapshot too.
             DataOnDisk::Snapshot if replica.running.is_none() && !replicas_ran_longer => None,
             DataOnDisk::Snapshot | DataOnDisk::Nothing => {
@@ -302,8 +309,8 @@ fn best_copies<'a>(
             }
         }
     };
-    let most = replicas.iter().filter_map(lead).max();
-    replicas.iter().filter(|replica| most.is_some() && lead(replica) == most).collect()
+    let largest = replicas.iter().filter_map(advantage).max();
+    replicas.iter().filter(|replica| largest.is_some() && advantage(replica) == largest).collect()
 }
 
 #[cfg(test)]
@@ -341,10 +348,11 @@ mod tests {
             ),
         ];
         for (primary, replicas, ran_longer, expected) in cases {
-            let names: String = best_copies(primary, &replicas, ran_longer, WalEnd::missing_bytes)
-                .iter()
-                .map(|best| best.name.as_str())
-                .collect();
+            let names: String =
+                furthest_ahead(primary, &replicas, ran_longer, WalEnd::missing_bytes)
+                    .iter()
+                    .map(|best| best.name.as_str())
+                    .collect();
             assert_eq!(names, expected, "{primary:?} and {replicas:?}");
         }
     }

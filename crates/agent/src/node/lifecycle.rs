@@ -5,11 +5,11 @@ use crate::{
     agent::{Agent, CallContext},
     host::{files, owner::Owner, users::UserKind},
     node::{
-        attached::prepare_notes,
-        heartbeat::{cancellable, with_heartbeat},
+        attached::write_attached_marker,
+        heartbeat::{cancellable_with_heartbeat, with_heartbeat},
         locks::NodeLockGuard,
-        membership::Start,
-        ready::{AwaitedInstance, is_in_step, is_ready},
+        membership::StartMode,
+        ready::{AwaitedInstance, is_caught_up, is_ready},
         registry::{self, DesiredRunState, Record, Stop},
         volumes::{DATA, DirectoryState},
     },
@@ -30,8 +30,9 @@ use mainstay_rpc::verbs::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// How long a node may prepare its stop while clients still work. The stop itself does the rest.
-const BEFORE_STOP: Duration = Duration::from_secs(10 * 60);
+/// How long a node may prepare for its stop while clients still work. The stop itself does the
+/// rest.
+const PREPARE_STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// What a verb does if the agent has no record of the node.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,8 +55,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Accepts a node whose data may be lost. Called only after a user has confirmed that. A
-    /// process that still runs uses files that were deleted.
+    /// Accepts a node whose data may be lost, after a user has confirmed that. A process that still
+    /// runs is killed, as it uses files that were deleted.
     pub(crate) async fn reclaim_node(
         &self,
         verb: ReclaimNode,
@@ -65,9 +66,11 @@ impl Agent {
         let id = &verb.plan.id;
         if self.volumes.root(id)?.is_none() {
             self.config.runtime.stop(&registry::instance_id(id), StopMode::Kill).await?;
-            let forget = |r: &mut Record| {
-                (r.initialised, r.asides, r.fenced, r.fenced_asides) =
-                    (false, Default::default(), false, Default::default());
+            let forget = |record: &mut Record| {
+                record.initialised = false;
+                record.asides.clear();
+                record.fenced = false;
+                record.fenced_asides.clear();
             };
             self.registry.change(id, forget).await?;
             self.prepared_node(&verb.plan).await?;
@@ -80,9 +83,9 @@ impl Agent {
         verb: BootstrapNode,
         context: &CallContext,
     ) -> Result<Done> {
-        let before = self.registry.find(&verb.plan.id)?.map(|r| (r.plan.address, r.plan.port));
+        let old_address = self.registry.find(&verb.plan.id)?.map(|r| (r.plan.address, r.plan.port));
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
-        if before.is_some_and(|at| at != (verb.plan.address, verb.plan.port)) {
+        if old_address.is_some_and(|address| address != (verb.plan.address, verb.plan.port)) {
             // The caller has forgotten that it had already set up the node, at another address.
             self.config
                 .runtime
@@ -93,11 +96,11 @@ impl Agent {
         let engine = self.engine(&verb.plan.engine)?;
         if !self.registry.get(&verb.plan.id)?.initialised {
             match self.is_attached(&node.plan) {
-                true => prepare_notes(&node).await?,
+                true => write_attached_marker(&node).await?,
                 false => engine.server()?.bootstrap(&node).await?,
             }
         }
-        self.run_as(&node, context, Start::first_of(&verb.plan), is_ready).await?;
+        self.start_as(&node, context, StartMode::for_first_node(&verb.plan), is_ready).await?;
         if let Some(accounts) = engine.capabilities().accounts {
             accounts.ensure(&node).await?;
         }
@@ -109,18 +112,18 @@ impl Agent {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Register).await?;
         let id = &verb.plan.id;
         if !self.registry.get(id)?.initialised {
-            self.clear_half_copy(id).await?;
+            self.clear_partial_copy(id).await?;
             let node = self.prepared_node(&verb.plan).await?;
-            let seeds = self
+            let seeding = self
                 .engine(&verb.plan.engine)?
                 .capabilities()
                 .backups
                 .and_then(|backups| backups.replica_seeding(&verb.plan));
-            match verb.from.as_ref().zip(seeds) {
-                Some((host, seeds)) => {
-                    self.seed_from(host, seeds, &node, &verb.upstream, &context.progress).await?
+            match verb.from.as_ref().zip(seeding) {
+                Some((host, seeding)) => {
+                    self.seed_from(host, seeding, &node, &verb.upstream, &context.progress).await?
                 }
-                None => self.join(&node, &verb.upstream, &context.progress).await?,
+                None => self.seed_locally(&node, &verb.upstream, &context.progress).await?,
             }
             self.registry.change(id, |r| r.initialised = true).await?;
         }
@@ -129,10 +132,14 @@ impl Agent {
             return self.join_shard(&node, &verb.upstream, context).await;
         }
         if verb.plan.peers.is_some() {
-            return self.run(&node, context, is_ready).await.map(|_| Done {});
+            return self.start_until(&node, context, is_ready).await.map(|_| Done {});
         }
-        let seen = self.run(&node, context, |seen| is_in_step(seen) || is_primary(seen)).await?;
-        if is_primary(&seen) {
+        let observation = self
+            .start_until(&node, context, |observation| {
+                is_caught_up(observation) || is_primary(observation)
+            })
+            .await?;
+        if is_primary(&observation) {
             let message = format!(
                 "{} has its own data and is not a replica of {}; move its data away first",
                 verb.plan.name, verb.upstream.name
@@ -142,8 +149,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Deletes what an interrupted copy left.
-    async fn clear_half_copy(&self, id: &NodeId) -> Result<()> {
+    /// Deletes the files of an interrupted copy.
+    async fn clear_partial_copy(&self, id: &NodeId) -> Result<()> {
         let Some(root) = self.volumes.root(id)? else { return Ok(()) };
         if root.dir_state(DATA)? == DirectoryState::NonEmpty {
             self.config.runtime.stop(&registry::instance_id(id), StopMode::Kill).await?;
@@ -152,15 +159,16 @@ impl Agent {
         Ok(())
     }
 
-    /// Also allows writes on a running primary again, after a planned promotion that was
-    /// interrupted.
+    /// Starts a node. It also allows writes on a running primary again, after a planned promotion
+    /// that was interrupted.
     pub(crate) async fn start_node(&self, verb: StartNode, context: &CallContext) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        let seen = self.run(&node, context, is_ready).await?;
-        // Of several primaries, each accepts writes as soon as the others let it, and no earlier.
+        let observation = self.start_until(&node, context, is_ready).await?;
+        // In a cluster with several primaries, each accepts writes as soon as the others let it,
+        // and no earlier.
         let may_resume =
-            verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&seen);
+            verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&observation);
         if let Some(failover) =
             self.engine(&verb.plan.engine)?.capabilities().failover.filter(|_| may_resume)
         {
@@ -169,9 +177,9 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Starts the node only if it was running before, by the agent's own record. An operation that
-    /// needs the node stopped has recorded that. For one that runs with a problem, the steps after
-    /// a start are repeated, and a replica that lacks a raised limit is restarted.
+    /// Starts the node only if the agent's own record says that it should run. An operation that
+    /// needs the node stopped has recorded that. If the node runs with a problem, the steps after a
+    /// start are repeated, and a replica that lacks a raised limit is restarted.
     pub(crate) async fn resume_node(
         &self,
         verb: ResumeNode,
@@ -179,27 +187,28 @@ impl Agent {
     ) -> Result<Done> {
         let _lock = self.locks.hold(verb.node.as_str(), &context.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
-        let wanted = record.wanted == DesiredRunState::Running
+        let should_run = record.wanted == DesiredRunState::Running
             && record.initialised
             && !record.fenced
             && self.failover.may_run(&verb.node);
-        if !wanted {
+        if !should_run {
             return Ok(Done {});
         }
         if self.is_running(&verb.node).await? {
-            let seen = self.probe_one(&record.plan).await;
-            if seen.post_start_problem.is_none() {
+            let observation = self.probe_node(&record.plan).await;
+            if observation.post_start_problem.is_none() {
                 return Ok(Done {});
             }
             // A replica cannot follow a primary that already runs with a raised limit.
-            let lacks_limit = seen.pending_settings.iter().any(|setting| setting.replicas_first);
-            if seen.role == Some(NodeRole::Replica) && lacks_limit {
+            let lacks_limit =
+                observation.pending_settings.iter().any(|setting| setting.replicas_first);
+            if observation.role == Some(NodeRole::Replica) && lacks_limit {
                 self.stop_cleanly(&registry::instance_id(&verb.node), context).await?;
             }
         }
         self.ensure_builds(&record.plan.version, &context.progress).await?;
         let node = self.initialised_node(&record.plan).await?;
-        self.run(&node, context, is_ready).await?;
+        self.start_until(&node, context, is_ready).await?;
         Ok(Done {})
     }
 
@@ -207,10 +216,10 @@ impl Agent {
         self.cancel_work(&verb.node, verb.node.as_str(), context)?;
         let _lock = self.lock_node_by_id(&verb.node, context).await?;
         if let Some(record) = self.registry.find(&verb.node)? {
-            cancellable(
+            cancellable_with_heartbeat(
                 &context.progress,
                 "writing a checkpoint before stopping",
-                self.before_stop(&record.plan).map(Ok),
+                self.prepare_to_stop(&record.plan).map(Ok),
             )
             .await?;
             let stop = match record.wanted {
@@ -233,7 +242,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Only the node's directory changes here, which decides; the next start changes what is in it.
+    /// Changes the owner of the node's root directory, which decides the node's OS user. The next
+    /// start changes the owner of the content.
     pub(crate) async fn switch_os_user(
         &self,
         verb: SwitchOsUser,
@@ -243,21 +253,21 @@ impl Agent {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let installed =
             self.installed_engine(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
-        let Some(shared) = self.replaceable_package_user(installed.user.as_deref()) else {
+        let Some(package_user) = self.replaceable_package_user(installed.user.as_deref()) else {
             return Ok(Done {});
         };
-        if !self.keeps_package_user(plan, &shared) {
+        if !self.keeps_package_user(plan, &package_user) {
             return Ok(Done {});
         }
         let owner = self.create_users(plan).await?;
         if !self.is_running(&plan.id).await? {
             let root = self.volumes.verified_root(plan)?;
-            files::blocking(move || root.give_to(&owner)).await?;
+            files::blocking(move || root.set_owner(&owner)).await?;
         }
         Ok(Done {})
     }
 
-    /// Lets the database write its data to disk first, which may take long.
+    /// Stops an instance after it has written its data to disk, which may take long.
     pub(crate) async fn stop_cleanly(
         &self,
         instance: &InstanceId,
@@ -272,11 +282,15 @@ impl Agent {
         .await
     }
 
-    /// The node is stopped even if this fails or takes too long. A node that hangs is not asked.
-    async fn before_stop(&self, plan: &NodePlan) {
-        let stopping = async {
-            let answers = |seen: NodeObservation| seen.state != EngineState::Unknown || seen.slow;
-            match self.is_running(&plan.id).await? && answers(Box::pin(self.probe_one(plan)).await)
+    /// Lets the engine prepare for a stop. The node is stopped even if this fails or takes too
+    /// long. A node that hangs is skipped.
+    async fn prepare_to_stop(&self, plan: &NodePlan) {
+        let preparing = async {
+            let responds = |observation: NodeObservation| {
+                observation.state != EngineState::Unknown || observation.slow
+            };
+            match self.is_running(&plan.id).await?
+                && responds(Box::pin(self.probe_node(plan)).await)
             {
                 true => {
                     self.engine(&plan.engine)?.server()?.before_stop(&self.node(plan).await?).await
@@ -284,7 +298,7 @@ impl Agent {
                 false => Ok(()),
             }
         };
-        match tokio::time::timeout(BEFORE_STOP, stopping).await {
+        match tokio::time::timeout(PREPARE_STOP_TIMEOUT, preparing).await {
             Ok(Ok(())) => {}
             Ok(Err(e)) => tracing::info!(
                 node = plan.name,
@@ -304,11 +318,13 @@ impl Agent {
     pub(crate) async fn fence_node(&self, verb: FenceNode, context: &CallContext) -> Result<Done> {
         self.cancel_work(&verb.node, verb.node.as_str(), context)?;
         let _lock = self.lock_node_by_id(&verb.node, context).await?;
-        // A node whose host was removed is known nowhere.
+        // A node whose host was removed has no record anywhere.
         if self.registry.find(&verb.node)?.is_some() {
-            self.registry
-                .change(&verb.node, |r| (r.fenced, r.wanted) = (true, DesiredRunState::Stopped))
-                .await?;
+            let fence = |record: &mut Record| {
+                record.fenced = true;
+                record.wanted = DesiredRunState::Stopped;
+            };
+            self.registry.change(&verb.node, fence).await?;
         }
         self.config.runtime.stop(&registry::instance_id(&verb.node), StopMode::Kill).await?;
         self.failover.mark_fenced(&verb.node, &*self.config.endpoint).await.map(|()| Done {})
@@ -335,15 +351,15 @@ impl Agent {
         self.cancel_work(&id, id.as_str(), context)?;
         self.cancel_work(&id, &staging_lock_key(&id), context)?;
         let _lock = self.lock_node_by_id(&id, context).await?;
-        let _beside = self.locks.hold(staging_lock_key(&id), &context.progress).await?;
+        let _staging_lock = self.locks.hold(staging_lock_key(&id), &context.progress).await?;
         self.end_isolated_of(Some(&id)).await?;
         if let Some(record) = self.registry.find(&id)? {
             self.remove_spool_of_node(&id, &record.plan.cluster).await?;
-            self.remove_dump_with(&record).await?;
+            self.remove_dump_if_last_node(&record).await?;
             if self.is_attached(&record.plan) {
-                self.leave_attached(&record.plan).await;
+                self.release_attached(&record.plan).await;
             } else if self.may_wait_for_majority(&record.plan).await {
-                // Its data is deleted next, so a clean stop would save nothing.
+                // The node's data is deleted next, so a clean stop would save nothing.
                 self.config.runtime.stop(&registry::instance_id(&id), StopMode::Kill).await?;
             }
         }
@@ -430,18 +446,18 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Locks the node, checks that the call is not older than the last one, and installs the node's
-    /// builds if this host lacks them.
+    /// Locks the node, checks that the call is not older than the last one, saves the plan, and
+    /// installs the node's builds if this host lacks them.
     pub(crate) async fn lock_node(
         &self,
         plan: &NodePlan,
         context: &CallContext,
         if_unknown: IfUnknown,
     ) -> Result<NodeLockGuard<'_>> {
-        let held = self.locks.hold(plan.id.as_str(), &context.progress).await?;
+        let lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
         let mut record = match self.registry.find(&plan.id)? {
             Some(record) => record,
-            None => self.meet(plan, if_unknown)?,
+            None => self.first_record(plan, if_unknown)?,
         };
         refuse_stale(&record, context.generation)?;
         if (&record.plan.cluster, &record.plan.engine) != (&plan.cluster, &plan.engine) {
@@ -459,7 +475,7 @@ impl Agent {
         record.generation = context.generation;
         self.registry.put(record).await?;
         Box::pin(self.ensure_builds(&plan.version, &context.progress)).await?;
-        Ok(held)
+        Ok(lock)
     }
 
     /// Cancels the work under `key`, unless the call is older than the last one.
@@ -481,30 +497,30 @@ impl Agent {
         node: &NodeId,
         context: &CallContext,
     ) -> Result<NodeLockGuard<'_>> {
-        let held = self.locks.hold(node.as_str(), &context.progress).await?;
+        let lock = self.locks.hold(node.as_str(), &context.progress).await?;
         if let Some(record) = self.registry.find(node)? {
             refuse_stale(&record, context.generation)?;
             self.registry.put(Record { generation: context.generation, ..record }).await?;
         }
-        Ok(held)
+        Ok(lock)
     }
 
-    /// The first record of a node. If the agent's records were lost, an existing directory with
-    /// this node's identity is used with its data.
-    fn meet(&self, plan: &NodePlan, if_unknown: IfUnknown) -> Result<Record> {
-        let found = match self.volumes.root(&plan.id)? {
+    /// Creates the first record of a node. If the agent's records were lost, an existing directory
+    /// with this node's identity is used with its data.
+    fn first_record(&self, plan: &NodePlan, if_unknown: IfUnknown) -> Result<Record> {
+        let has_data = match self.volumes.root(&plan.id)? {
             Some(_) => {
                 Some(self.volumes.verified_root(plan)?.dir_state(DATA)? == DirectoryState::NonEmpty)
             }
             None => None,
         };
-        if if_unknown == IfUnknown::Refuse && found.is_none() {
+        if if_unknown == IfUnknown::Refuse && has_data.is_none() {
             return Err(Error::not_found("node", plan.id.as_str()));
         }
         Ok(Record {
             plan: plan.clone(),
             generation: 0,
-            initialised: found.unwrap_or(false),
+            initialised: has_data.unwrap_or(false),
             wanted: DesiredRunState::Stopped,
             role: None,
             asides: Default::default(),
@@ -521,27 +537,27 @@ impl Agent {
         })
     }
 
-    /// The node as its engine needs it.
+    /// Returns the node as its engine needs it.
     pub(crate) async fn node(&self, plan: &NodePlan) -> Result<Node> {
         let installed =
             self.installed_engine(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let (user, isolation) = self.isolation(plan, installed.user);
         Ok(Node {
             plan: plan.clone(),
-            paths: self.volumes.served(&plan.id),
+            paths: self.volumes.node_paths(&plan.id),
             installed: InstalledEngine {
                 user,
                 version: build::plain_version(&installed.version).into(),
                 ..installed
             },
             isolation,
-            remote_files: self.far_files(plan),
+            remote_files: self.remote_files(plan),
             exposure: Exposure::Served,
             runtime: Arc::clone(&self.config.runtime),
         })
     }
 
-    /// The node, after its missing directories were created.
+    /// Creates the node's missing OS users and directories, and returns the node.
     pub(crate) async fn prepared_node(&self, plan: &NodePlan) -> Result<Node> {
         self.ensure_users(plan).await?;
         let node = self.node(plan).await?;
@@ -553,7 +569,7 @@ impl Agent {
         Ok(node)
     }
 
-    /// The node; an error if its data is missing.
+    /// Returns the prepared node. Fails if it is fenced or its data is incomplete.
     pub(crate) async fn initialised_node(&self, plan: &NodePlan) -> Result<Node> {
         let record = self.registry.get(&plan.id)?;
         refuse_fenced(&record)?;
@@ -565,23 +581,23 @@ impl Agent {
         self.prepared_node(plan).await
     }
 
-    /// Starts the node, waits until `good` is true, and lets the engine apply what it needs after a
-    /// start.
-    pub(crate) async fn run(
+    /// Starts the node, lets the engine apply what it needs after a start, and waits until
+    /// `is_done` is true.
+    pub(crate) async fn start_until(
         &self,
         node: &Node,
         context: &CallContext,
-        good: impl Fn(&NodeObservation) -> bool,
+        is_done: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
-        self.run_as(node, context, Start::Usual, good).await
+        self.start_as(node, context, StartMode::Normal, is_done).await
     }
 
-    pub(crate) async fn run_as(
+    pub(crate) async fn start_as(
         &self,
         node: &Node,
         context: &CallContext,
-        start: Start,
-        good: impl Fn(&NodeObservation) -> bool,
+        start: StartMode,
+        is_done: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
         let engine = self.engine(&node.plan.engine)?;
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
@@ -593,32 +609,36 @@ impl Agent {
             );
             return Err(Error::unavailable(ErrorCode::NoLease, message));
         }
-        Box::pin(self.hold_back(&node.plan.id, context)).await?;
-        let want = |record: &mut Record| {
+        Box::pin(self.check_hold_back(&node.plan.id, context)).await?;
+        let mark_running = |record: &mut Record| {
             record.wanted = DesiredRunState::Running;
             record.stop = None;
         };
-        self.registry.change(&node.plan.id, want).await?;
+        self.registry.change(&node.plan.id, mark_running).await?;
         if self.is_attached(&node.plan) {
             engine.after_start(node).await?;
-            return Ok(self.look(engine.as_ref(), node).await);
+            return Ok(self.probe_engine(engine.as_ref(), node).await);
         }
-        let service = self.come_up(engine.as_ref(), node, context, start).await?;
+        let service = self.start_with_fallback(engine.as_ref(), node, context, start).await?;
         with_heartbeat(
             &context.progress,
             &format!("waiting until {} is ready", node.plan.name),
             engine.after_start(node),
         )
         .await?;
-        let awaited = AwaitedInstance::served(node, &service, &context.progress);
-        let seen = self.wait_until(&awaited, good).await?;
-        let history = seen
+        let awaited = AwaitedInstance::for_node(node, &service, &context.progress);
+        let observation = self.wait_until(&awaited, is_done).await?;
+        let history = observation
             .position
             .as_ref()
-            .filter(|_| is_primary(&seen))
+            .filter(|_| is_primary(&observation))
             .map(|position| position.history.clone());
-        self.registry.change(&node.plan.id, |r| (r.role, r.history) = (seen.role, history)).await?;
-        Ok(seen)
+        let record_role = |record: &mut Record| {
+            record.role = observation.role;
+            record.history = history;
+        };
+        self.registry.change(&node.plan.id, record_role).await?;
+        Ok(observation)
     }
 
     /// Writes the configuration, then starts the process. A running process is not changed.
@@ -654,16 +674,16 @@ fn refuse_fenced(record: &Record) -> Result<()> {
     Err(Error::conflict(ErrorCode::Fenced, message))
 }
 
-/// The lock for work next to a node's live data, while the node runs.
+/// Returns the key of the lock for work next to a node's live data, such as a restore.
 pub(crate) fn staging_lock_key(node: &NodeId) -> String {
     format!("{node}/beside")
 }
 
-fn is_primary(seen: &NodeObservation) -> bool {
-    is_ready(seen) && seen.role == Some(NodeRole::Primary)
+fn is_primary(observation: &NodeObservation) -> bool {
+    is_ready(observation) && observation.role == Some(NodeRole::Primary)
 }
 
-/// For calls that change nothing: a call without a generation is accepted too.
+/// Refuses an outdated call that changes nothing. Such a call may also come without a generation.
 pub(crate) fn refuse_stale_read(record: &Record, generation: i64) -> Result<()> {
     if generation == 0 { Ok(()) } else { refuse_stale(record, generation) }
 }

@@ -10,17 +10,17 @@ use std::{
 };
 use tokio::sync::OwnedMutexGuard;
 
-/// Locks by name, created when they are needed.
+/// Locks by key, which are created when they are needed.
 #[derive(Default)]
-pub(crate) struct Locks(Mutex<HashMap<String, Entry>>);
+pub(crate) struct Locks(Mutex<HashMap<String, LockEntry>>);
 
 #[derive(Default)]
-struct Entry {
+struct LockEntry {
     lock: Weak<tokio::sync::Mutex<()>>,
-    running: Option<Progress>,
+    holder: Option<Progress>,
 }
 
-/// Dropping it releases the lock. Other calls can cancel its work by the name.
+/// A held lock, which is released on drop. Other calls can cancel the holder's work by the key.
 pub(crate) struct NodeLockGuard<'a> {
     locks: &'a Locks,
     key: String,
@@ -28,7 +28,7 @@ pub(crate) struct NodeLockGuard<'a> {
 }
 
 impl Locks {
-    /// Waits for the lock `key`, first come, first served. An error if the call is cancelled in the
+    /// Waits for the lock `key`, first come, first served. Fails if the call is cancelled in the
     /// meantime.
     pub async fn hold(
         &self,
@@ -40,14 +40,14 @@ impl Locks {
         if progress.is_cancelled() {
             return Err(cancelled());
         }
-        self.entries().entry(key.clone()).or_default().running = Some(progress.clone());
+        self.entries().entry(key.clone()).or_default().holder = Some(progress.clone());
         Ok(NodeLockGuard { locks: self, key, _guard: guard })
     }
 
     /// Asks the current holder of `key` to stop.
     pub fn cancel(&self, key: &str) {
-        if let Some(running) = self.entries().get(key).and_then(|e| e.running.as_ref()) {
-            running.cancel();
+        if let Some(holder) = self.entries().get(key).and_then(|e| e.holder.as_ref()) {
+            holder.cancel();
         }
     }
 
@@ -62,12 +62,12 @@ impl Locks {
         })
     }
 
-    fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, HashMap<String, LockEntry>> {
         self.0.lock()
     }
 }
 
-/// The error of cancelled work.
+/// Returns the error of cancelled work.
 pub(crate) fn cancelled() -> Error {
     Error::conflict(ErrorCode::Cancelled, "it was cancelled before it finished")
 }
@@ -75,7 +75,7 @@ pub(crate) fn cancelled() -> Error {
 impl Drop for NodeLockGuard<'_> {
     fn drop(&mut self) {
         if let Some(entry) = self.locks.entries().get_mut(&self.key) {
-            entry.running = None;
+            entry.holder = None;
         }
     }
 }

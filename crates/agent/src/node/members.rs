@@ -1,12 +1,12 @@
-//! Nodes of multi-primary clusters: bootstrapping a cluster, joining it, and checking that a node
-//! may stop.
+//! Performs the verbs for nodes of multi-primary clusters: bootstrapping a cluster, joining it, and
+//! checking that a node may stop.
 
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        heartbeat::{cancellable, with_heartbeat},
+        heartbeat::{cancellable_with_heartbeat, with_heartbeat},
         lifecycle::IfUnknown,
-        membership::Start,
+        membership::StartMode,
         ready::is_ready,
     },
 };
@@ -35,11 +35,12 @@ impl Agent {
         if !self.is_running(&verb.plan.id).await? {
             self.refuse_second_cluster(&verb.plan).await?;
         }
-        self.run_as(&node, context, Start::First, is_ready).await?;
+        self.start_as(&node, context, StartMode::Bootstrap, is_ready).await?;
         Ok(Done {})
     }
 
-    /// Two parts of a cluster that both accept writes would never become one again.
+    /// Fails if another member runs, as two parts of a cluster that both accept writes could never
+    /// be merged again.
     async fn refuse_second_cluster(&self, plan: &NodePlan) -> Result<()> {
         for peer in plan.peers.iter().flatten() {
             if self.is_running(&peer.node).await? {
@@ -69,11 +70,11 @@ impl Agent {
                 ),
             ));
         }
-        let alone = self
+        let bootstrap = self
             .multi_primary(&node)?
             .bootstrap()
             .ok_or_else(|| Error::internal("nodes that vote have no last position"))?;
-        alone.last_position(&node).await
+        bootstrap.last_position(&node).await
     }
 
     pub(crate) async fn check_can_stop(
@@ -81,15 +82,15 @@ impl Agent {
         verb: CheckCanStop,
         context: &CallContext,
     ) -> Result<Done> {
-        let seen = self.probe_one(&verb.plan).await;
+        let observation = self.probe_node(&verb.plan).await;
         let peers = verb.plan.peers.as_deref().unwrap_or_default();
-        if may_be_missed(&verb.plan.name, &seen, verb.purpose)? {
+        if affects_quorum(&verb.plan.name, &observation, verb.purpose)? {
             let missing: Vec<&str> = peers
                 .iter()
                 .map(|peer| &*peer.name)
-                .filter(|name| !seen.replicas.iter().any(|r| r == name))
+                .filter(|name| !observation.replicas.iter().any(|r| r == name))
                 .collect();
-            keeps_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
+            check_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
             let node = self.node(&verb.plan).await?;
             with_heartbeat(
                 &context.progress,
@@ -115,9 +116,9 @@ impl Agent {
         verb: EvacuateNode,
         context: &CallContext,
     ) -> Result<Done> {
-        if is_ready(&self.probe_one(&verb.plan).await) {
+        if is_ready(&self.probe_node(&verb.plan).await) {
             let node = self.node(&verb.plan).await?;
-            cancellable(
+            cancellable_with_heartbeat(
                 &context.progress,
                 "moving its data to the other nodes",
                 self.multi_primary(&node)?.evacuate(&node),
@@ -132,7 +133,7 @@ impl Agent {
         verb: EndEvacuation,
         _: &CallContext,
     ) -> Result<Done> {
-        if is_ready(&self.probe_one(&verb.plan).await) {
+        if is_ready(&self.probe_node(&verb.plan).await) {
             let node = self.node(&verb.plan).await?;
             self.multi_primary(&node)?.end_evacuation(&node).await?;
         }
@@ -145,34 +146,35 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Whether the node looks for others that do not vote. Such a server ignores a request to stop.
+    /// Whether the node is waiting for other members, in a cluster without voting. Such a server
+    /// ignores a request to stop.
     pub(crate) async fn waits_for_members(&self, plan: &NodePlan) -> bool {
-        let members =
+        let multi_primary =
             self.engine(&plan.engine).ok().and_then(|engine| engine.capabilities().multi_primary);
         let has_peers = plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         has_peers
-            && members.is_some_and(|members| members.bootstrap().is_some())
-            && self.probe_one(plan).await.state == EngineState::Starting
+            && multi_primary.is_some_and(|multi_primary| multi_primary.bootstrap().is_some())
+            && self.probe_node(plan).await.state == EngineState::Starting
     }
 
-    /// Whether a clean stop of the node may wait for other nodes. The plan's peers cannot tell that
-    /// of a node that votes, because they lack the nodes that were added since its start.
+    /// Whether a clean stop of the node may wait for other nodes. For a voting node the plan's
+    /// peers cannot decide that, because they lack the nodes that were added since its start.
     pub(crate) async fn may_wait_for_majority(&self, plan: &NodePlan) -> bool {
-        let members =
+        let multi_primary =
             self.engine(&plan.engine).ok().and_then(|engine| engine.capabilities().multi_primary);
-        members.is_some_and(|members| members.bootstrap().is_none())
+        multi_primary.is_some_and(|multi_primary| multi_primary.bootstrap().is_none())
             || Box::pin(self.waits_for_members(plan)).await
     }
 
     /// Copies what a new node needs before its first start.
-    pub(crate) async fn join(
+    pub(crate) async fn seed_locally(
         &self,
         node: &Node,
         upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<()> {
         match node.plan.peers {
-            // It starts empty, and follows its primary then.
+            // A node of a shard starts empty, and then follows its primary.
             None if node.plan.shard.is_some() => {
                 self.engine(&node.plan.engine)?.server()?.bootstrap(node).await
             }
@@ -193,25 +195,29 @@ impl Agent {
     }
 }
 
-/// A node that does not serve is not missed. One that does not answer may serve, so it may restart
-/// but keeps its data.
-fn may_be_missed(node: &str, seen: &NodeObservation, purpose: StopReason) -> Result<bool> {
-    if seen.state == EngineState::Unknown && !seen.missing && purpose != StopReason::Restart {
-        let reason = seen.detail.as_deref().unwrap_or("no answer");
+/// Whether the cluster loses a serving node when this one stops. A node that does not answer may be
+/// serving, so it may restart, but anything that deletes its data is refused.
+fn affects_quorum(node: &str, observation: &NodeObservation, purpose: StopReason) -> Result<bool> {
+    if observation.state == EngineState::Unknown
+        && !observation.missing
+        && purpose != StopReason::Restart
+    {
+        let reason = observation.detail.as_deref().unwrap_or("no answer");
         let message = format!(
             "it is unknown whether {node} has data that no other node has: {reason}. Try again, or restart the node first"
         );
         return Err(Error::conflict(ErrorCode::NodeSilent, message));
     }
-    Ok(is_ready(seen))
+    Ok(is_ready(observation))
 }
 
-/// One or two nodes can only restart with an interruption. For a removal, the control plane has
-/// counted the nodes that stay.
-fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopReason) -> Result<()> {
-    let is_kept = (nodes - 1 - missing.len()) * 2 > nodes;
-    let way_out = match purpose {
-        _ if is_kept => return Ok(()),
+/// Fails if the other nodes would have no majority. A cluster of one or two nodes may restart
+/// anyway, as it cannot do so without an interruption. For a removal, the control plane has counted
+/// the nodes that stay.
+fn check_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopReason) -> Result<()> {
+    let keeps_majority = (nodes - 1 - missing.len()) * 2 > nodes;
+    let advice = match purpose {
+        _ if keeps_majority => return Ok(()),
         StopReason::Removal | StopReason::Move => return Ok(()),
         StopReason::Restart if nodes <= 2 => return Ok(()),
         StopReason::Resync if nodes <= 2 => "add a third node first".to_string(),
@@ -221,7 +227,7 @@ fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopReaso
     };
     Err(Error::conflict(
         ErrorCode::MajorityLost,
-        format!("{node} is not stopped, because the other nodes would have no majority; {way_out}"),
+        format!("{node} is not stopped, because the other nodes would have no majority; {advice}"),
     ))
 }
 
@@ -232,17 +238,23 @@ mod tests {
     #[test]
     fn a_node_that_does_not_answer_keeps_its_data() {
         let silent = NodeObservation::unknown(mainstay_model::Time(0), "no answer");
-        let all = |seen: &NodeObservation| {
+        let verdicts = |observation: &NodeObservation| {
             [StopReason::Restart, StopReason::Resync, StopReason::Removal]
-                .map(|purpose| may_be_missed("a", seen, purpose).ok())
+                .map(|purpose| affects_quorum("a", observation, purpose).ok())
         };
-        assert_eq!(all(&silent), [Some(false), None, None]);
-        assert_eq!(all(&NodeObservation { missing: true, ..silent.clone() }), [Some(false); 3]);
+        assert_eq!(verdicts(&silent), [Some(false), None, None]);
         assert_eq!(
-            all(&NodeObservation { state: EngineState::Crashed, ..silent.clone() }),
+            verdicts(&NodeObservation { missing: true, ..silent.clone() }),
             [Some(false); 3]
         );
-        assert_eq!(all(&NodeObservation { state: EngineState::Ready, ..silent }), [Some(true); 3]);
+        assert_eq!(
+            verdicts(&NodeObservation { state: EngineState::Crashed, ..silent.clone() }),
+            [Some(false); 3]
+        );
+        assert_eq!(
+            verdicts(&NodeObservation { state: EngineState::Ready, ..silent }),
+            [Some(true); 3]
+        );
     }
 
     #[test]
@@ -258,10 +270,10 @@ mod tests {
             (5, &["c"], Restart, true),
             (5, &["c", "d"], Resync, false),
         ];
-        for (nodes, missing, purpose, may) in rows {
+        for (nodes, missing, purpose, is_allowed) in rows {
             assert_eq!(
-                keeps_majority("a", nodes, missing, purpose).is_ok(),
-                may,
+                check_majority("a", nodes, missing, purpose).is_ok(),
+                is_allowed,
                 "{nodes} {missing:?} {purpose:?}"
             );
         }

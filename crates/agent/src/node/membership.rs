@@ -9,45 +9,46 @@ use mainstay_model::{
     node::{EngineState, NodeObservation, NodeRole},
 };
 
+/// How a node of a multi-primary cluster starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
-    /// Where there are other nodes that accept writes, it looks for them.
-    Usual,
-    /// It begins a cluster that others join.
-    First,
+pub(crate) enum StartMode {
+    /// The node joins the other nodes that accept writes, if there are any.
+    Normal,
+    /// The node bootstraps a cluster that others join.
+    Bootstrap,
 }
 
-impl Start {
-    /// Of a node that has no others yet.
-    pub fn first_of(plan: &NodePlan) -> Start {
-        if plan.peers.is_some() { Start::First } else { Start::Usual }
+impl StartMode {
+    /// Returns the mode for the first node of a new cluster.
+    pub fn for_first_node(plan: &NodePlan) -> StartMode {
+        if plan.peers.is_some() { StartMode::Bootstrap } else { StartMode::Normal }
     }
 }
 
-/// A server that works may still be without the others, and then it does not serve.
+/// Probes a node. A member that runs but has no quorum does not count as ready.
 pub(crate) async fn probe(engine: &dyn Engine, node: &Node, now: Time) -> NodeObservation {
-    let seen = engine.probe(node, now).await;
+    let observation = engine.probe(node, now).await;
     let is_member = node.plan.peers.is_some()
         && node.exposure == Exposure::Served
-        && seen.state == EngineState::Ready;
+        && observation.state == EngineState::Ready;
     match engine.capabilities().multi_primary.filter(|_| is_member) {
-        Some(members) => match members.membership(node).await {
-            Ok(membership) => with_membership(seen, membership),
+        Some(multi_primary) => match multi_primary.membership(node).await {
+            Ok(membership) => with_membership(observation, membership),
             Err(e) => NodeObservation::unknown(now, e.message),
         },
-        None => seen,
+        None => observation,
     }
 }
 
-fn with_membership(seen: NodeObservation, membership: QuorumStatus) -> NodeObservation {
+fn with_membership(observation: NodeObservation, membership: QuorumStatus) -> NodeObservation {
     NodeObservation {
         state: if membership.serves { EngineState::Ready } else { EngineState::Starting },
         role: Some(NodeRole::Primary),
         link_up: Some(membership.serves),
         replicas: membership.others,
-        position: membership.position.or(seen.position),
-        detail: membership.detail.or(seen.detail),
-        ..seen
+        position: membership.position.or(observation.position),
+        detail: membership.detail.or(observation.detail),
+        ..observation
     }
 }
 
@@ -57,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_node_without_the_majority_does_not_serve() {
-        let seen = NodeObservation {
+        let observation = NodeObservation {
             state: EngineState::Ready,
             detail: None,
             ..NodeObservation::unknown(Time(0), "")
@@ -68,8 +69,8 @@ mod tests {
             position: None,
             detail: None,
         };
-        let good = with_membership(seen.clone(), with(true));
-        let lost = with_membership(seen, with(false));
+        let good = with_membership(observation.clone(), with(true));
+        let lost = with_membership(observation, with(false));
         assert_eq!(
             (good.state, good.role, good.replicas.len()),
             (EngineState::Ready, Some(NodeRole::Primary), 1)

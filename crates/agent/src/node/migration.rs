@@ -20,13 +20,13 @@ use mainstay_rpc::verbs::{
 };
 use std::{path::PathBuf, time::Duration};
 
-/// A dump may not take the last space from the databases that live on the same disk.
-const KEPT_FREE: u64 = 2 << 30;
-/// Nor may a copy: with less, it is given up.
-const LEAST_FREE: u64 = 512 << 20;
+/// The space that an uploaded dump must leave free for the databases on the same disk.
+const MIN_FREE_BYTES_FOR_DUMP: u64 = 2 << 30;
+/// A copy is stopped when less space than this is free.
+const MIN_FREE_BYTES_FOR_COPY: u64 = 512 << 20;
 
 impl Agent {
-    fn migration(&self, engine: &str) -> Result<&dyn Migrator> {
+    fn migrator(&self, engine: &str) -> Result<&dyn Migrator> {
         let engine = self.engine(engine)?;
         let unsupported = || {
             Error::conflict(
@@ -44,11 +44,11 @@ impl Agent {
     ) -> Result<MigrationPreflight> {
         self.registry.get(&verb.plan.id)?;
         let node = self.node(&verb.plan).await?;
-        let migration = self.migration(&verb.plan.engine)?;
-        let mut survey =
-            cancellable(&context.progress, migration.check(&node, verb.source.as_ref())).await?;
+        let migrator = self.migrator(&verb.plan.engine)?;
+        let mut preflight =
+            cancellable(&context.progress, migrator.check(&node, verb.source.as_ref())).await?;
         if verb.source.is_none() {
-            survey.checks.push(match std::fs::metadata(self.dump_of(&verb.plan.cluster)) {
+            preflight.checks.push(match std::fs::metadata(self.dump_file(&verb.plan.cluster)) {
                 Ok(file) if file.len() > 0 => {
                     MigrationCheck::ok("dump", format!("{} bytes", file.len()))
                 }
@@ -64,7 +64,7 @@ impl Agent {
                 ),
             });
         }
-        Ok(survey)
+        Ok(preflight)
     }
 
     pub(crate) async fn stop_source_writes(
@@ -74,7 +74,7 @@ impl Agent {
     ) -> Result<String> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
-        self.migration(&verb.plan.engine)?.stop_writes(&node, &verb.source).await
+        self.migrator(&verb.plan.engine)?.stop_writes(&node, &verb.source).await
     }
 
     pub(crate) async fn allow_source_writes(
@@ -84,7 +84,7 @@ impl Agent {
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
-        self.migration(&verb.plan.engine)?
+        self.migrator(&verb.plan.engine)?
             .allow_writes(&node, &verb.source, verb.before.as_deref())
             .await?;
         Ok(Done {})
@@ -97,15 +97,15 @@ impl Agent {
     ) -> Result<Vec<String>> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        let migration = self.migration(&verb.plan.engine)?;
+        let migrator = self.migrator(&verb.plan.engine)?;
         match &verb.source {
             Some(source) => {
-                self.while_there_is_room(migration.copy(&node, source, &context.progress)).await
+                self.stop_on_full_disk(migrator.copy(&node, source, &context.progress)).await
             }
             None => {
-                self.while_there_is_room(migration.load_dump(
+                self.stop_on_full_disk(migrator.load_dump(
                     &node,
-                    &self.dump_of(&verb.plan.cluster),
+                    &self.dump_file(&verb.plan.cluster),
                     &context.progress,
                 ))
                 .await
@@ -113,8 +113,8 @@ impl Agent {
         }
     }
 
-    async fn while_there_is_room<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let full = async {
+    async fn stop_on_full_disk<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let disk_full = async {
             loop {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 self.refuse_full_disk().await?;
@@ -122,17 +122,17 @@ impl Agent {
         };
         tokio::select! {
             result = work => result,
-            full = full => full,
+            disk_full = disk_full => disk_full,
         }
     }
 
     async fn refuse_full_disk(&self) -> Result<()> {
         match self.config.runtime.host_resources(&self.config.data_dir).await {
-            Ok(host) if host.disk_free_bytes < LEAST_FREE => {
-                let place = self.config.data_dir.display();
+            Ok(host) if host.disk_free_bytes < MIN_FREE_BYTES_FOR_COPY => {
+                let data_dir = self.config.data_dir.display();
                 let free = host.disk_free_bytes >> 20;
                 let message = format!(
-                    "the migration was stopped because {place} has only {free} MB free; free disk space, and start it again"
+                    "the migration was stopped because {data_dir} has only {free} MB free; free disk space, and start it again"
                 );
                 Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, message))
             }
@@ -150,7 +150,7 @@ impl Agent {
         with_heartbeat(
             &context.progress,
             "emptying the database",
-            self.migration(&verb.plan.engine)?.clear_target(&node),
+            self.migrator(&verb.plan.engine)?.clear_target(&node),
         )
         .await?;
         Ok(Done {})
@@ -163,10 +163,10 @@ impl Agent {
     ) -> Result<MigratedData> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
-        let migration = self.migration(&verb.plan.engine)?;
+        let migrator = self.migrator(&verb.plan.engine)?;
         cancellable(
             &context.progress,
-            with_heartbeat(&context.progress, "counting the rows", migration.count_target(&node)),
+            with_heartbeat(&context.progress, "counting the rows", migrator.count_target(&node)),
         )
         .await
     }
@@ -178,8 +178,8 @@ impl Agent {
     ) -> Result<MigrationComparison> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
-        let migration = self.migration(&verb.plan.engine)?;
-        let comparing = migration.compare(&node, &verb.source, &verb.mark, verb.quickly);
+        let migrator = self.migrator(&verb.plan.engine)?;
+        let comparing = migrator.compare(&node, &verb.source, &verb.mark, verb.quickly);
         let arrived = cancellable(
             &context.progress,
             with_heartbeat(&context.progress, "comparing the data on both sides", comparing),
@@ -187,7 +187,7 @@ impl Agent {
         .await?;
         Ok(MigrationComparison {
             arrived,
-            to_allow_writes: migration.allow_writes_command(
+            to_allow_writes: migrator.allow_writes_command(
                 &node,
                 &verb.source,
                 verb.before.as_deref(),
@@ -195,7 +195,8 @@ impl Agent {
         })
     }
 
-    /// The work is never dropped from here, as the engine has to stop what it has started.
+    /// This verb is not cancellable by dropping its work, as the engine has to stop what it has
+    /// started.
     pub(crate) async fn drain_source(
         &self,
         verb: DrainSource,
@@ -203,14 +204,14 @@ impl Agent {
     ) -> Result<MigratedData> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        let migration = self.migration(&verb.plan.engine)?;
-        migration.drain_source(&node, &verb.source, &verb.mark, &context.progress).await
+        let migrator = self.migrator(&verb.plan.engine)?;
+        migrator.drain_source(&node, &verb.source, &verb.mark, &context.progress).await
     }
 
-    fn live(&self, engine: &str) -> Result<&dyn LiveMigration> {
+    fn live_migration(&self, engine: &str) -> Result<&dyn LiveMigration> {
         let unsupported =
             || Error::conflict(ErrorCode::NoLiveMigration, "this engine cannot follow a source");
-        self.migration(engine)?.live().ok_or_else(unsupported)
+        self.migrator(engine)?.live().ok_or_else(unsupported)
     }
 
     pub(crate) async fn follow_source(
@@ -220,8 +221,8 @@ impl Agent {
     ) -> Result<Vec<String>> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        let live = self.live(&verb.plan.engine)?;
-        self.while_there_is_room(live.follow(
+        let live = self.live_migration(&verb.plan.engine)?;
+        self.stop_on_full_disk(live.follow(
             &node,
             &verb.source,
             &verb.name,
@@ -234,7 +235,7 @@ impl Agent {
     pub(crate) async fn get_source_lag(&self, verb: GetSourceLag, _: &CallContext) -> Result<u64> {
         let node = self.node(&verb.plan).await?;
         self.refuse_full_disk().await?;
-        self.live(&verb.plan.engine)?.lag(&node, &verb.source, &verb.name).await
+        self.live_migration(&verb.plan.engine)?.lag(&node, &verb.source, &verb.name).await
     }
 
     pub(crate) async fn verify_source(
@@ -244,7 +245,7 @@ impl Agent {
     ) -> Result<LiveVerification> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        let verifying = self.live(&verb.plan.engine)?.verify(
+        let verifying = self.live_migration(&verb.plan.engine)?.verify(
             &node,
             &verb.source,
             &verb.name,
@@ -268,7 +269,7 @@ impl Agent {
     ) -> Result<String> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        self.live(&verb.plan.engine)?
+        self.live_migration(&verb.plan.engine)?
             .cut_over(&node, &verb.source, &verb.name, &verb.verified)
             .await
     }
@@ -280,7 +281,7 @@ impl Agent {
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        self.live(&verb.plan.engine)?.detach(&node, &verb.name).await?;
+        self.live_migration(&verb.plan.engine)?.detach(&node, &verb.name).await?;
         Ok(Done {})
     }
 
@@ -291,26 +292,26 @@ impl Agent {
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
-        self.live(&verb.plan.engine)?
+        self.live_migration(&verb.plan.engine)?
             .clean_up_source(&node, &verb.source, &verb.name, verb.before.as_deref())
             .await?;
         Ok(Done {})
     }
 
-    fn dump_of(&self, cluster: &ClusterId) -> PathBuf {
-        self.dumps().join(cluster.as_str())
+    fn dump_file(&self, cluster: &ClusterId) -> PathBuf {
+        self.dumps_dir().join(cluster.as_str())
     }
 
-    /// Only the agent reads what lies there.
-    fn dumps(&self) -> PathBuf {
+    /// Returns the directory of uploaded dumps, which only the agent reads.
+    fn dumps_dir(&self) -> PathBuf {
         self.config.data_dir.join("agent/dumps")
     }
 
     pub(crate) async fn store_dump(&self, verb: StoreDump, _: &CallContext) -> Result<Done> {
-        let dir = self.dumps();
-        let file = self.dump_of(&verb.cluster);
+        let dir = self.dumps_dir();
+        let file = self.dump_file(&verb.cluster);
         if self.config.runtime.host_resources(&self.config.data_dir).await?.disk_free_bytes
-            < KEPT_FREE
+            < MIN_FREE_BYTES_FOR_DUMP
         {
             let message = "there is not enough disk space on the host for this dump; free some, or migrate from the running database";
             return Err(Error::new(ErrorKind::NoSpace, ErrorCode::NoRoom, message));
@@ -328,9 +329,9 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// A dump goes with the last node of its cluster. Temporary nodes, as for a restore test, come
-    /// and go before that.
-    pub(crate) async fn remove_dump_with(&self, node: &Record) -> Result<()> {
+    /// Deletes the cluster's dump if `node` is its last node. Temporary nodes, as for a restore
+    /// test, are removed before that.
+    pub(crate) async fn remove_dump_if_last_node(&self, node: &Record) -> Result<()> {
         let plan = &node.plan;
         match self
             .registry
@@ -343,14 +344,14 @@ impl Agent {
         }
     }
 
-    /// The directory goes with the last dump.
+    /// Deletes a dump, and the directory if it was the last one.
     async fn remove_dump(&self, cluster: &ClusterId) -> Result<()> {
-        let dir = self.dumps();
-        let file = self.dump_of(cluster);
+        let dir = self.dumps_dir();
+        let file = self.dump_file(cluster);
         blocking(move || {
             if dir.is_dir() {
                 files::remove_file(&file)?;
-                // Refused where others are in it.
+                // This fails if other dumps are in the directory.
                 let _ = std::fs::remove_dir(&dir);
             }
             Ok(())
@@ -359,12 +360,12 @@ impl Agent {
     }
 }
 
-/// Work that does not look at its progress by itself.
+/// Runs work that does not check for cancellation itself, and drops it when the call is cancelled.
 async fn cancellable<T>(progress: &Progress, work: impl Future<Output = Result<T>>) -> Result<T> {
-    const LOOK_EVERY: Duration = Duration::from_millis(200);
+    const POLL_INTERVAL: Duration = Duration::from_millis(200);
     let cancelled = async {
         while !progress.is_cancelled() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {

@@ -1,4 +1,4 @@
-//! Nodes: create, start, stop, probe and promote them.
+//! Creates, starts, stops, probes and promotes nodes.
 
 mod attached;
 mod certificate;

@@ -1,4 +1,4 @@
-//! A check that repeats in the background, with pauses that grow with its cost.
+//! Repeats a check in the background, with pauses that grow with its cost.
 
 use mainstay_model::{Error, Result};
 use parking_lot::Mutex;
@@ -8,25 +8,26 @@ use tokio::time::{Instant, timeout};
 /// A pause is at least this many times as long as the check, which keeps the check below 0.4 % of a
 /// core.
 const PAUSE_FACTOR: u32 = 250;
-const LONGEST_PAUSE: Duration = Duration::from_secs(6 * 3600);
+const MAX_PAUSE: Duration = Duration::from_secs(6 * 3600);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) struct PacedCheck<T> {
-    shortest_pause: Duration,
+    min_pause: Duration,
     state: Arc<Mutex<State<T>>>,
 }
 
 struct State<T> {
     result: Option<T>,
-    /// `None` while a check runs.
+    /// The time of the next check, or `None` while a check runs.
     next_check: Option<Instant>,
     last_duration: Duration,
     has_failed: bool,
 }
 
 impl<T> State<T> {
-    /// Returns the pause that the cost of the check asks for. One slow check says more about the
-    /// load of the machine than about that cost, and one failure keeps the last result.
+    /// Records a result, and returns the pause that the check's cost requires. The cost is the
+    /// shorter of the last two durations, as one slow check says more about the machine's load. A
+    /// single failure keeps the last result.
     fn record(&mut self, result: Option<T>, duration: Duration) -> Duration {
         let has_failed = result.is_none();
         if !has_failed || self.has_failed {
@@ -35,19 +36,19 @@ impl<T> State<T> {
         self.has_failed = has_failed;
         let cost = duration.min(self.last_duration);
         self.last_duration = duration;
-        (cost * PAUSE_FACTOR).min(LONGEST_PAUSE)
+        (cost * PAUSE_FACTOR).min(MAX_PAUSE)
     }
 }
 
 impl<T: Clone + Send + 'static> PacedCheck<T> {
-    pub fn new(shortest_pause: Duration) -> Self {
+    pub fn new(min_pause: Duration) -> Self {
         let state = State {
             result: None,
             next_check: Some(Instant::now()),
             last_duration: Duration::ZERO,
             has_failed: false,
         };
-        PacedCheck { shortest_pause, state: Arc::new(Mutex::new(state)) }
+        PacedCheck { min_pause, state: Arc::new(Mutex::new(state)) }
     }
 
     /// Shortens the current pause, so that the next check is due within this time.
@@ -56,7 +57,7 @@ impl<T: Clone + Send + 'static> PacedCheck<T> {
         state.next_check = state.next_check.map(|at| at.min(Instant::now() + pause));
     }
 
-    /// The last result, at once. Starts `check` if it is due.
+    /// Returns the last result without waiting. Starts `check` if it is due.
     pub fn latest<F: Future<Output = Result<T>> + Send + 'static>(
         &self,
         node_name: &str,
@@ -65,9 +66,9 @@ impl<T: Clone + Send + 'static> PacedCheck<T> {
         let mut state = self.state.lock();
         if state.next_check.is_some_and(|at| at <= Instant::now()) {
             state.next_check = None;
-            tokio::spawn(run(
+            tokio::spawn(run_check(
                 self.state.clone(),
-                self.shortest_pause,
+                self.min_pause,
                 node_name.to_string(),
                 check(),
             ));
@@ -76,9 +77,9 @@ impl<T: Clone + Send + 'static> PacedCheck<T> {
     }
 }
 
-async fn run<T>(
+async fn run_check<T>(
     state: Arc<Mutex<State<T>>>,
-    shortest_pause: Duration,
+    min_pause: Duration,
     node_name: String,
     check: impl Future<Output = Result<T>>,
 ) {
@@ -95,7 +96,7 @@ async fn run<T>(
         Ok(_) => {}
     }
     let pause = state.record(result.ok(), started_at.elapsed());
-    state.next_check = Some(Instant::now() + pause.max(shortest_pause));
+    state.next_check = Some(Instant::now() + pause.max(min_pause));
 }
 
 #[cfg(test)]
@@ -106,11 +107,11 @@ mod tests {
     fn a_pause_is_shortened_but_never_lengthened() {
         let check = PacedCheck::<u8>::new(Duration::ZERO);
         let minute = Duration::from_secs(60);
-        check.state.lock().next_check = Some(Instant::now() + LONGEST_PAUSE);
+        check.state.lock().next_check = Some(Instant::now() + MAX_PAUSE);
         check.repeat_within(minute);
         let due = check.state.lock().next_check.unwrap();
         assert!(due <= Instant::now() + minute);
-        check.repeat_within(LONGEST_PAUSE);
+        check.repeat_within(MAX_PAUSE);
         assert_eq!(check.state.lock().next_check, Some(due));
     }
 

@@ -5,7 +5,7 @@ use crate::{
     host::{files::blocking, tree::tree_bytes},
     node::{
         membership,
-        ready::LOOK,
+        ready::ENGINE_PROBE_TIMEOUT,
         registry::{Record, instance_id},
         volumes::DATA,
     },
@@ -27,9 +27,9 @@ use mainstay_rpc::verbs::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The time limit of a probe, even if the runtime hangs.
-const PROBE: Duration = Duration::from_secs(4);
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The most log lines that fit into one message.
-const MOST_LINES: u64 = 2_000;
+const MAX_LOG_LINES: u64 = 2_000;
 
 impl Agent {
     pub(crate) async fn probe_nodes(
@@ -37,11 +37,11 @@ impl Agent {
         verb: ProbeNodes,
         _: &CallContext,
     ) -> Result<BTreeMap<String, NodeObservation>> {
-        let looks = verb
+        let probes = verb
             .plans
             .iter()
-            .map(|plan| async { (plan.id.to_string(), self.probe_one(plan).await) });
-        Ok(futures::future::join_all(looks).await.into_iter().collect())
+            .map(|plan| async { (plan.id.to_string(), self.probe_node(plan).await) });
+        Ok(futures::future::join_all(probes).await.into_iter().collect())
     }
 
     pub(crate) async fn poll_nodes(
@@ -50,17 +50,22 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Option<Vec<NodeObservation>>> {
         let Some(plans) = self.plan_cache.resolve(verb) else { return Ok(None) };
-        Ok(Some(futures::future::join_all(plans.iter().map(|plan| self.probe_one(plan))).await))
+        Ok(Some(futures::future::join_all(plans.iter().map(|plan| self.probe_node(plan))).await))
     }
 
-    pub(crate) async fn probe_one(&self, plan: &NodePlan) -> NodeObservation {
+    /// Observes a node, with a time limit. An error becomes an unknown state.
+    pub(crate) async fn probe_node(&self, plan: &NodePlan) -> NodeObservation {
         let now = (self.config.clock)();
-        match tokio::time::timeout(PROBE, self.observe(plan)).await {
-            Ok(Ok(seen)) => seen,
+        match tokio::time::timeout(OBSERVE_TIMEOUT, self.observe(plan)).await {
+            Ok(Ok(observation)) => observation,
             Ok(Err(e)) => NodeObservation::unknown(now, clean(&e.message)),
             Err(_) => NodeObservation::unknown(
                 now,
-                format!("the status check of {} took longer than {} s", plan.name, PROBE.as_secs()),
+                format!(
+                    "the status check of {} took longer than {} s",
+                    plan.name,
+                    OBSERVE_TIMEOUT.as_secs()
+                ),
             ),
         }
     }
@@ -75,7 +80,7 @@ impl Agent {
         };
         if self.is_attached(plan) {
             return Ok(self
-                .look(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?)
+                .probe_engine(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?)
                 .await);
         }
         let no_process =
@@ -88,13 +93,13 @@ impl Agent {
         };
         let is_data_lost = loss.is_some();
         let is_unverified = self.has_unverified_data(plan).await?;
-        let seen = match instance.state {
+        let observation = match instance.state {
             InstanceState::Stopped | InstanceState::Crashed { .. }
-                if let Some(held) = record.held_back.clone() =>
+                if let Some(hold) = record.held_back.clone() =>
             {
                 NodeObservation {
-                    replicas_ahead: held.replicas,
-                    ..no_process(EngineState::Crashed, held.reason)
+                    replicas_ahead: hold.replicas,
+                    ..no_process(EngineState::Crashed, hold.reason)
                 }
             }
             InstanceState::Crashed { .. } if let Some(loss) = &loss => {
@@ -113,17 +118,17 @@ impl Agent {
             InstanceState::Running => {
                 let node = self.node(plan).await?;
                 let engine = self.engine(&plan.engine)?;
-                let mut seen = self.probe_served(engine, &node).await;
-                if seen.state == EngineState::Ready {
-                    seen.changed_collations =
+                let mut observation = self.probe_served(engine, &node).await;
+                if observation.state == EngineState::Ready {
+                    observation.changed_collations =
                         self.maintenance.changed_collations(engine, &node, instance.pid).await;
-                    self.health.add_to(&mut seen, engine, &node, instance.pid);
-                    seen.health.replaced_files =
+                    self.health.add_to(&mut observation, engine, &node, instance.pid);
+                    observation.health.replaced_files =
                         self.health.replaced_files(&node, instance.pid).await;
-                    seen.health.is_start_outdated |=
+                    observation.health.is_start_outdated |=
                         self.is_start_outdated(engine.as_ref(), &node, &record, &instance);
                 }
-                NodeObservation { refused: record.refused, ..seen }
+                NodeObservation { refused: record.refused, ..observation }
             }
         };
         let kill = self.failover.kills.lock().get(&plan.id).cloned();
@@ -135,7 +140,7 @@ impl Agent {
             kernel,
             is_data_lost,
             is_unverified,
-            ..seen
+            ..observation
         })
     }
 
@@ -155,8 +160,8 @@ impl Agent {
         is_outdated || self.needs_user_switch(node)
     }
 
-    /// Why the node, which has no process, must not start with what is left of its data. `None`
-    /// also if that cannot be checked.
+    /// Returns why a stopped node must not start with what is left of its data. `None` if the data
+    /// is there, or cannot be checked.
     pub(crate) async fn data_loss(&self, record: &Record) -> Option<Error> {
         if !record.initialised || self.is_attached(&record.plan) {
             return None;
@@ -164,7 +169,7 @@ impl Agent {
         let volumes = self.volumes.clone();
         let plan = record.plan.clone();
         let check = async {
-            blocking(move || volumes.has_data(&plan)).await?;
+            blocking(move || volumes.require_data(&plan)).await?;
             self.engine(&record.plan.engine)?
                 .server()?
                 .check_data(&self.node(&record.plan).await?)
@@ -183,8 +188,10 @@ impl Agent {
         let engine = engine.clone();
         let probed = node.clone();
         let probe = async move { membership::probe(engine.as_ref(), &probed, now).await };
-        match self.response_tracker.within_time(&node.plan.id, LOOK, probe).await {
-            Ok(seen) => NodeObservation { detail: seen.detail.as_deref().map(clean), ..seen },
+        match self.response_tracker.probe_within(&node.plan.id, ENGINE_PROBE_TIMEOUT, probe).await {
+            Ok(observation) => {
+                NodeObservation { detail: observation.detail.as_deref().map(clean), ..observation }
+            }
             Err(Some(took)) => NodeObservation {
                 slow: true,
                 ..NodeObservation::unknown(
@@ -192,9 +199,10 @@ impl Agent {
                     format!("responds slowly: a status check took {} s", took.as_secs()),
                 )
             },
-            Err(None) => {
-                NodeObservation::unknown(now, format!("did not answer within {} s", LOOK.as_secs()))
-            }
+            Err(None) => NodeObservation::unknown(
+                now,
+                format!("did not answer within {} s", ENGINE_PROBE_TIMEOUT.as_secs()),
+            ),
         }
     }
 
@@ -228,7 +236,7 @@ impl Agent {
         })
     }
 
-    /// Fast enough for every few seconds, as no directory is searched.
+    /// This verb is fast enough to be called every few seconds, as it searches no directory.
     pub(crate) async fn measure_nodes(
         &self,
         verb: MeasureNodes,
@@ -237,7 +245,7 @@ impl Agent {
         let mut nodes = BTreeMap::new();
         for node in &verb.nodes {
             // Nodes that cannot be measured are left out.
-            if let Ok(measured) = self.measure_one(node).await {
+            if let Ok(measured) = self.measure_node(node).await {
                 nodes.insert(node.to_string(), measured);
             }
         }
@@ -255,7 +263,7 @@ impl Agent {
         })
     }
 
-    async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasurement> {
+    async fn measure_node(&self, node: &NodeId) -> Result<NodeMeasurement> {
         let record = self.registry.get(node)?;
         let usage = self.config.runtime.usage(&instance_id(node)).await?;
         let engine = self.engine(&record.plan.engine)?;
@@ -270,9 +278,9 @@ impl Agent {
         })
     }
 
-    /// A node of this host whose server runs.
+    /// Returns a node of this host. Fails unless its server runs.
     pub(crate) async fn running_node(&self, plan: &NodePlan) -> Result<Node> {
-        self.known(&plan.id)?;
+        self.require_known(&plan.id)?;
         match self.is_running(&plan.id).await? {
             true => self.node(plan).await,
             false => Err(Error::unavailable(
@@ -287,16 +295,16 @@ impl Agent {
         verb: GetNodeLogs,
         _: &CallContext,
     ) -> Result<Vec<String>> {
-        self.known(&verb.node)?;
+        self.require_known(&verb.node)?;
         let lines = self
             .config
             .runtime
-            .logs(&instance_id(&verb.node), verb.lines.min(MOST_LINES) as usize)
+            .logs(&instance_id(&verb.node), verb.lines.min(MAX_LOG_LINES) as usize)
             .await?;
-        Ok(lines.iter().map(|l| clean(l)).collect())
+        Ok(lines.iter().map(|line| clean(line)).collect())
     }
 
-    fn known(&self, node: &NodeId) -> Result<()> {
+    fn require_known(&self, node: &NodeId) -> Result<()> {
         self.registry.get(node).map(drop)
     }
 }

@@ -1,13 +1,13 @@
 //! Waits until an engine is ready. The wait ends if the process ends, or if there is no sign of
-//! progress for a long time. Recovery of a large database may take hours; [`Counters`] show whether
-//! it gets anywhere.
+//! progress for a long time. Recovery of a large database may take hours, so [`StartupCounters`]
+//! measure its progress.
 
 use crate::{
     agent::Agent,
     host::files::blocking,
     host::tree::tree_bytes,
     node::{
-        counters::Counters, heartbeat::with_heartbeat, locks::cancelled, membership,
+        counters::StartupCounters, heartbeat::with_heartbeat, locks::cancelled, membership,
         registry::instance_id,
     },
     text::clean,
@@ -25,12 +25,13 @@ use std::{net::SocketAddr, path::Path, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Each look is a login. A long wait gets longer pauses, and ends at most a twentieth later for it.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// Measuring an engine reads all processes of the machine.
-const SIGN_EVERY: Duration = Duration::from_secs(2);
+/// Each probe is a login, so a long wait gets longer pauses. They delay its end by at most a
+/// twentieth.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// The interval at which progress is measured, which reads all processes of the machine.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 /// The time limit for one probe of a running engine.
-pub(crate) const LOOK: Duration = Duration::from_secs(3);
+pub(crate) const ENGINE_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How far behind a replica may be and still count as up to date.
 const CAUGHT_UP_BYTES: u64 = 64 * 1024;
 const LOG_LINES: usize = 10;
@@ -44,13 +45,14 @@ pub(crate) struct AwaitedInstance<'a> {
     pub log_file: &'a Path,
     pub ready_within: Duration,
     pub progress: &'a Progress,
-    /// Whether it is a first attempt with new settings: if the process ends, it is not restarted.
+    /// Whether this is a first attempt with new settings. Then a process that ends is not
+    /// restarted.
     pub is_trial: bool,
 }
 
 impl<'a> AwaitedInstance<'a> {
-    /// The instance that serves the node.
-    pub fn served(
+    /// Describes the instance that serves the node.
+    pub fn for_node(
         node: &'a Node,
         service: &'a ServiceSpec,
         progress: &'a Progress,
@@ -66,97 +68,110 @@ impl<'a> AwaitedInstance<'a> {
     }
 }
 
-pub(crate) fn is_ready(seen: &NodeObservation) -> bool {
-    seen.state == EngineState::Ready
+pub(crate) fn is_ready(observation: &NodeObservation) -> bool {
+    observation.state == EngineState::Ready
 }
 
 /// Whether the replica replicates and is up to date.
-pub(crate) fn is_in_step(seen: &NodeObservation) -> bool {
-    follows(seen) && seen.lag_bytes.is_none_or(|b| b <= CAUGHT_UP_BYTES)
+pub(crate) fn is_caught_up(observation: &NodeObservation) -> bool {
+    is_replicating(observation) && observation.lag_bytes.is_none_or(|b| b <= CAUGHT_UP_BYTES)
 }
 
 /// Whether the replica replicates.
-pub(crate) fn follows(seen: &NodeObservation) -> bool {
-    is_ready(seen) && seen.role == Some(NodeRole::Replica) && seen.link_up == Some(true)
+pub(crate) fn is_replicating(observation: &NodeObservation) -> bool {
+    is_ready(observation)
+        && observation.role == Some(NodeRole::Replica)
+        && observation.link_up == Some(true)
 }
 
 impl Agent {
-    /// Returns the state of the instance when `good` is true for it.
+    /// Probes the instance until `is_done` is true, and returns that observation.
     pub(crate) async fn wait_until(
         &self,
         awaited: &AwaitedInstance<'_>,
-        good: impl Fn(&NodeObservation) -> bool,
+        is_done: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
-        let doing = format!("waiting until {} is ready", awaited.node.plan.name);
-        with_heartbeat(awaited.progress, &doing, self.until(awaited, good)).await
+        let action = format!("waiting until {} is ready", awaited.node.plan.name);
+        with_heartbeat(awaited.progress, &action, self.poll_until(awaited, is_done)).await
     }
 
-    async fn until(
+    async fn poll_until(
         &self,
         awaited: &AwaitedInstance<'_>,
-        good: impl Fn(&NodeObservation) -> bool,
+        is_done: impl Fn(&NodeObservation) -> bool,
     ) -> Result<NodeObservation> {
         let engine = self.engine(&awaited.node.plan.engine)?;
-        let members = engine.capabilities().multi_primary.filter(|_| {
+        let multi_primary = engine.capabilities().multi_primary.filter(|_| {
             awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served
         });
-        let stall = self.config.stall.max(awaited.ready_within);
+        let stall_timeout = self.config.stall.max(awaited.ready_within);
         let started_at = Instant::now();
-        let mut highest = Counters::default();
-        let mut measured = started_at;
-        let mut moved = started_at;
+        let mut highest = StartupCounters::default();
+        let mut measured_at = started_at;
+        let mut progressed_at = started_at;
         let mut pause = FIRST_PAUSE;
         loop {
-            self.still_runs(awaited).await?;
-            let seen = self.look(engine.as_ref(), awaited.node).await;
-            if good(&seen) {
-                self.refuse_stranger(awaited).await?;
-                return Ok(seen);
+            self.require_running(awaited).await?;
+            let observation = self.probe_engine(engine.as_ref(), awaited.node).await;
+            if is_done(&observation) {
+                self.refuse_foreign_listener(awaited).await?;
+                return Ok(observation);
             }
             if awaited.progress.is_cancelled() {
                 return Err(cancelled());
             }
-            if measured.elapsed() >= SIGN_EVERY.min(stall / 8) {
-                let now = self.counters(awaited, &seen, moved.elapsed() > stall / 2).await;
-                measured = Instant::now();
-                if highest.advance(&now) {
-                    moved = measured;
-                } else if moved.elapsed() > stall {
-                    return Err(self.hangs(awaited, &seen).await);
+            if measured_at.elapsed() >= MEASURE_INTERVAL.min(stall_timeout / 8) {
+                let counters = self
+                    .measure_progress(
+                        awaited,
+                        &observation,
+                        progressed_at.elapsed() > stall_timeout / 2,
+                    )
+                    .await;
+                measured_at = Instant::now();
+                if highest.advance(&counters) {
+                    progressed_at = measured_at;
+                } else if progressed_at.elapsed() > stall_timeout {
+                    return Err(self.hang_error(awaited, &observation).await);
                 }
             }
-            if let Some(members) = members {
-                members.admit_member(awaited.node).await?;
+            if let Some(multi_primary) = multi_primary {
+                multi_primary.admit_member(awaited.node).await?;
             }
             sleep(pause).await;
-            pause = (pause * 3 / 2)
-                .min((started_at.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
+            pause =
+                (pause * 3 / 2).min((started_at.elapsed() / 20).clamp(2 * FIRST_PAUSE, MAX_PAUSE));
         }
     }
 
     /// Probes the node, with a time limit.
-    pub(crate) async fn look(&self, engine: &dyn Engine, node: &Node) -> NodeObservation {
+    pub(crate) async fn probe_engine(&self, engine: &dyn Engine, node: &Node) -> NodeObservation {
         let now = (self.config.clock)();
-        let mut seen = match timeout(LOOK, membership::probe(engine, node, now)).await {
-            Ok(seen) => seen,
-            Err(_) => NodeObservation::unknown(
-                now,
-                format!("{} did not answer within {} s", node.plan.name, LOOK.as_secs()),
-            ),
-        };
-        seen.detail = seen.detail.as_deref().map(clean);
-        seen
+        let mut observation =
+            match timeout(ENGINE_PROBE_TIMEOUT, membership::probe(engine, node, now)).await {
+                Ok(observation) => observation,
+                Err(_) => NodeObservation::unknown(
+                    now,
+                    format!(
+                        "{} did not answer within {} s",
+                        node.plan.name,
+                        ENGINE_PROBE_TIMEOUT.as_secs()
+                    ),
+                ),
+            };
+        observation.detail = observation.detail.as_deref().map(clean);
+        observation
     }
 
-    async fn still_runs(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
+    async fn require_running(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let name = &awaited.node.plan.name;
         let instance = self.config.runtime.inspect(&awaited.instance).await?;
         match instance.state {
             InstanceState::Running if awaited.is_trial && instance.restarted > 0 => {
-                let said = self.last_words(&awaited.instance).await;
+                let log_tail = self.log_tail(&awaited.instance).await;
                 Err(Error::failed(
                     START_FAILED,
-                    format!("{name} stopped while it was starting{said}"),
+                    format!("{name} stopped while it was starting{log_tail}"),
                 ))
             }
             InstanceState::Running => Ok(()),
@@ -165,24 +180,25 @@ impl Agent {
                 format!("{name} was stopped by another operation while it was starting"),
             )),
             InstanceState::Crashed { detail } => {
-                let said = self.last_words(&awaited.instance).await;
+                let log_tail = self.log_tail(&awaited.instance).await;
                 Err(Error::failed(
                     START_FAILED,
-                    format!("{name} stopped while it was starting ({}){said}", clean(&detail)),
+                    format!("{name} stopped while it was starting ({}){log_tail}", clean(&detail)),
                 ))
             }
         }
     }
 
-    /// An error if another process has the node's address: then it was the one that answered.
-    async fn refuse_stranger(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
+    /// Fails if another process listens at the node's address, as that process has then answered
+    /// the probe.
+    async fn refuse_foreign_listener(&self, awaited: &AwaitedInstance<'_>) -> Result<()> {
         let plan = &awaited.node.plan;
         if awaited.instance != instance_id(&plan.id) {
             return Ok(());
         }
         let address = SocketAddr::new(plan.address, plan.port);
-        let started = self.config.runtime.inspect(&awaited.instance).await?.pid;
-        match self.config.endpoint.foreign_listener(address, started).await? {
+        let own_pid = self.config.runtime.inspect(&awaited.instance).await?.pid;
+        match self.config.endpoint.foreign_listener(address, own_pid).await? {
             None => Ok(()),
             Some((pid, _))
                 if self.config.runtime.inspect(&awaited.instance.companion()).await?.pid
@@ -201,12 +217,18 @@ impl Agent {
         }
     }
 
-    async fn hangs(&self, awaited: &AwaitedInstance<'_>, seen: &NodeObservation) -> Error {
+    async fn hang_error(
+        &self,
+        awaited: &AwaitedInstance<'_>,
+        observation: &NodeObservation,
+    ) -> Error {
         let name = &awaited.node.plan.name;
-        let reason =
-            seen.detail.clone().unwrap_or_else(|| format!("{:?}", seen.state).to_lowercase());
+        let reason = observation
+            .detail
+            .clone()
+            .unwrap_or_else(|| format!("{:?}", observation.state).to_lowercase());
         let cluster = &awaited.node.plan.cluster_name;
-        let said = self.last_words(&awaited.instance).await;
+        let log_tail = self.log_tail(&awaited.instance).await;
         let message = match awaited.node.exposure {
             Exposure::Served => {
                 format!("{name} is running, but makes no progress and is not ready: {reason}")
@@ -216,15 +238,15 @@ impl Agent {
                  host and try again"
             ),
         };
-        // Not a transient error, as a retry would only wait again for the same process.
-        Error::failed(ErrorCode::EngineHangs, message + &said)
+        // The error is not transient, as a retry would only wait again for the same process.
+        Error::failed(ErrorCode::EngineHangs, message + &log_tail)
     }
 
-    /// The last lines of an instance's log, for an error message.
-    pub(crate) async fn last_words(&self, instance: &InstanceId) -> String {
+    /// Returns the last lines of an instance's log, for an error message.
+    pub(crate) async fn log_tail(&self, instance: &InstanceId) -> String {
         let lines = self.config.runtime.logs(instance, LOG_LINES).await.unwrap_or_default();
         let lines: Vec<_> =
-            lines.iter().map(|l| clean(l)).filter(|l| !l.trim().is_empty()).collect();
+            lines.iter().map(|line| clean(line)).filter(|line| !line.trim().is_empty()).collect();
         if lines.is_empty() {
             "; its log is empty".into()
         } else {
@@ -232,18 +254,18 @@ impl Agent {
         }
     }
 
-    /// The size of the data is measured only if `is_thorough`, as that reads all of its
-    /// directories.
-    async fn counters(
+    /// Reads the counters. The size of the data is measured only if `is_thorough`, as that reads
+    /// all of its directories.
+    async fn measure_progress(
         &self,
         awaited: &AwaitedInstance<'_>,
-        seen: &NodeObservation,
+        observation: &NodeObservation,
         is_thorough: bool,
-    ) -> Counters {
-        let position = seen.position.as_ref().map(|position| position.bytes);
-        // Clients and attempts to connect keep a ready server busy, and bring it no further.
-        if is_ready(seen) && seen.link_up == Some(false) {
-            return Counters { position, ..Counters::default() };
+    ) -> StartupCounters {
+        let position = observation.position.as_ref().map(|position| position.bytes);
+        // Clients and attempts to connect keep a ready server busy, which is not progress.
+        if is_ready(observation) && observation.link_up == Some(false) {
+            return StartupCounters { position, ..StartupCounters::default() };
         }
         let log_bytes = tokio::fs::metadata(awaited.log_file).await.map_or(0, |m| m.len());
         let usage = self.config.runtime.usage(&awaited.instance).await.unwrap_or_default();
@@ -254,8 +276,8 @@ impl Agent {
         let data = awaited.node.paths.data.clone();
         let data_bytes =
             if is_thorough { blocking(move || Ok(tree_bytes(&data))).await.ok() } else { None };
-        let is_alone = !self.may_wait_for_others(awaited.node, seen);
-        Counters {
+        let is_alone = !self.may_wait_for_others(awaited.node, observation);
+        StartupCounters {
             position,
             memory_bytes: Some(usage.memory_bytes),
             disk_bytes,
@@ -266,13 +288,13 @@ impl Agent {
         }
     }
 
-    fn may_wait_for_others(&self, node: &Node, seen: &NodeObservation) -> bool {
+    fn may_wait_for_others(&self, node: &Node, observation: &NodeObservation) -> bool {
         let has_peers = node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         let was_replica = self
             .registry
             .get(&node.plan.id)
             .is_ok_and(|record| record.role == Some(NodeRole::Replica));
         node.exposure == Exposure::Served
-            && (has_peers || was_replica || seen.role == Some(NodeRole::Replica))
+            && (has_peers || was_replica || observation.role == Some(NodeRole::Replica))
     }
 }

@@ -1,5 +1,5 @@
-//! The agent's records of its nodes, one file for each. A record is written to disk before the
-//! agent acts on it. So after a crash, the disk knows at least everything that was done.
+//! Stores the agent's records of its nodes, one file for each. A record is written to disk before
+//! the agent acts on it, so after a crash the records cover at least everything that was done.
 //!
 //! Records contain the plan with encrypted passwords. They are in a directory that only the agent
 //! can read, not in the node's directory, which belongs to the engine's user.
@@ -21,7 +21,7 @@ use std::{
     sync::Arc,
 };
 
-/// The instance that serves a node.
+/// Returns the ID of the instance that serves a node.
 pub(crate) fn instance_id(node: &NodeId) -> InstanceId {
     InstanceId(node.to_string())
 }
@@ -59,10 +59,11 @@ pub(crate) struct Record {
     /// Settings that the engine refused to start with since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<RefusedSettings>,
-    /// It outlasts a stop, so that no restart gives the better copy up.
+    /// Set while the node is held back. It outlasts a stop, so that no restart discards the
+    /// replica's better copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<HeldBackPrimary>,
-    /// What came of a rewind since `data` was last moved aside. A repeated call gets the same
+    /// The result of a rewind since `data` was last moved aside. A repeated call gets the same
     /// reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<RebuildResult>,
@@ -73,7 +74,7 @@ pub(crate) struct Record {
     /// How the node was stopped. It is forgotten when the node starts or gets other data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<Stop>,
-    /// The history of its positions when it last ran as the primary. `None` if that is unknown.
+    /// The history of the node's WAL positions when it last ran as the primary, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
     /// The engine's `service_revision` at the last start. Versions before 0.3.0 did not record it.
@@ -83,31 +84,33 @@ pub(crate) struct Record {
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Stop {
-    /// Nodes that one operation stopped have data of the same time.
+    /// The generation of the stop. Nodes that one operation stopped have data of the same time.
     pub generation: i64,
-    /// False if the node had crashed before.
+    /// Whether the node was running, and had not crashed before.
     pub was_running: bool,
 }
 
-/// A primary is not started, as replicas have more than its files.
+/// Why a primary is not started: replicas have writes that its files lack.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HeldBackPrimary {
-    /// Those with the most.
+    /// The replicas that are furthest ahead.
     pub replicas: Vec<NodeId>,
     pub reason: String,
 }
 
 impl Record {
-    /// Whether `data` is complete and was made from that directory, which therefore is not.
+    /// Whether `data` is complete and was rewound from the directory `aside`, which is therefore
+    /// incomplete.
     pub fn is_rewound_from(&self, aside: &str) -> bool {
         self.fenced_asides.contains(aside)
             && self.rebuild.as_ref().is_some_and(|rebuild| rebuild.method != RebuildMethod::Copy)
     }
 
-    /// Call this before `data` is moved aside: its state moves with it. Can be repeated.
+    /// Moves the state of `data` to `aside`. Call it before the directory is moved; the call can be
+    /// repeated.
     pub fn note_aside(&mut self, aside: &str) {
         self.asides.entry(aside.into()).or_insert(self.initialised);
-        self.held_asides.extend(self.held_back.take().map(|held| (aside.into(), held)));
+        self.held_asides.extend(self.held_back.take().map(|hold| (aside.into(), hold)));
         self.stop = None;
         self.history = None;
         self.rebuild = None;
@@ -120,7 +123,7 @@ impl Record {
 pub(crate) struct Registry {
     dir: PathBuf,
     sealer: Arc<dyn SecretCipher>,
-    known: Mutex<NodeRecords>,
+    nodes: Mutex<NodeRecords>,
 }
 
 #[derive(Default)]
@@ -133,34 +136,34 @@ struct NodeRecords {
 impl Registry {
     pub fn open(dir: PathBuf, sealer: Arc<dyn SecretCipher>) -> Result<Registry> {
         create_dir_with_mode(&dir, 0o700)?;
-        let mut known = NodeRecords::default();
+        let mut nodes = NodeRecords::default();
         for file in std::fs::read_dir(&dir)?.flatten() {
             let name = file.file_name();
             let Some(id) =
-                name.to_str().and_then(|n| n.strip_suffix(".json")).and_then(NodeId::parse)
+                name.to_str().and_then(|name| name.strip_suffix(".json")).and_then(NodeId::parse)
             else {
                 continue;
             };
-            match read(&file.path(), &id, &*sealer) {
-                Ok(Some(record)) => drop(known.records.insert(id, record)),
+            match read_record(&file.path(), &id, &*sealer) {
+                Ok(Some(record)) => drop(nodes.records.insert(id, record)),
                 Ok(None) => {}
                 Err(e) => {
                     tracing::error!(node = %id, "the record of a node is not readable, so the node is left unchanged: {e}");
-                    known.damaged.insert(id);
+                    nodes.damaged.insert(id);
                 }
             }
         }
-        Ok(Registry { dir, sealer, known: Mutex::new(known) })
+        Ok(Registry { dir, sealer, nodes: Mutex::new(nodes) })
     }
 
-    /// `None` if this agent does not have the node.
+    /// Returns `None` if this agent does not have the node.
     pub fn find(&self, id: &NodeId) -> Result<Option<Record>> {
-        let known = self.known.lock();
-        match known.damaged.contains(id) {
-            false => Ok(known.records.get(id).cloned()),
+        let nodes = self.nodes.lock();
+        match nodes.damaged.contains(id) {
+            false => Ok(nodes.records.get(id).cloned()),
             true => Err(Error::integrity(format!(
                 "the agent's record of node {id} is damaged, so the agent cannot manage this node; restore {} from a copy",
-                file(&self.dir, id).display()
+                record_file(&self.dir, id).display()
             ))),
         }
     }
@@ -170,11 +173,11 @@ impl Registry {
     }
 
     pub fn all(&self) -> Vec<Record> {
-        self.known.lock().records.values().cloned().collect()
+        self.nodes.lock().records.values().cloned().collect()
     }
 
     pub fn ids_of(&self, cluster: &ClusterId) -> Vec<NodeId> {
-        self.known
+        self.nodes
             .lock()
             .records
             .values()
@@ -186,13 +189,13 @@ impl Registry {
     /// Saves the record durably.
     pub async fn put(&self, record: Record) -> Result<()> {
         let id = record.plan.id.clone();
-        if self.known.lock().records.get(&id) == Some(&record) {
+        if self.nodes.lock().records.get(&id) == Some(&record) {
             return Ok(());
         }
-        let path = file(&self.dir, &id);
-        let sealed = sealed(&record, &*self.sealer)?;
+        let path = record_file(&self.dir, &id);
+        let sealed = to_sealed_json(&record, &*self.sealer)?;
         blocking(move || write_json(&path, &sealed)).await?;
-        self.known.lock().records.insert(id, record);
+        self.nodes.lock().records.insert(id, record);
         Ok(())
     }
 
@@ -204,9 +207,9 @@ impl Registry {
     }
 
     pub async fn remove(&self, id: &NodeId) -> Result<()> {
-        let path = file(&self.dir, id);
+        let path = record_file(&self.dir, id);
         blocking(move || remove_file(&path)).await?;
-        self.known.lock().records.remove(id);
+        self.nodes.lock().records.remove(id);
         Ok(())
     }
 }
@@ -214,7 +217,7 @@ impl Registry {
 /// The name under which the passwords are encrypted.
 const ACCOUNTS: &str = "accounts";
 
-fn sealed(record: &Record, sealer: &dyn SecretCipher) -> Result<Value> {
+fn to_sealed_json(record: &Record, sealer: &dyn SecretCipher) -> Result<Value> {
     let mut value = serde_json::to_value(record).map_err(Error::internal)?;
     let accounts = &mut value["plan"][ACCOUNTS];
     *accounts =
@@ -222,9 +225,9 @@ fn sealed(record: &Record, sealer: &dyn SecretCipher) -> Result<Value> {
     Ok(value)
 }
 
-/// Earlier versions did not encrypt the passwords. Such a file is replaced at once, as it may not
-/// be written again for a long time.
-fn read(file: &Path, id: &NodeId, sealer: &dyn SecretCipher) -> Result<Option<Record>> {
+/// Reads a record. Earlier versions did not encrypt the passwords. Such a file is replaced at once,
+/// as it may not be written again for a long time.
+fn read_record(file: &Path, id: &NodeId, sealer: &dyn SecretCipher) -> Result<Option<Record>> {
     let Some(mut value) = read_json::<Value>(file)? else { return Ok(None) };
     let damaged = |e| {
         Error::integrity(format!("{} is damaged and cannot be read", file.display()))
@@ -241,11 +244,11 @@ fn read(file: &Path, id: &NodeId, sealer: &dyn SecretCipher) -> Result<Option<Re
     };
     let record: Record = serde_json::from_value(value).map_err(damaged)?;
     if !was_sealed {
-        write_json(file, &sealed(&record, sealer)?)?;
+        write_json(file, &to_sealed_json(&record, sealer)?)?;
     }
     Ok(Some(record))
 }
 
-fn file(dir: &Path, id: &NodeId) -> PathBuf {
+fn record_file(dir: &Path, id: &NodeId) -> PathBuf {
     dir.join(format!("{id}.json"))
 }

@@ -14,14 +14,14 @@ impl Agent {
         context: &CallContext,
     ) -> Result<u64> {
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
-        let Some(upkeep) = self.engine(&verb.plan.engine)?.capabilities().maintenance else {
+        let Some(maintenance) = self.engine(&verb.plan.engine)?.capabilities().maintenance else {
             return Ok(0);
         };
         let node = self.node(&verb.plan).await?;
         let rebuilt = with_heartbeat(
             &context.progress,
             "rebuilding indexes",
-            upkeep.reindex(&node, &context.progress),
+            maintenance.reindex(&node, &context.progress),
         )
         .await;
         self.maintenance.forget(&verb.plan.id);

@@ -8,9 +8,9 @@ use crate::{
     agent::{Agent, CallContext},
     host::files::blocking,
     node::{
-        heartbeat::cancellable,
+        heartbeat::cancellable_with_heartbeat,
         lifecycle::IfUnknown,
-        ready::is_in_step,
+        ready::is_caught_up,
         registry::{DesiredRunState, Record, instance_id},
         volumes::{DATA, DirectoryState, Label},
     },
@@ -40,9 +40,13 @@ impl Agent {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.node(&verb.plan).await?;
         let allowing = self.rewinder(&verb.plan)?.set_access(&node, verb.is_allowed);
-        cancellable(&context.progress, "preparing the primary for a rewind", allowing)
-            .await
-            .map(|()| Done {})
+        cancellable_with_heartbeat(
+            &context.progress,
+            "preparing the primary for a rewind",
+            allowing,
+        )
+        .await
+        .map(|()| Done {})
     }
 
     pub(crate) async fn rewind_node(
@@ -57,7 +61,7 @@ impl Agent {
             return Ok(rebuild);
         }
         let node = self.prepared_node(&verb.plan).await?;
-        let rewound = cancellable(
+        let rewound = cancellable_with_heartbeat(
             &context.progress,
             "rewinding the old data",
             self.rewind_files(&verb, node, &context.progress),
@@ -80,13 +84,13 @@ impl Agent {
                 RebuildResult::copy(&e.message, kept_in)
             }
         };
-        self.note_rebuild(&verb.plan, rebuild).await
+        self.record_rebuild(&verb.plan, rebuild).await
     }
 
     async fn rewind_files(
         &self,
         verb: &RewindNode,
-        mut old: Node,
+        mut old_node: Node,
         progress: &Progress,
     ) -> Result<RebuildMethod> {
         let record = self.registry.get(&verb.plan.id)?;
@@ -96,26 +100,28 @@ impl Agent {
                 "its old data is missing, or an earlier rewind was interrupted",
             ));
         }
-        old.paths.data = old.paths.root.join(&verb.aside);
+        old_node.paths.data = old_node.paths.root.join(&verb.aside);
         // The verification of a second rewind would not find all that the first one has missed.
-        if is_unverified(&old.paths.data) {
+        if is_unverified(&old_node.paths.data) {
             return Err(Error::conflict(ErrorCode::NotClean, "its last rewind was not verified"));
         }
-        let data = old.paths.data.clone();
+        let data = old_node.paths.data.clone();
         let skipped = self.rewinder(&verb.plan)?.scanned_later().map(|name| data.join(name));
         blocking(move || Ok(drop_cache(&data, skipped.as_deref())?)).await?;
-        // What a crash can have lost depends on the settings of that time.
+        // The settings at the time of a crash decide what it can have lost.
         let crashed = Node {
-            plan: old.plan.with_tuning(&record.runs_with.unwrap_or_else(|| old.plan.tuning())),
-            ..old.clone()
+            plan: old_node
+                .plan
+                .with_tuning(&record.runs_with.unwrap_or_else(|| old_node.plan.tuning())),
+            ..old_node.clone()
         };
         let plan = self.rewinder(&verb.plan)?.plan(&crashed, &verb.upstream, progress).await?;
-        let give_up = |record: &mut Record| {
+        let mark_incomplete = |record: &mut Record| {
             record.asides.insert(verb.aside.clone(), false);
             record.fenced_asides.insert(verb.aside.clone());
         };
-        self.registry.change(&verb.plan.id, give_up).await?;
-        plan.apply(&old, &old.paths.root.join(&verb.work), &verb.upstream, progress).await
+        self.registry.change(&verb.plan.id, mark_incomplete).await?;
+        plan.apply(&old_node, &old_node.paths.root.join(&verb.work), &verb.upstream, progress).await
     }
 
     pub(crate) async fn start_rewound(
@@ -140,8 +146,8 @@ impl Agent {
             }
             Err(e) => e,
         };
-        // A node may hang because the primary is lost. The copy would then delete the last whole
-        // data, which has no place aside.
+        // A node may hang because the primary is lost. A full copy would then delete the last
+        // complete data, of which no copy was set aside.
         if failure.code == ErrorCode::EngineHangs && rebuild.kept_in.is_some() {
             return Err(failure);
         }
@@ -150,21 +156,25 @@ impl Agent {
         if root.dir_state(aside.as_str())? == DirectoryState::Missing {
             blocking(move || root.rename(DATA, aside.as_str())).await?;
         }
-        // Data that was not rewound may have writes that its log did not show.
+        // Data that was not rewound may have writes that its WAL did not show.
         let kept_in = if rebuild.method == RebuildMethod::Follow {
             Some(verb.aside)
         } else {
             rebuild.kept_in
         };
-        self.note_rebuild(&verb.plan, RebuildResult::copy(&failure.message, kept_in)).await
+        self.record_rebuild(&verb.plan, RebuildResult::copy(&failure.message, kept_in)).await
     }
 
     async fn start_and_verify(&self, plan: &NodePlan, context: &CallContext) -> Result<()> {
         let node = self.initialised_node(plan).await?;
         context.progress.start_phase(&format!("waiting until {} has caught up", plan.name));
-        self.run(&node, context, is_in_step).await?;
-        cancellable(&context.progress, "checking the data", self.rewinder(plan)?.verify(&node))
-            .await
+        self.start_until(&node, context, is_caught_up).await?;
+        cancellable_with_heartbeat(
+            &context.progress,
+            "checking the data",
+            self.rewinder(plan)?.verify(&node),
+        )
+        .await
     }
 
     pub(crate) async fn scan_pages(
@@ -205,13 +215,17 @@ impl Agent {
         blocking(move || Ok(files::exists(mark))).await
     }
 
-    async fn note_rebuild(&self, plan: &NodePlan, rebuild: RebuildResult) -> Result<RebuildResult> {
-        let note = |record: &mut Record| {
+    async fn record_rebuild(
+        &self,
+        plan: &NodePlan,
+        rebuild: RebuildResult,
+    ) -> Result<RebuildResult> {
+        let update = |record: &mut Record| {
             record.initialised = rebuild.method != RebuildMethod::Copy;
             record.wanted = DesiredRunState::Stopped;
             record.rebuild = Some(rebuild.clone());
         };
-        self.registry.change(&plan.id, note).await?;
+        self.registry.change(&plan.id, update).await?;
         Ok(rebuild)
     }
 
@@ -227,7 +241,8 @@ impl Agent {
     }
 }
 
-/// The checks have to see the disk: the page cache can have good content of a damaged block.
+/// Drops the files from the page cache, so that the checks read the disk. The cache can have good
+/// content of a damaged block.
 fn drop_cache(dir: &Path, skipped: Option<&Path>) -> io::Result<()> {
     if skipped == Some(dir) {
         return Ok(());

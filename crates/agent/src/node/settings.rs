@@ -1,13 +1,13 @@
-//! Starts a node even if the engine refuses its new settings: then it gets those of its last
-//! successful start. The refused settings and the engine's error are kept until the settings are
-//! changed.
+//! Starts a node and applies its settings. If the engine refuses new settings, the node starts with
+//! those of its last successful start. The refused settings and the engine's error are kept until
+//! the settings are changed.
 
 use crate::{
     agent::{Agent, CallContext},
     node::{
-        membership::Start,
+        membership::StartMode,
         ready::{AwaitedInstance, START_FAILED, is_ready},
-        registry::instance_id,
+        registry::{Record, instance_id},
     },
 };
 use mainstay_drivers::{
@@ -18,28 +18,26 @@ use mainstay_model::{
     Result,
     engine::{EngineConfig, RefusedSettings},
 };
+use mainstay_rpc::verbs::{Done, LimitNode};
 
 impl Agent {
-    pub(crate) async fn limit_node(
-        &self,
-        verb: mainstay_rpc::verbs::LimitNode,
-        _: &CallContext,
-    ) -> Result<mainstay_rpc::verbs::Done> {
+    pub(crate) async fn limit_node(&self, verb: LimitNode, _: &CallContext) -> Result<Done> {
         self.registry.get(&verb.node)?;
         self.config
             .runtime
-            .set_limits(&crate::node::registry::instance_id(&verb.node), verb.limits)
+            .set_limits(&instance_id(&verb.node), verb.limits)
             .await
-            .map(|()| mainstay_rpc::verbs::Done {})
+            .map(|()| Done {})
     }
 
-    /// Starts the node and waits until it is ready. Returns how it was started.
-    pub(crate) async fn come_up(
+    /// Starts the node and waits until it is ready, with the previous settings if the new ones
+    /// fail. Returns the specification of the service that runs.
+    pub(crate) async fn start_with_fallback(
         &self,
         engine: &dyn Engine,
         node: &Node,
         context: &CallContext,
-        start: Start,
+        start: StartMode,
     ) -> Result<ServiceSpec> {
         let record = self.registry.get(&node.plan.id)?;
         if self.is_running(&node.plan.id).await? {
@@ -50,26 +48,24 @@ impl Agent {
         self.registry.change(&node.plan.id, |r| r.service_revision = Some(revision)).await?;
         Box::pin(self.set_rules_and_limits(&node.plan)).await;
         let wanted = node.plan.tuning();
-        let before = record.runs_with.filter(|before| *before != wanted);
-        let failed = match self.launch(engine, node, context, start, before.is_some()).await {
+        let previous = record.runs_with.filter(|previous| *previous != wanted);
+        let failed = match self.launch(engine, node, context, start, previous.is_some()).await {
             Ok(service) => {
-                self.registry
-                    .change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(wanted), None))
-                    .await?;
+                self.record_settings(node, wanted).await?;
                 return Ok(service);
             }
             Err(e) if e.code == START_FAILED => e,
             Err(e) => return Err(e),
         };
-        let Some(before) = before else { return Err(failed) };
-        tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {failed}", wanted.describe_changes_from(&before));
+        let Some(previous) = previous else { return Err(failed) };
+        tracing::warn!(node = %node.plan.name, "does not start with {}; using the previous settings: {failed}", wanted.describe_changes_from(&previous));
         self.config.runtime.stop(&instance_id(&node.plan.id), StopMode::Kill).await?;
-        let as_before = Node { plan: node.plan.with_tuning(&before), ..node.clone() };
+        let with_previous = Node { plan: node.plan.with_tuning(&previous), ..node.clone() };
         // If this fails too, the settings were not the cause, and the first error counts.
-        let Ok(service) = self.launch(engine, &as_before, context, start, false).await else {
+        let Ok(service) = self.launch(engine, &with_previous, context, start, false).await else {
             return Err(failed);
         };
-        let refused = RefusedSettings { refused: wanted, runs_with: before, why: failed.message };
+        let refused = RefusedSettings { refused: wanted, runs_with: previous, why: failed.message };
         self.registry.change(&node.plan.id, |r| r.refused = Some(refused)).await?;
         Ok(service)
     }
@@ -79,22 +75,25 @@ impl Agent {
         engine: &dyn Engine,
         node: &Node,
         context: &CallContext,
-        start: Start,
+        start: StartMode,
         is_trial: bool,
     ) -> Result<ServiceSpec> {
         let server = engine.server()?;
         let startable = server.prepare_start(node).await?;
-        let alone =
-            if start == Start::First { self.multi_primary(node)?.bootstrap() } else { None };
-        let service = alone.map_or_else(
+        let bootstrap = if start == StartMode::Bootstrap {
+            self.multi_primary(node)?.bootstrap()
+        } else {
+            None
+        };
+        let service = bootstrap.map_or_else(
             || server.service(&startable),
-            |alone| alone.bootstrap_service(&startable),
+            |bootstrap| bootstrap.bootstrap_service(&startable),
         );
         self.ensure_instance(node, &instance_id(&node.plan.id), &service).await?;
         self.wait_until(
             &AwaitedInstance {
                 is_trial,
-                ..AwaitedInstance::served(node, &service, &context.progress)
+                ..AwaitedInstance::for_node(node, &service, &context.progress)
             },
             is_ready,
         )
@@ -109,29 +108,47 @@ impl Agent {
         engine: &dyn Engine,
         node: &Node,
     ) -> Result<ConfigureOutcome> {
-        // With all settings, so that the server itself can refuse some.
+        // The first call has all settings, so that the server itself can refuse some.
         let configured = engine.configure(node).await?;
-        let mut now = node.plan.tuning();
-        let before = self.registry.get(&node.plan.id)?.runs_with;
-        if let Some(before) = before.filter(|_| configured == ConfigureOutcome::RestartNeeded) {
-            now = untried(engine, node, &before);
-            engine.configure(&Node { plan: node.plan.with_tuning(&now), ..node.clone() }).await?;
+        let mut applied = node.plan.tuning();
+        let previous = self.registry.get(&node.plan.id)?.runs_with;
+        if let Some(previous) = previous.filter(|_| configured == ConfigureOutcome::RestartNeeded) {
+            applied = without_restart_settings(engine, node, &previous);
+            engine
+                .configure(&Node { plan: node.plan.with_tuning(&applied), ..node.clone() })
+                .await?;
         }
-        self.registry
-            .change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(now), None))
-            .await?;
+        self.record_settings(node, applied).await?;
         Ok(configured)
+    }
+
+    /// Records the settings that the node runs with, and forgets those that were refused.
+    async fn record_settings(&self, node: &Node, settings: EngineConfig) -> Result<()> {
+        let update = |record: &mut Record| {
+            record.runs_with = Some(settings);
+            record.refused = None;
+        };
+        self.registry.change(&node.plan.id, update).await
     }
 }
 
-/// The plan's settings, but those that need a restart keep their value from `before`.
-fn untried(engine: &dyn Engine, node: &Node, before: &EngineConfig) -> EngineConfig {
+/// Returns the plan's settings, except that those which need a restart keep their value from
+/// `previous`.
+fn without_restart_settings(
+    engine: &dyn Engine,
+    node: &Node,
+    previous: &EngineConfig,
+) -> EngineConfig {
     let mut settings = node.plan.settings.clone();
-    for parameter in engine.parameters(&node.plan.version).into_iter().filter(|p| p.needs_restart) {
-        match before.settings.get(&parameter.name) {
+    for parameter in engine
+        .parameters(&node.plan.version)
+        .into_iter()
+        .filter(|parameter| parameter.needs_restart)
+    {
+        match previous.settings.get(&parameter.name) {
             Some(value) => settings.insert(parameter.name, value.clone()),
             None => settings.remove(&parameter.name),
         };
     }
-    EngineConfig { settings, server_defaults: before.server_defaults }
+    EngineConfig { settings, server_defaults: previous.server_defaults }
 }

@@ -1,11 +1,11 @@
-//! Nodes of sharded clusters: how they join, change roles, and move slots.
+//! Performs the verbs for nodes of sharded clusters: joining, changing roles, and moving slots.
 
 use crate::{
     agent::{Agent, CallContext},
     node::{
         heartbeat::with_heartbeat,
         lifecycle::IfUnknown,
-        ready::{is_in_step, is_ready},
+        ready::{is_caught_up, is_ready},
     },
 };
 use mainstay_drivers::{
@@ -27,20 +27,25 @@ impl Agent {
         self.capability(plan, "shards", |capabilities| capabilities.sharding)
     }
 
-    /// A node that has taken over since it joined stays the primary.
+    /// Starts a node, and makes it a replica of its shard's primary. A node that has taken over
+    /// since it joined stays the primary.
     pub(crate) async fn join_shard(
         &self,
         node: &Node,
         primary: &ClusterPeer,
         context: &CallContext,
     ) -> Result<Done> {
-        self.run(node, context, is_ready).await?;
+        self.start_until(node, context, is_ready).await?;
         self.sharding(&node.plan)?.follow(node, primary).await?;
-        let has_slots = |seen: &NodeObservation| {
-            seen.role == Some(NodeRole::Primary)
-                && seen.shard.as_ref().is_some_and(|s| !s.slots.is_empty())
+        let has_slots = |observation: &NodeObservation| {
+            observation.role == Some(NodeRole::Primary)
+                && observation.shard.as_ref().is_some_and(|shard| !shard.slots.is_empty())
         };
-        self.run(node, context, |seen| is_in_step(seen) || has_slots(seen)).await.map(|_| Done {})
+        self.start_until(node, context, |observation| {
+            is_caught_up(observation) || has_slots(observation)
+        })
+        .await
+        .map(|_| Done {})
     }
 
     pub(crate) async fn check_conversion(
@@ -93,7 +98,8 @@ impl Agent {
             .map(|()| Done {})
     }
 
-    /// Needs no generation, as a node's address is not used again while it is remembered.
+    /// This verb needs no generation, as a node's address is not used again while other nodes
+    /// remember it.
     pub(crate) async fn forget_nodes(&self, verb: ForgetNodes, _: &CallContext) -> Result<Done> {
         if self.is_running(&verb.plan.id).await? {
             self.sharding(&verb.plan)?.forget(&self.node(&verb.plan).await?, &verb.leaving).await?;

@@ -1,5 +1,5 @@
-//! Tells a node that responds slowly from one that hangs. A probe that runs out of time goes on in
-//! the background, and its late answer counts for the next ones.
+//! Distinguishes a node that responds slowly from one that hangs. A probe that times out continues
+//! in the background, and its late answer counts for the next probes.
 
 use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_model::{
@@ -10,25 +10,25 @@ use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
-/// A late answer counts for so long, and for twice the time that it took.
-const LATE_COUNTS_FOR: Duration = Duration::from_secs(10);
+/// A late answer counts for this long, plus twice the time that it took.
+const LATE_ANSWER_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Default, Clone)]
 pub(crate) struct ResponseTracker(Arc<Mutex<HashMap<NodeId, ResponseTimes>>>);
 
 #[derive(Default, Clone, Copy)]
 struct ResponseTimes {
-    last: Option<Instant>,
+    last_answer_at: Option<Instant>,
     /// When the last late answer came, and how long it took.
-    late: Option<(Instant, Duration)>,
-    /// Only one probe is waited for, as each holds a connection.
+    late_answer: Option<(Instant, Duration)>,
+    /// Whether a late probe is still running. Only one may, as each holds a connection.
     is_awaited: bool,
 }
 
 impl ResponseTimes {
-    fn late_by(self) -> Option<Duration> {
-        self.late
-            .filter(|(at, took)| at.elapsed() < LATE_COUNTS_FOR + 2 * *took)
+    fn recent_delay(self) -> Option<Duration> {
+        self.late_answer
+            .filter(|(at, took)| at.elapsed() < LATE_ANSWER_LIFETIME + 2 * *took)
             .map(|(_, took)| took)
     }
 }
@@ -44,12 +44,14 @@ impl ResponseTracker {
 
     /// Whether the node has answered since then, or is known to respond slowly.
     pub fn is_alive(&self, node: &NodeId, since: Instant) -> bool {
-        self.change(node, |answered| answered.last >= Some(since) || answered.late_by().is_some())
+        self.change(node, |times| {
+            times.last_answer_at >= Some(since) || times.recent_delay().is_some()
+        })
     }
 
-    /// The result of `probe` if it comes within `limit`. Otherwise how long the node takes to
-    /// answer, if that is known.
-    pub async fn within_time(
+    /// Returns the result of `probe` if it comes within `limit`. Otherwise the error says how long
+    /// the node takes to answer, if that is known.
+    pub async fn probe_within(
         &self,
         node: &NodeId,
         limit: Duration,
@@ -57,25 +59,27 @@ impl ResponseTracker {
     ) -> Result<NodeObservation, Option<Duration>> {
         let started_at = Instant::now();
         let mut probe = Box::pin(probe);
-        if let Ok(seen) = timeout(limit, &mut probe).await {
-            self.change(node, |answered| {
-                answered.last = (seen.state == EngineState::Ready).then(Instant::now)
+        if let Ok(observation) = timeout(limit, &mut probe).await {
+            self.change(node, |times| {
+                times.last_answer_at = (observation.state == EngineState::Ready).then(Instant::now)
             });
-            return Ok(seen);
+            return Ok(observation);
         }
-        if !self.change(node, |answered| std::mem::replace(&mut answered.is_awaited, true)) {
-            let answers = self.clone();
+        if !self.change(node, |times| std::mem::replace(&mut times.is_awaited, true)) {
+            let tracker = self.clone();
             let node = node.clone();
             tokio::spawn(async move {
                 let is_ready = timeout(PROBE_TIMEOUT, probe)
                     .await
-                    .is_ok_and(|seen| seen.state == EngineState::Ready);
+                    .is_ok_and(|observation| observation.state == EngineState::Ready);
                 let late = is_ready.then(|| (Instant::now(), started_at.elapsed()));
-                answers
-                    .change(&node, |answered| (answered.late, answered.is_awaited) = (late, false));
+                tracker.change(&node, |times| {
+                    times.late_answer = late;
+                    times.is_awaited = false;
+                });
             });
         }
-        Err(self.change(node, |answered| answered.late_by()))
+        Err(self.change(node, |times| times.recent_delay()))
     }
 }
 
@@ -92,23 +96,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_slow_only_while_late_answers_keep_coming() {
-        let answers = ResponseTracker::default();
+        let tracker = ResponseTracker::default();
         let node = NodeId::new();
         let limit = Duration::from_millis(50);
-        assert_eq!(answers.within_time(&node, limit, answer_after(400)).await, Err(None));
-        assert!(!answers.is_alive(&node, Instant::now()));
+        assert_eq!(tracker.probe_within(&node, limit, answer_after(400)).await, Err(None));
+        assert!(!tracker.is_alive(&node, Instant::now()));
         mainstay_testkit::eventually("the late answer comes", async || {
-            answers.is_alive(&node, Instant::now())
+            tracker.is_alive(&node, Instant::now())
         })
         .await;
-        let took = answers.within_time(&node, limit, std::future::pending()).await.unwrap_err();
+        let took = tracker.probe_within(&node, limit, std::future::pending()).await.unwrap_err();
         assert!(took >= Some(Duration::from_millis(400)), "{took:?}");
 
-        answers.change(&node, |answered| {
-            answered.late = Some((Instant::now() - 2 * LATE_COUNTS_FOR, Duration::from_secs(4)))
+        tracker.change(&node, |times| {
+            times.late_answer =
+                Some((Instant::now() - 2 * LATE_ANSWER_LIFETIME, Duration::from_secs(4)))
         });
         assert_eq!(
-            answers.within_time(&node, limit, std::future::pending()).await,
+            tracker.probe_within(&node, limit, std::future::pending()).await,
             Err(None),
             "it hangs"
         );

@@ -1,13 +1,13 @@
-//! The steps of a promotion. The control plane calls them in order. Each leaves the node in a state
-//! from which the next step or the undo can continue.
+//! Performs the steps of a promotion, which the control plane calls in order. Each leaves the node
+//! in a state from which the next step or the undo can continue.
 
 use crate::{
     agent::{Agent, CallContext},
     node::{
         heartbeat::with_heartbeat,
         lifecycle::{IfUnknown, refuse_stale_read},
-        ready::{follows, is_ready},
-        registry::DesiredRunState,
+        ready::{is_ready, is_replicating},
+        registry::{DesiredRunState, Record},
     },
 };
 use mainstay_drivers::engine::{FailoverControl, Node, SalvagedWal, WritesStopped};
@@ -19,7 +19,7 @@ use mainstay_rpc::verbs::{
 use std::time::Duration;
 
 impl Agent {
-    /// Changes no data, so it takes no lock.
+    /// This verb changes no data, so it takes no lock.
     pub(crate) async fn prepare_stop(&self, verb: PrepareStop, _: &CallContext) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
         self.failover_control(&node)?.prepare_stop(&node).await?;
@@ -50,12 +50,12 @@ impl Agent {
     ) -> Result<Done> {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
-        self.run(&node, context, is_ready).await?;
+        self.start_until(&node, context, is_ready).await?;
         self.failover_control(&node)?.resume_writes(&node).await?;
         Ok(Done {})
     }
 
-    /// Changes nothing, so it takes no lock. Only outdated calls are refused.
+    /// This verb changes nothing, so it takes no lock. Only outdated calls are refused.
     pub(crate) async fn wait_for_position(
         &self,
         verb: WaitForPosition,
@@ -69,7 +69,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Only from a fenced node, as nothing writes to its log any more.
+    /// Copies the remaining WAL of the lost primary. That node must be fenced, so that nothing
+    /// writes to its WAL any more.
     pub(crate) async fn salvage_wal(
         &self,
         verb: SalvageWal,
@@ -80,12 +81,12 @@ impl Agent {
         if !self.registry.find(&verb.lost)?.is_some_and(|record| record.fenced) {
             return Ok(None);
         }
-        let lost = self.volumes.served(&verb.lost).data;
-        let taking = self.failover_control(&node)?.salvage_wal(&node, &lost);
+        let lost_data = self.volumes.node_paths(&verb.lost).data;
+        let salvaging = self.failover_control(&node)?.salvage_wal(&node, &lost_data);
         with_heartbeat(
             &context.progress,
             "copying the remaining changes from the old primary",
-            taking,
+            salvaging,
         )
         .await
     }
@@ -103,9 +104,11 @@ impl Agent {
             self.failover_control(&node)?.promote(&node, &verb.replicas),
         )
         .await?;
-        self.registry
-            .change(&verb.plan.id, |r| (r.role, r.history) = (Some(NodeRole::Primary), None))
-            .await?;
+        let mark_primary = |record: &mut Record| {
+            record.role = Some(NodeRole::Primary);
+            record.history = None;
+        };
+        self.registry.change(&verb.plan.id, mark_primary).await?;
         Ok(Done {})
     }
 
@@ -117,7 +120,7 @@ impl Agent {
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
         let node = self.initialised_node(&verb.plan).await?;
         self.failover_control(&node)?.follow(&node, &verb.upstream).await?;
-        self.run(&node, context, follows).await?;
+        self.start_until(&node, context, is_replicating).await?;
         Ok(Done {})
     }
 

@@ -3,7 +3,7 @@
 use crate::{
     agent::{Agent, CallContext},
     node::consoles::{
-        Interrupts, OPEN_WITHIN, OpenTerminal, WAITING_LINES,
+        Interrupts, MAX_WAITING_LINES, OPEN_TIMEOUT, OpenTerminal,
         session::{Limits, Session},
     },
 };
@@ -28,39 +28,39 @@ impl Agent {
             )
         };
         let console = engine.capabilities().console.ok_or_else(unsupported)?;
-        let late = |_| {
+        let timed_out = |_| {
             Error::unavailable(
                 ErrorCode::EngineUnreachable,
                 format!("{} does not answer", plan.name),
             )
         };
-        let conversation =
-            tokio::time::timeout(OPEN_WITHIN, console.open(&node)).await.map_err(late)??;
-        let (lines, inbox) = mpsc::channel(WAITING_LINES);
+        let connection =
+            tokio::time::timeout(OPEN_TIMEOUT, console.open(&node)).await.map_err(timed_out)??;
+        let (lines, inbox) = mpsc::channel(MAX_WAITING_LINES);
         let interrupts = Arc::new(Interrupts::default());
-        let open = OpenTerminal {
+        let terminal = OpenTerminal {
             node: plan.id.clone(),
             lines,
             interrupts: interrupts.clone(),
-            interrupter: conversation.interrupter(),
+            interrupter: connection.interrupter(),
         };
-        let listed = self.consoles.insert(&verb.console, open)?;
+        let guard = self.consoles.insert(&verb.console, terminal)?;
         let mut session = Session {
             node: &plan.name,
             cluster: plan.cluster_name.as_str(),
             confirm_deletions: verb.asks,
-            full: verb.full,
-            conversation,
+            wants_full_output: verb.full,
+            connection,
             lines: inbox,
             interrupts,
-            out: context.streams.clone(),
+            streams: context.streams.clone(),
             limits: Limits::default(),
         };
-        session.say(ConsoleOutput::Opened(session.conversation.greeting())).await?;
+        session.send(ConsoleOutput::Opened(session.connection.greeting())).await?;
         let ended = session.serve().await;
-        drop(listed);
-        // Fails if the client is gone.
-        let _ = session.say(ConsoleOutput::Ended(ended)).await;
+        drop(guard);
+        // This fails if the client is gone.
+        let _ = session.send(ConsoleOutput::Ended(ended)).await;
         Ok(Done {})
     }
 
@@ -69,8 +69,8 @@ impl Agent {
         verb: SendConsoleLine,
         _: &CallContext,
     ) -> Result<Done> {
-        let open = self.consoles.get(&verb.console)?;
-        open.lines.try_send(verb.line).map_err(|e| match e {
+        let terminal = self.consoles.get(&verb.console)?;
+        terminal.lines.try_send(verb.line).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => {
                 Error::new(ErrorKind::TooMany, ErrorCode::TooFast, "too many lines are waiting")
             }
@@ -86,13 +86,14 @@ impl Agent {
         verb: InterruptConsole,
         _: &CallContext,
     ) -> Result<Done> {
-        let open = self.consoles.get(&verb.console)?;
-        open.interrupts.count.fetch_add(1, Ordering::AcqRel);
-        open.interrupts.came.notify_one();
-        open.interrupter
+        let terminal = self.consoles.get(&verb.console)?;
+        terminal.interrupts.count.fetch_add(1, Ordering::AcqRel);
+        terminal.interrupts.arrived.notify_one();
+        terminal
+            .interrupter
             .interrupt()
             .await
-            .map_err(|e| e.context(format!("interrupting on {}", open.node)))?;
+            .map_err(|e| e.context(format!("interrupting on {}", terminal.node)))?;
         Ok(Done {})
     }
 }

@@ -1,5 +1,5 @@
-//! Nodes that no control plane looks after: those of a replaced one, and those that a recovered one
-//! does not know.
+//! Lists, starts and stops nodes that no control plane manages: those of a replaced control plane,
+//! and those that a recovered one does not know.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -45,7 +45,7 @@ impl Agent {
             let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
             self.start_unmanaged(&self.registry.get(&plan.id)?, context).await?;
         }
-        let role = self.probe_one(&plan).await.role;
+        let role = self.probe_node(&plan).await.role;
         let url_scheme = self.engine(&plan.engine)?.info().url_scheme.into();
         let login = plan.accounts.user;
         Ok(OpenedNode {
@@ -97,7 +97,7 @@ impl Agent {
             progress: context.progress.clone(),
             streams: context.streams.clone(),
         };
-        self.run(&self.initialised_node(plan).await?, &context, is_ready).await.map(drop)
+        self.start_until(&self.initialised_node(plan).await?, &context, is_ready).await.map(drop)
     }
 
     pub(crate) async fn stop_node_locally(
@@ -110,29 +110,30 @@ impl Agent {
         self.stop_cleanly(&instance_id(&plan.id), context).await.map(|_| Done {})
     }
 
-    /// A cluster that was created after a recovery may have the name of an unknown one.
+    /// Finds a node by its name or ID. A name can be ambiguous, as a cluster that was created after
+    /// a recovery may have the name of an unknown one.
     fn find_by_name(&self, name: &str) -> Result<Record> {
-        let all = self.registry.all();
-        let describe = |records: &[&Record]| {
-            records
+        let records = self.registry.all();
+        let describe = |listed: &[&Record]| {
+            listed
                 .iter()
                 .map(|r| format!("{} ({})", r.plan.name, r.plan.id))
                 .collect::<Vec<_>>()
                 .join(", ")
         };
-        let found: Vec<&Record> = all
+        let matches: Vec<&Record> = records
             .iter()
             .filter(|record| record.plan.name == name || record.plan.id.as_str() == name)
             .collect();
-        match found[..] {
+        match matches[..] {
             [record] => Ok(record.clone()),
-            [] if all.is_empty() => Err(Error::not_found("node", name)
+            [] if records.is_empty() => Err(Error::not_found("node", name)
                 .with_hint("this host has no nodes; run the command on the node's host")),
             [] => Err(Error::not_found("node", name)
-                .with_hint(format!("this host has {}", describe(&Vec::from_iter(&all))))),
+                .with_hint(format!("this host has {}", describe(&Vec::from_iter(&records))))),
             _ => Err(Error::conflict(
                 ErrorCode::AmbiguousName,
-                format!("several nodes have this name; use an ID: {}", describe(&found)),
+                format!("several nodes have this name; use an ID: {}", describe(&matches)),
             )),
         }
     }

@@ -1,5 +1,5 @@
-//! Slow checks of running servers: after each start of a server or of the agent, and now and then.
-//! They run in the background, and probes report their last result.
+//! Runs slow maintenance on running servers: after each start of a server or of the agent, and then
+//! at intervals. It runs in the background, and probes report its last result.
 
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::NodeId;
@@ -7,35 +7,38 @@ use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
-/// A replica's data can change under it, when its primary is reindexed on a host with other rules.
+/// The interval between checks. They repeat, as a replica's data changes when its primary is
+/// reindexed on a host with other collation rules.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// While a check fails.
+/// The interval while a check fails or finds changed collations.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a probe waits for a check while no good result is known.
 const PROBE_WAIT: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The latest maintenance results of each node.
 #[derive(Default, Clone)]
-pub(crate) struct Findings(Arc<Mutex<HashMap<NodeId, UpkeepState>>>);
+pub(crate) struct MaintenanceResults(Arc<Mutex<HashMap<NodeId, MaintenanceState>>>);
 
 #[derive(Default, Clone)]
-struct UpkeepState {
+struct MaintenanceState {
     pid: Option<i32>,
-    /// `None` while a check runs.
+    /// The time of the next check, or `None` while a check runs.
     next_check: Option<Instant>,
     is_repaired: bool,
-    /// While collations have changed, every probe starts a check.
+    /// The time of the last maintenance. It is tracked separately, as every probe starts a check
+    /// while collations have changed.
     maintained_at: Option<Instant>,
     changed_collations: Option<Vec<String>>,
 }
 
-impl Findings {
-    /// The next probe checks again.
+impl MaintenanceResults {
+    /// Drops a node's results, so that the next probe checks again.
     pub(crate) fn forget(&self, node: &NodeId) {
         self.0.lock().remove(node);
     }
 
-    /// The last result for the server process `pid`. Starts a check if one is due.
+    /// Returns the last result for the server process `pid`. Starts a check if one is due.
     pub(crate) async fn changed_collations(
         &self,
         engine: &Arc<dyn Engine>,
@@ -44,21 +47,24 @@ impl Findings {
     ) -> Option<Vec<String>> {
         engine.capabilities().maintenance?;
         let (due, should_wait) = {
-            let mut all = self.0.lock();
-            let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
+            let mut states = self.0.lock();
+            let known = states.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
             let is_first = known.is_none();
-            let known = known.unwrap_or(UpkeepState {
+            let known = known.unwrap_or(MaintenanceState {
                 pid,
                 next_check: Some(Instant::now()),
-                ..UpkeepState::default()
+                ..MaintenanceState::default()
             });
-            // A replica's finding is out of date as soon as its primary was reindexed.
+            // A replica's result is out of date as soon as its primary was reindexed.
             let has_changed =
                 known.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
             if known.next_check.is_none_or(|at| at > Instant::now() && !has_changed) {
                 return known.changed_collations;
             }
-            all.insert(node.plan.id.clone(), UpkeepState { next_check: None, ..known.clone() });
+            states.insert(
+                node.plan.id.clone(),
+                MaintenanceState { next_check: None, ..known.clone() },
+            );
             (known, is_first || has_changed)
         };
         let checking = tokio::spawn(self.clone().check(engine.clone(), node.clone(), due));
@@ -68,12 +74,12 @@ impl Findings {
         self.0.lock().get(&node.plan.id)?.changed_collations.clone()
     }
 
-    async fn check(self, engine: Arc<dyn Engine>, node: Node, mut finding: UpkeepState) {
-        let Some(upkeep) = engine.capabilities().maintenance else { return };
+    async fn check(self, engine: Arc<dyn Engine>, node: Node, mut state: MaintenanceState) {
+        let Some(maintenance) = engine.capabilities().maintenance else { return };
         let name = &node.plan.name;
-        if finding.is_repaired && finding.maintained_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
-            finding.maintained_at = Some(Instant::now());
-            match timeout(TIMEOUT, upkeep.maintain(&node)).await {
+        if state.is_repaired && state.maintained_at.is_none_or(|at| at.elapsed() >= INTERVAL) {
+            state.maintained_at = Some(Instant::now());
+            match timeout(TIMEOUT, maintenance.maintain(&node)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) if e.is_transient() => {
                     tracing::debug!("{name} is maintained later: {e}")
@@ -81,28 +87,28 @@ impl Findings {
                 Ok(Err(e)) => tracing::warn!("{name} could not be maintained: {e}"),
                 Err(_) => tracing::warn!("{name} could not be maintained in time"),
             }
-        } else if !finding.is_repaired {
-            match timeout(TIMEOUT, upkeep.repair(&node)).await {
+        } else if !state.is_repaired {
+            match timeout(TIMEOUT, maintenance.repair(&node)).await {
                 Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is repaired later: {e}"),
                 Ok(Err(e)) => {
                     tracing::warn!("{name} could not be repaired: {e}");
-                    finding.is_repaired = true;
+                    state.is_repaired = true;
                 }
-                result => finding.is_repaired = result.is_ok(),
+                result => state.is_repaired = result.is_ok(),
             }
         }
-        match timeout(TIMEOUT, upkeep.changed_collations(&node)).await {
-            Ok(Ok(changed)) => finding.changed_collations = Some(changed),
+        match timeout(TIMEOUT, maintenance.changed_collations(&node)).await {
+            Ok(Ok(changed)) => state.changed_collations = Some(changed),
             Ok(Err(e)) => tracing::debug!("the collations of {name} could not be checked: {e}"),
             Err(_) => tracing::warn!("the collations of {name} could not be checked in time"),
         }
         let is_good =
-            finding.is_repaired && finding.changed_collations.as_ref().is_some_and(Vec::is_empty);
-        finding.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
+            state.is_repaired && state.changed_collations.as_ref().is_some_and(Vec::is_empty);
+        state.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
         if let Some(known) =
-            self.0.lock().get_mut(&node.plan.id).filter(|known| known.pid == finding.pid)
+            self.0.lock().get_mut(&node.plan.id).filter(|known| known.pid == state.pid)
         {
-            *known = finding;
+            *known = state;
         }
     }
 }

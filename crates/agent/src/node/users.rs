@@ -1,4 +1,4 @@
-//! Database users, databases and replication slots.
+//! Manages database users, databases and replication slots.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -118,7 +118,7 @@ impl Agent {
             plan.accounts.users.iter().filter(|account| account.user.is_replication_user())
         {
             let update = users.update_replication_rights(&node, &account.user.name);
-            let late = |_| {
+            let timed_out = |_| {
                 Error::unavailable(
                     ErrorCode::TimedOut,
                     format!("{} did not change the rights of a user in time", plan.name),
@@ -126,7 +126,7 @@ impl Agent {
             };
             tokio::time::timeout(std::time::Duration::from_secs(10), update)
                 .await
-                .map_err(late)??;
+                .map_err(timed_out)??;
         }
         Ok(Done {})
     }
@@ -177,7 +177,7 @@ impl Agent {
         self.slots(&plan)?.list(&self.running_node(&plan).await?).await
     }
 
-    /// Not while the node is changed: it may be on its way to being a replica.
+    /// The lock keeps the node from becoming a replica meanwhile.
     pub(crate) async fn enable_slot_failover(
         &self,
         EnableSlotFailover { plan }: EnableSlotFailover,
@@ -186,10 +186,10 @@ impl Agent {
         let _lock = self.locks.hold(plan.id.as_str(), &context.progress).await?;
         let node = self.running_node(&plan).await?;
         let slots = self.slots(&plan)?;
-        let kept =
+        let enabled =
             tokio::time::timeout(std::time::Duration::from_secs(10), slots.enable_failover(&node))
                 .await;
-        if let Ok(Err(e)) = kept {
+        if let Ok(Err(e)) = enabled {
             tracing::warn!(
                 "the replication slots of {} are not set up for a promotion yet: {e}",
                 plan.name

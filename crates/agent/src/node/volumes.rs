@@ -1,4 +1,4 @@
-//! The directories of nodes. Only this code deletes or renames anything in them.
+//! Manages the directories of nodes. Only this code deletes or renames anything in them.
 //!
 //! A node's root directory belongs to the engine's OS user, which an attacker may control. So every
 //! step uses an opened directory and a plain file name, and follows no symbolic links. A directory
@@ -34,28 +34,29 @@ use std::{
 pub(crate) const DATA: &str = "data";
 /// The directory for WAL that is to be archived, with a subdirectory for each cluster.
 const SPOOLS: &str = "logs";
-const RESERVED: [&str; 3] = [DATA, "run", "log"];
-const IDENTITY: &str = "identity.json";
+const RESERVED_NAMES: [&str; 3] = [DATA, "run", "log"];
+const IDENTITY_FILE: &str = "identity.json";
 /// Paths of Unix sockets can have 107 bytes. The rest is for the engine's file name.
 const SOCKET_PATH_BYTES: usize = 90;
 /// The longest file name of an engine's socket: `.s.PGSQL.65535`.
 const SOCKET_NAME_BYTES: usize = 14;
-const PRIVATE: Mode = Mode::RWXU;
-const DIRECTORY: OFlags =
-    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const PRIVATE_MODE: Mode = Mode::RWXU;
+const OPEN_DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::OPEN_DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// The name of a directory next to `data`. Neither a path nor one of Mainstay's own names.
+/// The name of a directory next to `data`. It is neither a path nor one of Mainstay's own names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Label(String);
 
 impl Label {
     pub fn parse(text: &str) -> Result<Label> {
-        let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(b);
-        let first = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-        let fits = (1..=81).contains(&text.len())
-            && text.as_bytes().first().is_some_and(first)
-            && text.bytes().all(|b| inner(&b));
-        if !fits || RESERVED.contains(&text) || text.starts_with(IDENTITY) {
+        let is_allowed =
+            |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(b);
+        let is_allowed_first = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+        let is_valid = (1..=81).contains(&text.len())
+            && text.as_bytes().first().is_some_and(is_allowed_first)
+            && text.bytes().all(|b| is_allowed(&b));
+        if !is_valid || RESERVED_NAMES.contains(&text) || text.starts_with(IDENTITY_FILE) {
             let shown = mainstay_model::error::sanitize(text);
             let message = format!(
                 "\"{shown}\" is not a valid directory name; use lower-case letters, digits, dots and dashes"
@@ -69,7 +70,7 @@ impl Label {
     }
 }
 
-/// What exists under a name in a node's root.
+/// The state of a directory in a node's root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DirectoryState {
     Missing,
@@ -99,7 +100,8 @@ pub(crate) struct Volumes {
 pub(crate) struct Root {
     fd: OwnedFd,
     path: PathBuf,
-    bin: PathBuf,
+    /// The agent's directory into which entries are moved before they are deleted.
+    trash_dir: PathBuf,
 }
 
 impl Volumes {
@@ -120,14 +122,14 @@ impl Volumes {
         self.data_dir.join("nodes").join(node.as_str())
     }
 
-    /// For a second server beside the node's. It has another user, who cannot enter the node's
-    /// root.
+    /// Returns the directory of a node's companion server. That server has another user, who cannot
+    /// enter the node's root.
     pub fn companion(&self, node: &NodeId) -> PathBuf {
         self.data_dir.join("companions").join(node.as_str())
     }
 
-    /// The directories of a node.
-    pub fn served(&self, node: &NodeId) -> NodePaths {
+    /// Returns the directories of a node.
+    pub fn node_paths(&self, node: &NodeId) -> NodePaths {
         let root = self.root_path(node);
         NodePaths {
             data: root.join(DATA),
@@ -138,21 +140,21 @@ impl Volumes {
         }
     }
 
-    /// The directories of an instance that runs on `label`, next to the node's data. It shares no
-    /// files with the node.
-    pub fn beside(&self, node: &NodeId, label: &Label) -> NodePaths {
-        let served = self.served(node);
-        let own = format!("beside-{}", label.as_str());
+    /// Returns the directories of an instance that runs on `label`, next to the node's data. It
+    /// shares no files with the node.
+    pub fn staging_paths(&self, node: &NodeId, label: &Label) -> NodePaths {
+        let live = self.node_paths(node);
+        let subdirectory = format!("beside-{}", label.as_str());
         NodePaths {
-            data: served.root.join(label.as_str()),
-            run: served.run.join(&own),
-            log: served.log.join(&own),
+            data: live.root.join(label.as_str()),
+            run: live.run.join(&subdirectory),
+            log: live.log.join(&subdirectory),
             sockets: self.sockets(&format!("{node}.{}", label.as_str())),
-            root: served.root,
+            root: live.root,
         }
     }
 
-    /// A short path that is different for every data directory.
+    /// Returns a short path for sockets, which is different for every data directory.
     fn sockets(&self, name: &str) -> PathBuf {
         let mut hash = Sha256::new();
         hash.update(self.data_dir.as_os_str().as_encoded_bytes());
@@ -161,31 +163,36 @@ impl Volumes {
         self.sockets_root.join(&hex::encode(hash.finalize())[..12])
     }
 
-    /// `None` if the node has no root directory.
+    /// Opens the node's root directory. Returns `None` if it does not exist.
     pub fn root(&self, node: &NodeId) -> Result<Option<Root>> {
         let path = self.root_path(node);
-        let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty())
+        let nodes = rustix::fs::open(self.data_dir.join("nodes"), OPEN_DIRECTORY, Mode::empty())
             .map_err(|e| error_at(&path, e.into()))?;
-        match rustix::fs::openat(&nodes, node.as_str(), DIRECTORY, Mode::empty()) {
-            Ok(fd) => Ok(Some(Root { fd, path, bin: self.data_dir.join("tmp") })),
+        match rustix::fs::openat(&nodes, node.as_str(), OPEN_DIRECTORY, Mode::empty()) {
+            Ok(fd) => Ok(Some(Root { fd, path, trash_dir: self.data_dir.join("tmp") })),
             Err(Errno::NOENT) => Ok(None),
             Err(e) => Err(error_at(&path, e.into())),
         }
     }
 
-    /// The directory for WAL that is to be archived.
+    /// Opens the directory of the WAL spools.
     pub fn spools(&self) -> Result<Root> {
         let path = self.data_dir.join(SPOOLS);
-        let fd = rustix::fs::open(&path, DIRECTORY, Mode::empty())
+        let fd = rustix::fs::open(&path, OPEN_DIRECTORY, Mode::empty())
             .map_err(|e| error_at(&path, e.into()))?;
-        Ok(Root { fd, path, bin: self.data_dir.join("tmp") })
+        Ok(Root { fd, path, trash_dir: self.data_dir.join("tmp") })
     }
 
-    /// The root of an existing node; an error if it belongs to another one.
+    /// Opens the root of an existing node. Fails if it is missing or belongs to another node.
     pub fn verified_root(&self, plan: &NodePlan) -> Result<Root> {
-        let missing = || self.refused(plan, "it does not exist; mount the volume that contains it");
+        let missing = || {
+            self.foreign_directory_error(
+                plan,
+                "it does not exist; mount the volume that contains it",
+            )
+        };
         let root = self.root(&plan.id)?.ok_or_else(missing)?;
-        self.identify(&root, plan)?;
+        self.check_identity(&root, plan)?;
         Ok(root)
     }
 
@@ -196,7 +203,7 @@ impl Volumes {
             owner.check_access(&self.data_dir.join("nodes"))?;
             owner.check_access(&self.sockets_root)?;
         }
-        let root = self.claim(plan, owner, initialised)?;
+        let root = self.ensure_root(plan, owner, initialised)?;
         if let Some(owner) = owner.filter(|owner| {
             files::exists(root.path.join("run")) && !owner.owns(&root.path.join("run"))
         }) {
@@ -205,77 +212,84 @@ impl Volumes {
         root.ensure_dir("run", owner)?;
         root.ensure_dir("log", owner)?;
         if initialised {
-            self.data_is_there(&root, plan)?;
+            self.check_data_exists(&root, plan)?;
         } else {
             root.ensure_dir(DATA, owner)?;
         }
-        self.prepare_sockets(&self.served(&plan.id).sockets, owner)
+        self.prepare_sockets(&self.node_paths(&plan.id).sockets, owner)
     }
 
-    /// `run` changes last, so that an interrupted change is done again.
+    /// Gives all of the node's files to `owner`. `run` changes last, so that an interrupted change
+    /// is done again.
     fn change_owner(&self, root: &Root, node: &NodeId, owner: &Owner) -> Result<()> {
-        root.give_to(owner)?;
-        remove_tree(&self.served(node).sockets)?;
+        root.set_owner(owner)?;
+        remove_tree(&self.node_paths(node).sockets)?;
         let mut names: Vec<_> = files::read_dir(&root.path)?
             .map(|entry| Ok(entry?.file_name()))
             .collect::<Result<_>>()?;
         names.sort_by_key(|name| name == "run");
         names
             .iter()
-            .filter(|name| *name != IDENTITY)
+            .filter(|name| *name != IDENTITY_FILE)
             .try_for_each(|name| owner.take_ownership(&root.path.join(name)))
     }
 
     /// Creates the directories of an instance that runs on `label`, except the data directory
     /// itself.
-    pub fn prepare_beside(
+    pub fn prepare_staging(
         &self,
         plan: &NodePlan,
         label: &Label,
         owner: Option<&Owner>,
     ) -> Result<NodePaths> {
-        let paths = self.beside(&plan.id, label);
+        let paths = self.staging_paths(&plan.id, label);
         let root = self.verified_root(plan)?;
-        let own = format!("beside-{}", label.as_str());
+        let subdirectory = format!("beside-{}", label.as_str());
         for parent in ["run", "log"] {
             root.ensure_dir(parent, owner)?;
-            make_dir(&root.open(parent)?, &own, owner).map_err(|e| error_at(&paths.run, e))?;
+            make_dir(&root.open(parent)?, &subdirectory, owner)
+                .map_err(|e| error_at(&paths.run, e))?;
         }
         self.prepare_sockets(&paths.sockets, owner)?;
         Ok(paths)
     }
 
-    /// Deletes what [`Volumes::prepare_beside`] created.
-    pub fn drop_beside(&self, node: &NodeId, label: &Label) -> Result<()> {
-        let paths = self.beside(node, label);
+    /// Deletes what [`Volumes::prepare_staging`] created.
+    pub fn remove_staging(&self, node: &NodeId, label: &Label) -> Result<()> {
+        let paths = self.staging_paths(node, label);
         if let Some(root) = self.root(node)? {
-            let own = format!("beside-{}", label.as_str());
+            let subdirectory = format!("beside-{}", label.as_str());
             for parent in ["run", "log"] {
                 if root.dir_state(parent)? != DirectoryState::Missing {
                     Root {
                         fd: root.open(parent)?,
                         path: root.path.join(parent),
-                        bin: root.bin.clone(),
+                        trash_dir: root.trash_dir.clone(),
                     }
-                    .discard(&own)?;
+                    .discard(&subdirectory)?;
                 }
             }
         }
         remove_tree(&paths.sockets)
     }
 
-    fn claim(&self, plan: &NodePlan, owner: Option<&Owner>, initialised: bool) -> Result<Root> {
+    fn ensure_root(
+        &self,
+        plan: &NodePlan,
+        owner: Option<&Owner>,
+        initialised: bool,
+    ) -> Result<Root> {
         if let Some(root) = self.root(&plan.id)? {
             match root.read_identity()? {
-                Some(_) => self.identify(&root, plan)?,
+                Some(_) => self.check_identity(&root, plan)?,
                 None if initialised => {
-                    return Err(self.refused(
+                    return Err(self.foreign_directory_error(
                         plan,
                         "its identity file is missing; mount the volume that contains it",
                     ));
                 }
                 None if root.dir_state(DATA)? == DirectoryState::NonEmpty => {
-                    return Err(self.refused(
+                    return Err(self.foreign_directory_error(
                         plan,
                         "it contains data, but no identity file; move the data away",
                     ));
@@ -285,13 +299,16 @@ impl Volumes {
             return Ok(root);
         }
         if initialised {
-            return Err(self.refused(plan, "it does not exist; mount the volume that contains it"));
+            return Err(self.foreign_directory_error(
+                plan,
+                "it does not exist; mount the volume that contains it",
+            ));
         }
         let path = self.root_path(&plan.id);
-        let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty())
+        let nodes = rustix::fs::open(self.data_dir.join("nodes"), OPEN_DIRECTORY, Mode::empty())
             .map_err(|e| error_at(&path, e.into()))?;
         let fd = make_dir(&nodes, plan.id.as_str(), owner).map_err(|e| error_at(&path, e))?;
-        let root = Root { fd, path, bin: self.data_dir.join("tmp") };
+        let root = Root { fd, path, trash_dir: self.data_dir.join("tmp") };
         root.write_identity(&self.identity(plan))?;
         rustix::fs::fsync(&nodes).map_err(|e| error_at(&root.path, e.into()))?;
         Ok(root)
@@ -307,9 +324,8 @@ impl Volumes {
         }
     }
 
-    /// An error unless the root belongs to this node. Only the version may differ, after an
-    /// upgrade.
-    fn identify(&self, root: &Root, plan: &NodePlan) -> Result<()> {
+    /// Fails unless the root belongs to this node. Only the version may differ, after an upgrade.
+    fn check_identity(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         let wanted = self.identity(plan);
         match root.read_identity()? {
             Some(found)
@@ -318,51 +334,56 @@ impl Volumes {
                 Ok(())
             }
             Some(found) => {
-                let whose = format!(
+                let owner_note = format!(
                     "its identity file names node {} of cluster {} ({})",
                     found.node, found.cluster, found.engine
                 );
-                Err(self.refused(
+                Err(self.foreign_directory_error(
                     plan,
                     &format!(
-                        "{whose}, of installation {}; move the data away",
+                        "{owner_note}, of installation {}; move the data away",
                         mainstay_model::error::sanitize(&found.installation)
                     ),
                 ))
             }
-            None => Err(self
-                .refused(plan, "its identity file is missing; mount the volume that contains it")),
+            None => Err(self.foreign_directory_error(
+                plan,
+                "its identity file is missing; mount the volume that contains it",
+            )),
         }
     }
 
-    /// An error if the database is gone, with or without the node's root.
-    pub fn has_data(&self, plan: &NodePlan) -> Result<()> {
+    /// Fails if the database is gone, with or without the node's root.
+    pub fn require_data(&self, plan: &NodePlan) -> Result<()> {
         let missing = || {
-            self.refused(plan, "it does not exist; mount the volume that contains it")
-                .with_code(ErrorCode::DataMissing)
+            self.foreign_directory_error(
+                plan,
+                "it does not exist; mount the volume that contains it",
+            )
+            .with_code(ErrorCode::DataMissing)
         };
-        self.data_is_there(&self.root(&plan.id)?.ok_or_else(missing)?, plan)
+        self.check_data_exists(&self.root(&plan.id)?.ok_or_else(missing)?, plan)
     }
 
-    /// An error if the complete database is gone.
-    pub fn data_is_there(&self, root: &Root, plan: &NodePlan) -> Result<()> {
-        let place = root.path.join(DATA);
-        if root.dir_state(DATA)? == DirectoryState::NonEmpty && !has_no_files(&place) {
+    /// Fails if the data directory is missing or has no files.
+    pub fn check_data_exists(&self, root: &Root, plan: &NodePlan) -> Result<()> {
+        let path = root.path.join(DATA);
+        if root.dir_state(DATA)? == DirectoryState::NonEmpty && !has_no_files(&path) {
             return Ok(());
         }
         let message = format!(
             "the data of {} is missing: {} is empty, or its volume is not mounted",
             plan.name,
-            place.display()
+            path.display()
         );
         Err(Error::integrity(message).with_code(ErrorCode::DataMissing))
     }
 
-    fn refused(&self, plan: &NodePlan, reason: &str) -> Error {
-        let place = self.root_path(&plan.id);
+    fn foreign_directory_error(&self, plan: &NodePlan, reason: &str) -> Error {
+        let path = self.root_path(&plan.id);
         Error::integrity(format!(
             "{} is not the data directory of {}: {reason}",
-            place.display(),
+            path.display(),
             plan.name
         ))
         .with_code(ErrorCode::ForeignDirectory)
@@ -382,7 +403,7 @@ impl Volumes {
         }
         // This directory is empty after a reboot.
         create_dir_with_mode(&self.sockets_root, 0o711)?;
-        let parent = rustix::fs::open(&self.sockets_root, DIRECTORY, Mode::empty())
+        let parent = rustix::fs::open(&self.sockets_root, OPEN_DIRECTORY, Mode::empty())
             .map_err(|e| error_at(&self.sockets_root, e.into()))?;
         let name = dir.file_name().unwrap_or_default();
         make_dir(&parent, name, owner).map(drop).map_err(|e| error_at(dir, e))
@@ -393,40 +414,41 @@ impl Volumes {
         remove_tree(&self.sockets(node.as_str()))?;
         remove_tree(&self.companion(node))?;
         let Some(root) = self.root(node)? else { return Ok(()) };
-        let ours = match root.read_identity()? {
+        let is_ours = match root.read_identity()? {
             Some(found) => found.node == *node && found.installation == self.installation,
-            // Without an identity file, only a root without data was created by us.
+            // A root without an identity file counts as the agent's own only if it has no data.
             None => plan.is_some() && root.dir_state(DATA)? != DirectoryState::NonEmpty,
         };
-        if !ours {
-            let place = root.path.display();
+        if !is_ours {
+            let path = root.path.display();
             let message = format!(
-                "{place} was not deleted: its identity file is missing or belongs to another node; check the directory and delete it \
+                "{path} was not deleted: its identity file is missing or belongs to another node; check the directory and delete it \
                  yourself"
             );
             return Err(Error::integrity(message).with_code(ErrorCode::ForeignDirectory));
         }
         let nodes = self.data_dir.join("nodes");
-        let parent = rustix::fs::open(&nodes, DIRECTORY, Mode::empty())
+        let parent = rustix::fs::open(&nodes, OPEN_DIRECTORY, Mode::empty())
             .map_err(|e| error_at(&nodes, e.into()))?;
-        Root { fd: parent, path: nodes, bin: self.data_dir.join("tmp") }.discard(node.as_str())
+        Root { fd: parent, path: nodes, trash_dir: self.data_dir.join("tmp") }
+            .discard(node.as_str())
     }
 
-    /// Deletions that a crash interrupted.
-    pub fn remnants(&self) -> Vec<PathBuf> {
+    /// Lists the directories whose deletion a crash interrupted.
+    pub fn interrupted_deletions(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.data_dir.join("tmp")).into_iter().flatten().flatten();
         entries
-            .filter(|e| e.file_name().to_str().is_some_and(is_remnant))
+            .filter(|e| e.file_name().to_str().is_some_and(is_trash_name))
             .map(|e| e.path())
             .collect()
     }
 }
 
-const REMOVED: &str = "removed-";
+const REMOVED_PREFIX: &str = "removed-";
 
 /// Whether [`Root::discard`] gave this name. `tmp` may have been a directory of the user before.
-fn is_remnant(name: &str) -> bool {
-    name.strip_prefix(REMOVED)
+fn is_trash_name(name: &str) -> bool {
+    name.strip_prefix(REMOVED_PREFIX)
         .is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
@@ -435,23 +457,23 @@ impl Root {
         &self.path
     }
 
-    /// Only the directory itself.
-    pub fn give_to(&self, owner: &Owner) -> Result<()> {
+    /// Changes the owner of the directory itself, and not of its content.
+    pub fn set_owner(&self, owner: &Owner) -> Result<()> {
         let (uid, gid) = owner.ids();
         rustix::fs::fchown(&self.fd, uid, gid)
             .and_then(|()| rustix::fs::fsync(&self.fd))
             .map_err(|e| error_at(&self.path, e.into()))
     }
 
-    /// What exists under `name`. An error if it is not a directory.
+    /// Returns the state of the directory `name`. Fails if it is not a directory.
     pub fn dir_state(&self, name: &str) -> Result<DirectoryState> {
-        let fd = match rustix::fs::openat(&self.fd, name, DIRECTORY, Mode::empty()) {
+        let fd = match rustix::fs::openat(&self.fd, name, OPEN_DIRECTORY, Mode::empty()) {
             Ok(fd) => fd,
             Err(Errno::NOENT) => return Ok(DirectoryState::Missing),
-            Err(e) => return Err(self.at(name, e)),
+            Err(e) => return Err(self.error_at_entry(name, e)),
         };
-        for entry in rustix::fs::Dir::new(fd).map_err(|e| self.at(name, e))? {
-            let entry = entry.map_err(|e| self.at(name, e))?;
+        for entry in rustix::fs::Dir::new(fd).map_err(|e| self.error_at_entry(name, e))? {
+            let entry = entry.map_err(|e| self.error_at_entry(name, e))?;
             if ![b".".as_slice(), b"..", b"lost+found"].contains(&entry.file_name().to_bytes()) {
                 return Ok(DirectoryState::NonEmpty);
             }
@@ -465,91 +487,97 @@ impl Root {
     }
 
     pub fn open(&self, name: &str) -> Result<OwnedFd> {
-        rustix::fs::openat(&self.fd, name, DIRECTORY, Mode::empty()).map_err(|e| self.at(name, e))
+        rustix::fs::openat(&self.fd, name, OPEN_DIRECTORY, Mode::empty())
+            .map_err(|e| self.error_at_entry(name, e))
     }
 
     /// Renames durably. Never replaces anything with content.
     pub fn rename(&self, from: &str, to: &str) -> Result<()> {
         rustix::fs::renameat_with(&self.fd, from, &self.fd, to, RenameFlags::NOREPLACE)
-            .map_err(|e| self.at(from, e))?;
-        rustix::fs::fsync(&self.fd).map_err(|e| self.at(to, e))
+            .map_err(|e| self.error_at_entry(from, e))?;
+        rustix::fs::fsync(&self.fd).map_err(|e| self.error_at_entry(to, e))
     }
 
     /// Deletes the directory `name` if it is empty.
     pub fn remove_empty(&self, name: &str) -> Result<()> {
-        rustix::fs::unlinkat(&self.fd, name, AtFlags::REMOVEDIR).map_err(|e| self.at(name, e))
+        rustix::fs::unlinkat(&self.fd, name, AtFlags::REMOVEDIR)
+            .map_err(|e| self.error_at_entry(name, e))
     }
 
     /// Deletes `name` with its content. Succeeds if it does not exist.
     pub fn discard(&self, name: &str) -> Result<()> {
-        let bin = rustix::fs::open(&self.bin, DIRECTORY, Mode::empty())
-            .map_err(|e| error_at(&self.bin, e.into()))?;
-        let gone = format!("{REMOVED}{:016x}", rand::random::<u64>());
-        match rustix::fs::renameat(&self.fd, name, &bin, gone.as_str()) {
-            Ok(()) => rustix::fs::fsync(&self.fd).map_err(|e| self.at(name, e))?,
+        let trash = rustix::fs::open(&self.trash_dir, OPEN_DIRECTORY, Mode::empty())
+            .map_err(|e| error_at(&self.trash_dir, e.into()))?;
+        let trash_name = format!("{REMOVED_PREFIX}{:016x}", rand::random::<u64>());
+        match rustix::fs::renameat(&self.fd, name, &trash, trash_name.as_str()) {
+            Ok(()) => rustix::fs::fsync(&self.fd).map_err(|e| self.error_at_entry(name, e))?,
             Err(Errno::NOENT) => return Ok(()),
             // A mount point cannot be renamed, but its content can be deleted.
             Err(Errno::XDEV | Errno::BUSY) => {
                 return files::remove_dir_all(self.path.join(name))
                     .map_err(|e| error_at(&self.path.join(name), e));
             }
-            Err(e) => return Err(self.at(name, e)),
+            Err(e) => return Err(self.error_at_entry(name, e)),
         }
-        remove_tree(&self.bin.join(gone))
+        remove_tree(&self.trash_dir.join(trash_name))
     }
 
     fn read_identity(&self) -> Result<Option<Identity>> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let fd = match rustix::fs::openat(&self.fd, IDENTITY, flags, Mode::empty()) {
+        let fd = match rustix::fs::openat(&self.fd, IDENTITY_FILE, flags, Mode::empty()) {
             Ok(fd) => fd,
             Err(Errno::NOENT) => return Ok(None),
-            Err(e) => return Err(self.at(IDENTITY, e)),
+            Err(e) => return Err(self.error_at_entry(IDENTITY_FILE, e)),
         };
         let mut text = String::new();
         File::from(fd)
             .take(64 * 1024)
             .read_to_string(&mut text)
-            .map_err(|e| error_at(&self.path.join(IDENTITY), e))?;
+            .map_err(|e| error_at(&self.path.join(IDENTITY_FILE), e))?;
         let damaged = |e| {
-            Error::integrity(format!("{} is damaged", self.path.join(IDENTITY).display()))
+            Error::integrity(format!("{} is damaged", self.path.join(IDENTITY_FILE).display()))
                 .with_internal_detail(e)
         };
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
 
     fn write_identity(&self, identity: &Identity) -> Result<()> {
-        let path = self.path.join(IDENTITY);
-        let fresh = "identity.json.new";
+        let path = self.path.join(IDENTITY_FILE);
+        let temporary_name = "identity.json.new";
         let bytes = serde_json::to_vec_pretty(identity).map_err(Error::internal)?;
-        let _ = rustix::fs::unlinkat(&self.fd, fresh, AtFlags::empty());
+        let _ = rustix::fs::unlinkat(&self.fd, temporary_name, AtFlags::empty());
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let write = || -> std::io::Result<()> {
-            let mut file =
-                File::from(rustix::fs::openat(&self.fd, fresh, flags, Mode::from_raw_mode(0o644))?);
+            let mut file = File::from(rustix::fs::openat(
+                &self.fd,
+                temporary_name,
+                flags,
+                Mode::from_raw_mode(0o644),
+            )?);
             file.write_all(&bytes)?;
             file.sync_all()?;
-            rustix::fs::renameat(&self.fd, fresh, &self.fd, IDENTITY)?;
+            rustix::fs::renameat(&self.fd, temporary_name, &self.fd, IDENTITY_FILE)?;
             Ok(rustix::fs::fsync(&self.fd)?)
         };
         write().map_err(|e| error_at(&path, e))
     }
 
-    fn at(&self, name: &str, e: Errno) -> Error {
-        let place = self.path.join(name);
+    fn error_at_entry(&self, name: &str, e: Errno) -> Error {
+        let path = self.path.join(name);
         match e {
             Errno::LOOP | Errno::NOTDIR => Error::integrity(format!(
                 "{} is not a normal directory; check it and move it away",
-                place.display()
+                path.display()
             )),
             Errno::BUSY => Error::failed(
                 ErrorCode::MountPoint,
                 format!(
                     "{} is a mount point; mount the directory of the node instead",
-                    place.display()
+                    path.display()
                 ),
             ),
-            e => error_at(&place, e.into()),
+            e => error_at(&path, e.into()),
         }
     }
 }
@@ -560,16 +588,16 @@ pub(crate) fn make_dir(
     name: impl rustix::path::Arg + Copy,
     owner: Option<&Owner>,
 ) -> std::io::Result<OwnedFd> {
-    match rustix::fs::mkdirat(parent, name, PRIVATE) {
+    match rustix::fs::mkdirat(parent, name, PRIVATE_MODE) {
         Ok(()) | Err(Errno::EXIST) => {}
         Err(e) => return Err(e.into()),
     }
-    let fd = rustix::fs::openat(parent, name, DIRECTORY, Mode::empty())?;
+    let fd = rustix::fs::openat(parent, name, OPEN_DIRECTORY, Mode::empty())?;
     if let Some(owner) = owner {
         let (uid, gid) = owner.ids();
         rustix::fs::fchown(&fd, uid, gid)?;
     }
-    rustix::fs::fchmod(&fd, PRIVATE)?;
+    rustix::fs::fchmod(&fd, PRIVATE_MODE)?;
     Ok(fd)
 }
 

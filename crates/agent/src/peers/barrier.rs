@@ -1,7 +1,7 @@
-//! Members of a group on other hosts. The barrier is on the first host, where a stand-in takes part
-//! for each of them.
+//! Lets members on other hosts take part in a group backup. The barrier is on the first host, where
+//! a proxy takes part for each of them.
 //!
-//! If the connection is lost, the stand-in leaves, which fails the barrier, and the member ends its
+//! If the connection is lost, the proxy leaves, which fails the barrier, and the member ends its
 //! pause of writes.
 
 use crate::{
@@ -29,69 +29,73 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// From the barrier to a member.
+/// A message from the barrier to a member.
 #[derive(Serialize, Deserialize)]
 enum BarrierCommand {
     Hold(Duration),
     Confirm,
     Release,
-    /// The end of what the member waits for: first the gate, then the whole group.
+    /// The result of what the member waits for: first the opening of the barrier, then the whole
+    /// group.
     Go(Result<()>),
 }
 
-/// From a member to the barrier.
+/// A message from a member to the barrier.
 #[derive(Serialize, Deserialize)]
-enum Report {
+enum MemberReport {
+    /// The member has arrived at the barrier.
     Came,
+    /// The member has fixed its point in time.
     Passed,
-    /// To `Hold` and `Confirm`.
+    /// The result of `Hold` or `Confirm`.
     Did(Result<()>),
 }
 
-fn json(message: &impl Serialize) -> Vec<u8> {
+fn encode(message: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(message).unwrap_or_default()
 }
 
-fn lost() -> Error {
+fn connection_lost() -> Error {
     Error::unavailable(
         ErrorCode::GroupBroken,
         "the connection to the host of a member was lost, so the group backup failed",
     )
 }
 
+/// Represents a member of another host at the barrier.
 #[derive(Clone)]
-struct StandIn {
+struct MemberProxy {
     waits_for_transactions: bool,
-    orders: mpsc::UnboundedSender<BarrierCommand>,
+    commands: mpsc::UnboundedSender<BarrierCommand>,
     answers: Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<Result<()>>>>,
 }
 
-impl StandIn {
-    async fn ask(&self, order: BarrierCommand) -> Result<()> {
-        self.orders.send(order).map_err(|_| lost())?;
-        self.answers.lock().await.recv().await.ok_or_else(lost)?
+impl MemberProxy {
+    async fn request(&self, command: BarrierCommand) -> Result<()> {
+        self.commands.send(command).map_err(|_| connection_lost())?;
+        self.answers.lock().await.recv().await.ok_or_else(connection_lost)?
     }
 }
 
 #[async_trait]
-impl Writers for StandIn {
+impl Writers for MemberProxy {
     fn waits_for_transactions(&self) -> bool {
         self.waits_for_transactions
     }
 
-    async fn hold(&self, at_most: Duration) -> Result<Box<dyn WriteHold>> {
-        self.ask(BarrierCommand::Hold(at_most)).await.map(|()| Box::new(self.clone()) as _)
+    async fn hold(&self, max_duration: Duration) -> Result<Box<dyn WriteHold>> {
+        self.request(BarrierCommand::Hold(max_duration)).await.map(|()| Box::new(self.clone()) as _)
     }
 }
 
 #[async_trait]
-impl WriteHold for StandIn {
+impl WriteHold for MemberProxy {
     async fn confirm(&mut self) -> Result<()> {
-        self.ask(BarrierCommand::Confirm).await
+        self.request(BarrierCommand::Confirm).await
     }
 
     async fn release(self: Box<Self>) -> Result<()> {
-        self.orders.send(BarrierCommand::Release).map_err(|_| lost())
+        self.commands.send(BarrierCommand::Release).map_err(|_| connection_lost())
     }
 }
 
@@ -101,135 +105,139 @@ impl Agent {
         verb: JoinBarrier,
         context: &CallContext,
     ) -> Result<Done> {
-        let (orders, mut to_send) = mpsc::unbounded_channel();
-        let (answer, answers) = mpsc::unbounded_channel();
-        let stand_in = StandIn {
+        let (commands, mut outgoing) = mpsc::unbounded_channel();
+        let (answer_sender, answers) = mpsc::unbounded_channel();
+        let proxy = MemberProxy {
             waits_for_transactions: verb.waits_for_transactions,
-            orders,
+            commands,
             answers: Arc::new(answers.into()),
         };
-        let member =
-            self.barriers.join(&verb.barrier, Arc::new(stand_in.clone()), &context.progress);
-        let wait = |until: fn(&dyn BarrierMember) -> Result<()>| {
+        let member = self.barriers.join(&verb.barrier, Arc::new(proxy.clone()), &context.progress);
+        let spawn_wait = |wait_for: fn(&dyn BarrierMember) -> Result<()>| {
             let member = member.clone();
-            let orders = stand_in.orders.clone();
+            let commands = proxy.commands.clone();
             tokio::spawn(async move {
-                orders.send(BarrierCommand::Go(blocking(move || until(&*member)).await)).is_ok()
+                commands
+                    .send(BarrierCommand::Go(blocking(move || wait_for(&*member)).await))
+                    .is_ok()
             });
         };
-        let listen = async {
-            while let Some(report) = report(&context.streams).await {
+        let receive_reports = async {
+            while let Some(report) = next_report(&context.streams).await {
                 match report {
-                    Report::Came => wait(|member| member.wait_until_open()),
-                    Report::Passed => {
+                    MemberReport::Came => spawn_wait(|member| member.wait_until_open()),
+                    MemberReport::Passed => {
                         member.report_point_fixed();
-                        wait(|member| member.wait_for_all());
+                        spawn_wait(|member| member.wait_for_all());
                     }
-                    Report::Did(result) => drop(answer.send(result)),
+                    MemberReport::Did(result) => drop(answer_sender.send(result)),
                 }
             }
         };
-        let tell = async {
-            while let Some(order) = to_send.recv().await {
-                let _ = context.streams.send_chunk(json(&order)).await;
+        let send_commands = async {
+            while let Some(command) = outgoing.recv().await {
+                let _ = context.streams.send_chunk(encode(&command)).await;
             }
         };
-        tokio::select! { () = listen => {}, () = tell => {} }
+        tokio::select! { () = receive_reports => {}, () = send_commands => {} }
         context.progress.cancel();
         Ok(Done {})
     }
 }
 
-async fn report(out: &CallStreams) -> Option<Report> {
-    serde_json::from_slice(&out.read_input().await?).ok()
+async fn next_report(streams: &CallStreams) -> Option<MemberReport> {
+    serde_json::from_slice(&streams.read_input().await?).ok()
 }
 
-/// A capture on this host. It leaves the barrier when it is dropped.
-pub(crate) struct FarMember {
+/// A capture on this host whose barrier is on the first host. It leaves the barrier when it is
+/// dropped.
+pub(crate) struct RemoteMember {
     reports: mpsc::Sender<Vec<u8>>,
-    goes: Mutex<std::sync::mpsc::Receiver<Result<()>>>,
+    outcomes: Mutex<std::sync::mpsc::Receiver<Result<()>>>,
     progress: Progress,
 }
 
-impl FarMember {
+impl RemoteMember {
     pub async fn join(
-        first: &mainstay_rpc::AgentClient,
+        first_host: &mainstay_rpc::AgentClient,
         barrier: &GroupBarrier,
         writers: Arc<dyn Writers>,
         progress: &Progress,
     ) -> Result<Self> {
-        // More room than all of its messages need.
+        // The channel has room for all messages of a member.
         let (reports, input) = mpsc::channel(8);
-        let (go, goes) = std::sync::mpsc::channel();
+        let (outcome_sender, outcomes) = std::sync::mpsc::channel();
         let verb = JoinBarrier {
             barrier: barrier.clone(),
             waits_for_transactions: writers.waits_for_transactions(),
         };
-        let orders = first.call_with_input(&verb, Some(input), progress).await?;
-        tokio::spawn(obey(orders, writers, reports.downgrade(), go));
-        Ok(FarMember { reports, goes: Mutex::new(goes), progress: progress.clone() })
+        let commands = first_host.call_with_input(&verb, Some(input), progress).await?;
+        tokio::spawn(follow_commands(commands, writers, reports.downgrade(), outcome_sender));
+        Ok(RemoteMember { reports, outcomes: Mutex::new(outcomes), progress: progress.clone() })
     }
 
     fn wait(&self) -> Result<()> {
         while !self.progress.is_cancelled() {
-            match self.goes.lock().recv_timeout(CANCEL_POLL_INTERVAL) {
+            match self.outcomes.lock().recv_timeout(CANCEL_POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
-                go => return go.map_err(|_| lost())?,
+                outcome => return outcome.map_err(|_| connection_lost())?,
             }
         }
         Err(cancelled())
     }
 }
 
-async fn obey(
-    mut orders: ChunkStream,
+async fn follow_commands(
+    mut commands: ChunkStream,
     writers: Arc<dyn Writers>,
     reports: mpsc::WeakSender<Vec<u8>>,
-    go: std::sync::mpsc::Sender<Result<()>>,
+    outcome_sender: std::sync::mpsc::Sender<Result<()>>,
 ) {
-    let mut held: Option<Box<dyn WriteHold>> = None;
-    let did = |result| {
+    let mut write_hold: Option<Box<dyn WriteHold>> = None;
+    let report_result = |result| {
         reports
             .upgrade()
-            .is_some_and(|reports| reports.try_send(json(&Report::Did(result))).is_ok())
+            .is_some_and(|reports| reports.try_send(encode(&MemberReport::Did(result))).is_ok())
     };
-    while let Some(order) =
-        orders.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok())
+    while let Some(command) =
+        commands.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok())
     {
-        match (order, &mut held) {
-            (BarrierCommand::Hold(at_most), _) => {
-                _ = did(writers.hold(at_most).await.map(|hold| held = Some(hold)));
+        match (command, &mut write_hold) {
+            (BarrierCommand::Hold(max_duration), _) => {
+                _ = report_result(
+                    writers.hold(max_duration).await.map(|hold| write_hold = Some(hold)),
+                );
             }
-            (BarrierCommand::Confirm, Some(hold)) => drop(did(hold.confirm().await)),
-            (BarrierCommand::Confirm, None) => drop(did(Err(lost()))),
-            (BarrierCommand::Release, _) => release(held.take()).await,
-            (BarrierCommand::Go(outcome), _) => drop(go.send(outcome)),
+            (BarrierCommand::Confirm, Some(hold)) => drop(report_result(hold.confirm().await)),
+            (BarrierCommand::Confirm, None) => drop(report_result(Err(connection_lost()))),
+            (BarrierCommand::Release, _) => release(write_hold.take()).await,
+            (BarrierCommand::Go(outcome), _) => drop(outcome_sender.send(outcome)),
         }
     }
-    release(held).await;
+    release(write_hold).await;
 }
 
-async fn release(held: Option<Box<dyn WriteHold>>) {
-    if let Some(hold) = held
+async fn release(write_hold: Option<Box<dyn WriteHold>>) {
+    if let Some(hold) = write_hold
         && let Err(e) = hold.release().await
     {
         tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
     }
 }
 
-impl CaptureGate for FarMember {
+impl CaptureGate for RemoteMember {
     fn wait_until_open(&self) -> Result<()> {
-        self.reports.try_send(json(&Report::Came)).map_err(|_| lost())?;
+        self.reports.try_send(encode(&MemberReport::Came)).map_err(|_| connection_lost())?;
         self.wait()
     }
 
     fn report_point_fixed(&self) {
-        // If the connection is lost, the next wait says so.
-        let _ = self.reports.try_send(json(&Report::Passed));
+        // If the connection is lost, the next wait reports that.
+        let _ = self.reports.try_send(encode(&MemberReport::Passed));
     }
 }
 
-impl BarrierMember for FarMember {
+impl BarrierMember for RemoteMember {
     fn wait_for_all(&self) -> Result<()> {
         self.wait()
     }

@@ -1,5 +1,5 @@
-//! Work that spans hosts. Only the first host opens storages and keeps the barriers of groups; the
-//! others ask it.
+//! Work that spans hosts. Only the first host opens storages and runs the barriers of groups; the
+//! other hosts call it.
 
 pub mod barrier;
 pub mod dedup;

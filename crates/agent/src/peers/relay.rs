@@ -1,8 +1,8 @@
 //! Carries the files of a snapshot between hosts: from a [`SnapshotSource`] to a storage, and from
 //! a storage to a [`SnapshotSink`].
 //!
-//! Each message is a [`Frame`]. Every file and the whole have an explicit end, so a lost connection
-//! never looks like one.
+//! Each message is a [`Frame`]. Every file and the whole snapshot have an explicit end, so a lost
+//! connection never looks like an end.
 
 use crate::backup::pipe::{Backlog, Budget, CHUNK_BYTES, Pipe};
 use mainstay_drivers::{
@@ -25,42 +25,45 @@ use std::{
     },
 };
 
-/// What a storage has not taken yet.
+/// The limit of received bytes that a storage has not taken yet.
 const BUFFERED_BYTES: usize = 8 << 20;
 const ENTRIES_AHEAD: usize = 256;
-const BYTES: u8 = 0;
-/// Followed by a frame of bytes, in zstd.
-const COMPRESSED: u8 = 1;
+/// The first byte of a frame of bytes.
+const TAG_BYTES: u8 = 0;
+/// The first byte of a frame of bytes that is compressed with zstd.
+const TAG_COMPRESSED: u8 = 1;
 const ZSTD_LEVEL: i32 = 1;
-/// The longest frame of bytes.
+/// The length of the longest frame of bytes.
 const MAX_FRAME: usize = 5 + CHUNK_BYTES;
 
-/// Files are numbered, as a storage writes several at once. A source sends one after the other, all
-/// as 0.
+/// One message. Files are numbered, as a storage writes several at once. A source sends one file
+/// after the other, all with the number 0.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Frame {
-    /// From a source. A file goes on with `Opened` or `Unreadable`.
-    Entry(Head),
+    /// An entry of a source. For a file, `Opened` or `Unreadable` follows.
+    Entry(EntryHeader),
     Opened,
     Unreadable {
         is_gone: bool,
         why: String,
     },
+    /// The end of a source, with its metadata or its error.
     Finished(Box<Result<BackupMetadata>>),
-    /// From a storage.
+    /// An entry that a storage restores, with its number.
     Stored(u32, SnapshotEntry),
-    /// Bytes that the storage has moved, as a sign of life.
+    /// The bytes that the storage has transferred so far, as a sign of life.
     Moved(u64),
-    /// Not as JSON: a zero, the number, and the bytes.
+    /// A part of a file. It is not sent as JSON, but as a zero, the number, and the bytes.
     #[serde(skip)]
     Bytes(u32, Vec<u8>),
+    /// The end of a file.
     End(u32),
-    /// Nothing follows.
+    /// The end of the snapshot.
     Whole,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Head {
+pub(crate) struct EntryHeader {
     path: PathBuf,
     mode: u32,
     mtime: Time,
@@ -84,11 +87,11 @@ impl Frame {
 
     pub fn read(message: &[u8]) -> io::Result<Frame> {
         let plain = message
-            .strip_prefix(&[COMPRESSED])
-            .map(|packed| zstd::bulk::decompress(packed, MAX_FRAME))
+            .strip_prefix(&[TAG_COMPRESSED])
+            .map(|compressed| zstd::bulk::decompress(compressed, MAX_FRAME))
             .transpose()?;
         match *plain.as_deref().unwrap_or(message) {
-            [BYTES, a, b, c, d, ref bytes @ ..] => {
+            [TAG_BYTES, a, b, c, d, ref bytes @ ..] => {
                 Ok(Frame::Bytes(u32::from_be_bytes([a, b, c, d]), bytes.to_vec()))
             }
             _ => Ok(serde_json::from_slice(message)?),
@@ -97,14 +100,15 @@ impl Frame {
 }
 
 pub(crate) fn bytes_frame(file: u32, bytes: &[u8]) -> Vec<u8> {
-    [&[BYTES][..], &file.to_be_bytes(), bytes].concat()
+    [&[TAG_BYTES][..], &file.to_be_bytes(), bytes].concat()
 }
 
-/// Sends a message and waits for room. An error if the other side is gone.
+/// A function that sends a message, and blocks until there is room. It fails if the other side is
+/// gone.
 pub(crate) type Sender = Arc<dyn Fn(Vec<u8>) -> io::Result<()> + Send + Sync>;
 
-/// Compresses the frames of bytes that get shorter by it. Older hosts cannot read these, so the
-/// receiver has to agree.
+/// Wraps `send` so that it compresses frames of bytes where that makes them shorter. Older hosts
+/// cannot read such frames, so the receiver has to agree.
 pub(crate) fn compressing(send: Sender, is_agreed: bool) -> Sender {
     if !is_agreed {
         return send;
@@ -113,19 +117,19 @@ pub(crate) fn compressing(send: Sender, is_agreed: bool) -> Sender {
 }
 
 pub(crate) fn compress(message: Vec<u8>) -> io::Result<Vec<u8>> {
-    if message.first() != Some(&BYTES) {
+    if message.first() != Some(&TAG_BYTES) {
         return Ok(message);
     }
-    let packed = [&[COMPRESSED][..], &zstd::bulk::compress(&message, ZSTD_LEVEL)?].concat();
-    Ok(if packed.len() < message.len() { packed } else { message })
+    let compressed = [&[TAG_COMPRESSED][..], &zstd::bulk::compress(&message, ZSTD_LEVEL)?].concat();
+    Ok(if compressed.len() < message.len() { compressed } else { message })
 }
 
-fn broken_off() -> io::Error {
+fn link_broken() -> io::Error {
     io::Error::other("the connection between the hosts was lost")
 }
 
-fn lost() -> Error {
-    Error::unavailable(ErrorCode::HostLost, broken_off().to_string())
+fn host_lost() -> Error {
+    Error::unavailable(ErrorCode::HostLost, link_broken().to_string())
 }
 
 /// Reads all of the source, errors included, and sends it.
@@ -142,7 +146,7 @@ pub(crate) fn send_source(mut source: Box<dyn SnapshotSource>, send: &Sender) ->
                 (RelayedEntryKind::File { size, may_vanish, keep: reuse }, Some(open))
             }
         };
-        send(Frame::Entry(Head { path, mode, mtime, kind }).write()?)?;
+        send(Frame::Entry(EntryHeader { path, mode, mtime, kind }).write()?)?;
         if let Some(open) = open {
             send(send_file(open, send)?.write()?)?;
         }
@@ -150,7 +154,7 @@ pub(crate) fn send_source(mut source: Box<dyn SnapshotSource>, send: &Sender) ->
     send(Frame::Finished(Box::new(source.finish())).write()?)
 }
 
-/// Returns the frame that ends the file.
+/// Sends the content of a file, and returns the frame that ends it.
 fn send_file(open: FileOpener, send: &Sender) -> io::Result<Frame> {
     let unreadable = |e: io::Error| Frame::Unreadable {
         is_gone: e.kind() == io::ErrorKind::NotFound,
@@ -178,43 +182,43 @@ enum RelayEvent {
 
 /// The source that [`send_source`] reads on another host.
 pub(crate) struct RelayedSource {
-    arrived: Receiver<RelayEvent>,
+    events: Receiver<RelayEvent>,
     facts: Option<BackupMetadata>,
     base: Option<String>,
     expected_bytes: Option<u64>,
 }
 
 impl RelayedSource {
-    /// `next` waits for a message, on a thread of its own. That ends with the messages, or when
-    /// `progress` is cancelled.
+    /// Starts a thread that calls `next_message`, which may block. The thread ends with the
+    /// messages, or when `progress` is cancelled.
     pub fn new(
-        next: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
+        next_message: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
         base: Option<String>,
         expected_bytes: Option<u64>,
         progress: &Progress,
     ) -> RelayedSource {
-        let (arrive, arrived) = sync_channel(ENTRIES_AHEAD);
+        let (event_sender, events) = sync_channel(ENTRIES_AHEAD);
         let progress = progress.clone();
         std::thread::spawn(move || {
             let mut file = None;
-            let _ = take_in(next, &arrive, &mut file, &progress);
-            file.inspect(|pipe| pipe.end(Err(&broken_off())));
+            let _ = receive_frames(next_message, &event_sender, &mut file, &progress);
+            file.inspect(|pipe| pipe.end(Err(&link_broken())));
         });
-        RelayedSource { arrived, facts: None, base, expected_bytes }
+        RelayedSource { events, facts: None, base, expected_bytes }
     }
 }
 
-fn take_in(
-    mut next: impl FnMut() -> Option<Vec<u8>>,
-    arrive: &SyncSender<RelayEvent>,
+fn receive_frames(
+    mut next_message: impl FnMut() -> Option<Vec<u8>>,
+    event_sender: &SyncSender<RelayEvent>,
     file: &mut Option<Arc<Pipe>>,
     progress: &Progress,
 ) -> Option<()> {
     let budget = Budget::new(BUFFERED_BYTES);
-    let meter = Arc::<Backlog>::default();
+    let backlog = Arc::<Backlog>::default();
     loop {
-        match Frame::read(&next()?).ok()? {
-            Frame::Entry(Head { path, mode, mtime, kind }) if file.is_none() => {
+        match Frame::read(&next_message()?).ok()? {
+            Frame::Entry(EntryHeader { path, mode, mtime, kind }) if file.is_none() => {
                 let kind = match kind {
                     RelayedEntryKind::Dir => SourceEntryKind::Dir,
                     RelayedEntryKind::Symlink(target) => SourceEntryKind::Symlink { target },
@@ -223,11 +227,13 @@ fn take_in(
                             size,
                             may_vanish,
                             reuse,
-                            open: file.insert(Pipe::new(&meter, progress)).clone().opener(),
+                            open: file.insert(Pipe::new(&backlog, progress)).clone().opener(),
                         }
                     }
                 };
-                arrive.send(RelayEvent::Entry(SourceEntry { path, mode, mtime, kind })).ok()?;
+                event_sender
+                    .send(RelayEvent::Entry(SourceEntry { path, mode, mtime, kind }))
+                    .ok()?;
             }
             Frame::Opened => file.as_ref()?.open(),
             Frame::Bytes(_, bytes) => {
@@ -240,7 +246,7 @@ fn take_in(
                     reason,
                 )));
             }
-            Frame::Finished(facts) => return arrive.send(RelayEvent::Finished(facts)).ok(),
+            Frame::Finished(facts) => return event_sender.send(RelayEvent::Finished(facts)).ok(),
             _ => return None,
         }
     }
@@ -251,17 +257,17 @@ impl SnapshotSource for RelayedSource {
         if self.facts.is_some() {
             return None;
         }
-        match self.arrived.recv() {
+        match self.events.recv() {
             Ok(RelayEvent::Entry(entry)) => Some(Ok(entry)),
             Ok(RelayEvent::Finished(facts)) => {
                 facts.map(|facts| self.facts = Some(facts)).err().map(Err)
             }
-            Err(_) => Some(Err(lost())),
+            Err(_) => Some(Err(host_lost())),
         }
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.facts.clone().ok_or_else(lost)
+        self.facts.clone().ok_or_else(host_lost)
     }
 
     fn expected_bytes(&self) -> Option<u64> {
@@ -273,24 +279,24 @@ impl SnapshotSource for RelayedSource {
     }
 }
 
-/// Sends what is written to it, for [`write_all`] on another host.
+/// A sink that sends what is written to it, for [`write_all`] on another host.
 pub(crate) struct RelaySink {
     send: Sender,
-    files: AtomicU32,
+    file_count: AtomicU32,
     skipped: HashSet<PathBuf>,
 }
 
 impl RelaySink {
     pub fn new(send: Sender) -> RelaySink {
-        RelaySink { send, files: AtomicU32::new(0), skipped: HashSet::new() }
+        RelaySink { send, file_count: AtomicU32::new(0), skipped: HashSet::new() }
     }
 
     pub fn except(self, skipped: Vec<PathBuf>) -> RelaySink {
         RelaySink { skipped: skipped.into_iter().collect(), ..self }
     }
 
-    fn begin(&self, entry: &SnapshotEntry) -> io::Result<u32> {
-        let number = self.files.fetch_add(1, Ordering::Relaxed);
+    fn send_entry(&self, entry: &SnapshotEntry) -> io::Result<u32> {
+        let number = self.file_count.fetch_add(1, Ordering::Relaxed);
         (self.send)(Frame::Stored(number, entry.clone()).write()?).map(|()| number)
     }
 }
@@ -300,36 +306,39 @@ impl SnapshotSink for RelaySink {
         !self.skipped.contains(&entry.path)
     }
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        self.begin(entry).map(drop)
+        self.send_entry(entry).map(drop)
     }
     fn create_symlink(&self, entry: &SnapshotEntry, _: &Path) -> io::Result<()> {
-        self.begin(entry).map(drop)
+        self.send_entry(entry).map(drop)
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        Ok(Box::new(SendingFile(self.begin(entry)?, self.send.clone())))
+        Ok(Box::new(SendingFile { number: self.send_entry(entry)?, send: self.send.clone() }))
     }
 }
 
-struct SendingFile(u32, Sender);
+struct SendingFile {
+    number: u32,
+    send: Sender,
+}
 
 impl FileSink for SendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| self.1(bytes_frame(self.0, chunk)))
+        bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| (self.send)(bytes_frame(self.number, chunk)))
     }
     fn finish(self: Box<Self>) -> io::Result<()> {
-        self.1(Frame::End(self.0).write()?)
+        (self.send)(Frame::End(self.number).write()?)
     }
 }
 
 /// Writes what [`RelaySink`] sent, up to [`Frame::Whole`].
 pub(crate) fn write_all(
-    mut next: impl FnMut() -> Result<Option<Vec<u8>>>,
+    mut next_message: impl FnMut() -> Result<Option<Vec<u8>>>,
     sink: &dyn SnapshotSink,
 ) -> Result<()> {
-    // `None` for a file that is not wanted.
+    // A file that is not wanted has `None`.
     let mut files: HashMap<u32, Option<Box<dyn FileSink>>> = HashMap::new();
     loop {
-        match Frame::read(&next()?.ok_or_else(lost)?)? {
+        match Frame::read(&next_message()?.ok_or_else(host_lost)?)? {
             Frame::Stored(number, entry) => match &entry.kind {
                 SnapshotEntryKind::File { .. } => drop(files.insert(
                     number,
@@ -341,14 +350,14 @@ pub(crate) fn write_all(
             },
             Frame::Bytes(number, bytes) => files
                 .get_mut(&number)
-                .ok_or_else(lost)?
+                .ok_or_else(host_lost)?
                 .iter_mut()
                 .try_for_each(|file| file.write(&bytes))?,
             Frame::End(number) => {
-                files.remove(&number).ok_or_else(lost)?.map_or(Ok(()), FileSink::finish)?
+                files.remove(&number).ok_or_else(host_lost)?.map_or(Ok(()), FileSink::finish)?
             }
             Frame::Whole if files.is_empty() => return Ok(()),
-            _ => return Err(lost()),
+            _ => return Err(host_lost()),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Storage access on a joined host: requests are forwarded to the first host. So every kind of
-//! storage works for every host, only one process writes to each repository, and credentials and
-//! keys stay on one machine.
+//! Gives a joined host access to storages by forwarding its requests to the first host. So every
+//! kind of storage works for every host, only one process writes to each repository, and
+//! credentials and keys stay on one machine.
 
 use crate::{
     backup::pipe::{CANCEL_POLL_INTERVAL, CHUNK_BYTES},
@@ -35,73 +35,74 @@ use std::sync::{
 };
 use tokio::sync::mpsc;
 
-/// The first host.
-pub struct BorrowedStorages(pub AgentClient);
+/// The storages of the first host, reached through this client.
+pub struct RemoteStorages(pub AgentClient);
 
-fn elsewhere<T>() -> Result<T> {
+fn first_host_only<T>() -> Result<T> {
     Err(Error::internal("only the first host does that in a storage"))
 }
 
 #[async_trait]
-impl Storages for BorrowedStorages {
+impl Storages for RemoteStorages {
     fn kinds(&self) -> Vec<&'static str> {
         vec![]
     }
 
     async fn check(&self, _: &StorageSpec) -> Result<StorageReport> {
-        elsewhere()
+        first_host_only()
     }
 
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
-        let first = self.0.clone();
+        let first_host = self.0.clone();
         let ticket = repository.keys.own.clone();
-        let borrowed = RemoteStorage {
-            first,
+        let unopened = RemoteStorage {
+            first_host,
             ticket,
             opened: OpenReply::Plain(false),
-            moved: AtomicU64::new(0),
-            sent: Arc::default(),
+            storage_bytes: AtomicU64::new(0),
+            sent_bytes: Arc::default(),
         };
         Ok(Arc::new(RemoteStorage {
-            opened: borrowed.ask(RepositoryCall::Open { create, can_compress: true }).await?,
-            ..borrowed
+            opened: unopened.call(RepositoryCall::Open { create, can_compress: true }).await?,
+            ..unopened
         }))
     }
 
     async fn remove(&self, _: &RepositoryRef) -> Result<()> {
-        elsewhere()
+        first_host_only()
     }
 }
 
 struct RemoteStorage {
-    first: AgentClient,
+    first_host: AgentClient,
     ticket: Secret,
     opened: OpenReply,
-    moved: AtomicU64,
+    /// The bytes that the first host has transferred to or from the storage.
+    storage_bytes: AtomicU64,
     /// The bytes that the link has taken. On a slow link they are the only sign of life while a
     /// batch of chunks is sent.
-    sent: Arc<AtomicU64>,
+    sent_bytes: Arc<AtomicU64>,
 }
 
 impl RemoteStorage {
-    async fn begin(
+    async fn start_call(
         &self,
-        work: RepositoryCall,
+        request: RepositoryCall,
         input: Option<mpsc::Receiver<Vec<u8>>>,
         progress: &Progress,
     ) -> Result<ChunkStream> {
-        self.first
+        self.first_host
             .call_with_input(
-                &UseRepository { ticket: self.ticket.clone(), work, compress_reply: true },
+                &UseRepository { ticket: self.ticket.clone(), work: request, compress_reply: true },
                 input,
                 progress,
             )
             .await
     }
 
-    async fn ask<T: DeserializeOwned>(&self, work: RepositoryCall) -> Result<T> {
+    async fn call<T: DeserializeOwned>(&self, request: RepositoryCall) -> Result<T> {
         let progress = Progress::default();
-        self.reply(self.begin(work, None, &progress).await?, drop, &progress).await
+        self.read_reply(self.start_call(request, None, &progress).await?, drop, &progress).await
     }
 
     fn chunker(&self) -> Option<Chunker> {
@@ -110,25 +111,25 @@ impl RemoteStorage {
     }
 
     fn sender(&self, frames: mpsc::Sender<Vec<u8>>) -> Sender {
-        let sent = self.sent.clone();
+        let sent_bytes = self.sent_bytes.clone();
         let send: Sender = Arc::new(move |message| {
-            sent.fetch_add(message.len() as u64, Ordering::Relaxed);
+            sent_bytes.fetch_add(message.len() as u64, Ordering::Relaxed);
             frames.blocking_send(message).map_err(std::io::Error::other)
         });
         relay::compressing(send, matches!(self.opened, OpenReply::Compressed { .. }))
     }
 
-    /// `on_wanted` gets the answers to offers of chunks.
-    async fn reply<T: DeserializeOwned>(
+    /// Reads the JSON reply of a call. `on_wanted` gets the answers to offers of chunks.
+    async fn read_reply<T: DeserializeOwned>(
         &self,
         mut chunks: ChunkStream,
         on_wanted: impl Fn(Vec<u8>),
         progress: &Progress,
     ) -> Result<T> {
         let mut json = vec![];
-        while let Some(message) = next(&mut chunks, progress).await? {
+        while let Some(message) = next_chunk(&mut chunks, progress).await? {
             match Frame::read(&message)? {
-                Frame::Moved(bytes) => self.moved.store(bytes, Ordering::Relaxed),
+                Frame::Moved(bytes) => self.storage_bytes.store(bytes, Ordering::Relaxed),
                 Frame::Bytes(WANTED, wanted) => on_wanted(wanted),
                 Frame::Bytes(_, bytes) => json.extend(bytes),
                 other => return Err(Error::internal(format!("the first host answered {other:?}"))),
@@ -144,11 +145,16 @@ async fn write_all(
     progress: Progress,
 ) -> Result<()> {
     let runtime = tokio::runtime::Handle::current();
-    blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink))
-        .await
+    blocking(move || {
+        relay::write_all(|| runtime.block_on(next_chunk(&mut chunks, &progress)), &*sink)
+    })
+    .await
 }
 
-pub(crate) async fn next(chunks: &mut ChunkStream, progress: &Progress) -> Result<Option<Vec<u8>>> {
+pub(crate) async fn next_chunk(
+    chunks: &mut ChunkStream,
+    progress: &Progress,
+) -> Result<Option<Vec<u8>>> {
     while !progress.is_cancelled() {
         if let Ok(chunk) = tokio::time::timeout(CANCEL_POLL_INTERVAL, chunks.next()).await {
             return Ok(chunk.transpose()?.map(Vec::from));
@@ -166,26 +172,27 @@ impl Storage for RemoteStorage {
         progress: &Progress,
     ) -> Result<StoredSnapshot> {
         let chunker = self.chunker();
-        let work = RepositoryCall::Put {
+        let request = RepositoryCall::Put {
             label: label.clone(),
             base: source.base_snapshot().map(Into::into),
             expected_bytes: source.expected_bytes(),
             deduplicate: chunker.is_some(),
         };
         let (frames, input) = mpsc::channel(4);
-        let chunks = self.begin(work, Some(input), progress).await?;
+        let chunks = self.start_call(request, Some(input), progress).await?;
         let send = self.sender(frames);
-        let (answered, answers) = std::sync::mpsc::channel();
-        // It ends at its next message once the call is over; what went wrong is in the reply.
+        let (answer_sender, answers) = std::sync::mpsc::channel();
+        // The thread ends at its next message once the call is over. Any error is in the call's
+        // reply.
         std::thread::spawn(move || match chunker {
             Some(chunker) => send_new_chunks(source, chunker, &send, &answers),
             None => relay::send_source(source, &send),
         });
-        self.reply(chunks, move |wanted| drop(answered.send(wanted)), progress).await
+        self.read_reply(chunks, move |wanted| drop(answer_sender.send(wanted)), progress).await
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
-        self.ask(RepositoryCall::Entries { snapshot: snapshot.into() }).await
+        self.call(RepositoryCall::Entries { snapshot: snapshot.into() }).await
     }
 
     async fn get(
@@ -205,7 +212,7 @@ impl Storage for RemoteStorage {
         progress: &Progress,
     ) -> Result<()> {
         let chunks = self
-            .begin(
+            .start_call(
                 RepositoryCall::Get { snapshot: snapshot.into(), compress: true, skipped },
                 None,
                 progress,
@@ -228,7 +235,7 @@ impl Storage for RemoteStorage {
             .map_err(Error::internal)?;
         drop(parts);
         let chunks = self
-            .begin(
+            .start_call(
                 RepositoryCall::GetSelection { snapshot: snapshot.into() },
                 Some(input),
                 progress,
@@ -238,35 +245,35 @@ impl Storage for RemoteStorage {
     }
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
-        self.ask(RepositoryCall::Metadata { snapshot: snapshot.into() }).await
+        self.call(RepositoryCall::Metadata { snapshot: snapshot.into() }).await
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        self.ask(RepositoryCall::List).await
+        self.call(RepositoryCall::List).await
     }
 
     async fn verify(&self, _: &str, _: ScrubDepth, _: &Progress) -> Result<u64> {
-        elsewhere()
+        first_host_only()
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
-        self.ask(RepositoryCall::Delete { snapshots: snapshots.to_vec() }).await
+        self.call(RepositoryCall::Delete { snapshots: snapshots.to_vec() }).await
     }
 
     async fn prune(&self) -> Result<u64> {
-        elsewhere()
+        first_host_only()
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
-        elsewhere()
+        first_host_only()
     }
 
     async fn free_bytes(&self) -> Result<Option<u64>> {
-        self.ask(RepositoryCall::FreeBytes).await
+        self.call(RepositoryCall::FreeBytes).await
     }
 
     fn transferred_bytes(&self) -> u64 {
-        self.moved.load(Ordering::Relaxed) + self.sent.load(Ordering::Relaxed)
+        self.storage_bytes.load(Ordering::Relaxed) + self.sent_bytes.load(Ordering::Relaxed)
     }
 
     fn manual_commands(&self, _: &str, _: &str, _: &str) -> Vec<String> {
@@ -281,10 +288,10 @@ impl Storage for RemoteStorage {
 
 #[async_trait]
 impl BaseSnapshots for RemoteStorage {
-    async fn load_base(&self, snapshot: &str, lists: &[&str]) -> Result<BaseSnapshot> {
-        self.ask(RepositoryCall::LoadBase {
+    async fn load_base(&self, snapshot: &str, manifest_paths: &[&str]) -> Result<BaseSnapshot> {
+        self.call(RepositoryCall::LoadBase {
             snapshot: snapshot.into(),
-            lists: lists.iter().map(ToString::to_string).collect(),
+            lists: manifest_paths.iter().map(ToString::to_string).collect(),
         })
         .await
     }

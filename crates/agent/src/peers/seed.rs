@@ -1,6 +1,6 @@
-//! Data that one host reads from a node of another: the first data of a replica, for engines whose
-//! tools copy only on one machine; the capture of a shard or a stopped node;
-//! files that an engine lends.
+//! Streams a node's data from one host to another: the first data of a replica, for engines whose
+//! tools copy only on one machine; the capture of a shard or a stopped node; and files that an
+//! engine serves to its peers.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -9,8 +9,8 @@ use crate::{
     node::volumes::DATA,
     peers::{
         relay::{RelayedSource, compressing, send_source},
-        remote_storage::next,
-        storage_proxy::sender,
+        remote_storage::next_chunk,
+        storage_proxy::blocking_sender,
     },
     restore::sinks::DirectorySink,
 };
@@ -32,20 +32,21 @@ use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 /// The names under which a cold backup asks for a node's copy, or for the stopped node's own data.
-pub(crate) const LENT_COPY: &str = "mainstay/backup-copy";
-pub(crate) const LENT_DATA: &str = "mainstay/stopped-data";
+pub(crate) const COPY_FILE_SET: &str = "mainstay/backup-copy";
+pub(crate) const STOPPED_FILE_SET: &str = "mainstay/stopped-data";
 
 impl Agent {
-    /// For a host that knows the password of the cluster's replicas.
+    /// Sends a node's data to a host that knows the password of the cluster's replicas.
     pub(crate) async fn stream_node_data(
         &self,
         verb: StreamNodeData,
         context: &CallContext,
     ) -> Result<Done> {
-        // The time that sums take to compare says nothing of the password.
-        let sum = |secret: &Secret| Sha256::digest(secret.reveal());
+        // The hashes are compared, so that the time of the comparison reveals nothing about the
+        // password.
+        let hash = |secret: &Secret| Sha256::digest(secret.reveal());
         let plan = self.registry.find(&verb.node)?.map(|record| record.plan);
-        let plan = plan.filter(|plan| sum(&plan.accounts.replication) == sum(&verb.password));
+        let plan = plan.filter(|plan| hash(&plan.accounts.replication) == hash(&verb.password));
         let plan = plan.ok_or_else(|| {
             Error::forbidden(
                 "this host has no such node, or the password of its replicas is another",
@@ -63,14 +64,18 @@ impl Agent {
             let node = self.node(&plan).await?;
             let source = match (&verb.barrier, &verb.lent) {
                 (Some(barrier), _) => self.member_source(&node, barrier, None, context).await?,
-                (None, Some(name)) if name == LENT_COPY => self.cold_source(&plan, true).await?,
-                (None, Some(name)) if name == LENT_DATA => self.cold_source(&plan, false).await?,
+                (None, Some(name)) if name == COPY_FILE_SET => {
+                    self.cold_source(&plan, true).await?
+                }
+                (None, Some(name)) if name == STOPPED_FILE_SET => {
+                    self.cold_source(&plan, false).await?
+                }
                 (None, Some(name)) => self.multi_primary(&node)?.serve_files(&node, name).await?,
                 (None, None) => {
                     self.backups(&plan.engine)?.capture(&node, &context.progress).await?
                 }
             };
-            let send = compressing(sender(&context.streams), verb.compress);
+            let send = compressing(blocking_sender(&context.streams), verb.compress);
             blocking(move || Ok(send_source(source, &send)?)).await
         };
         let abandoned = async {
@@ -85,12 +90,12 @@ impl Agent {
     pub(crate) async fn seed_from(
         &self,
         host: &HostId,
-        seeds: &dyn ReplicaSeeding,
+        seeding: &dyn ReplicaSeeding,
         node: &Node,
         upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<()> {
-        let peer = self.peer(host, &upstream.name)?;
+        let peer = self.peer_client(host, &upstream.name)?;
         progress.start_phase(&format!("copying the data of {}", upstream.name));
         let verb = StreamNodeData {
             node: upstream.node.clone(),
@@ -101,11 +106,14 @@ impl Agent {
         };
         let engine = Arc::clone(self.engine(&node.plan.engine)?);
         let owner = Owner::for_user(node.installed.user.as_deref())?;
-        let place =
+        let map_path =
             move |snapshot_path: &Path| engine.capabilities().backups?.restored_path(snapshot_path);
-        let sink =
-            DirectorySink::new(self.volumes.verified_root(&node.plan)?.open(DATA)?, owner, place);
-        let facts = copy(&peer, &verb, sink, progress).await?;
+        let sink = DirectorySink::new(
+            self.volumes.verified_root(&node.plan)?.open(DATA)?,
+            owner,
+            map_path,
+        );
+        let facts = copy_from_peer(&peer, &verb, sink, progress).await?;
         let checks = self.backups(&node.plan.engine)?.prepare_restore(node, &facts).await?;
         if let Some(failed) = checks.iter().find(|check| check.failed()) {
             return Err(Error::integrity(format!(
@@ -113,15 +121,19 @@ impl Agent {
                 upstream.name, failed.detail
             )));
         }
-        seeds.make_replica(node, upstream).await
+        seeding.make_replica(node, upstream).await
     }
 
-    /// The agent of the host that `node` is on.
-    pub(crate) fn peer(&self, host: &HostId, node: &str) -> Result<mainstay_rpc::AgentClient> {
+    /// Returns a client of the agent on `host`. The error names `node`.
+    pub(crate) fn peer_client(
+        &self,
+        host: &HostId,
+        node: &str,
+    ) -> Result<mainstay_rpc::AgentClient> {
         self.dial_peer(host).ok_or_else(|| unknown_host(node))
     }
 
-    pub(crate) fn far_files(&self, plan: &NodePlan) -> Option<Arc<dyn RemoteFiles>> {
+    pub(crate) fn remote_files(&self, plan: &NodePlan) -> Option<Arc<dyn RemoteFiles>> {
         let peers = plan.peers.as_ref().filter(|_| !plan.remote_nodes.is_empty())?.iter();
         let hosts = peers
             .filter_map(|peer| {
@@ -157,47 +169,48 @@ impl RemoteFiles for PeerFileFetcher {
         };
         let sink =
             DirectorySink::new(files::open(into)?.into(), None, |path: &Path| Some(path.into()));
-        copy(host, &verb, sink, &Progress::default()).await.map(drop)
+        copy_from_peer(host, &verb, sink, &Progress::default()).await.map(drop)
     }
 }
 
-/// Why the other host has ended a copy, which it says only in its reply.
-pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
+/// Receives the error with which the other host ended a stream, as that comes only with the call's
+/// reply.
+pub(crate) type RemoteError = Arc<Mutex<Option<Error>>>;
 
-pub(crate) async fn receive(
+pub(crate) async fn stream_from_peer(
     peer: &mainstay_rpc::AgentClient,
     verb: &StreamNodeData,
     progress: &Progress,
-) -> Result<(RelayedSource, Refusal)> {
+) -> Result<(RelayedSource, RemoteError)> {
     let mut chunks = peer.call_with_input(verb, None, progress).await?;
-    let refusal = Refusal::default();
+    let remote_error = RemoteError::default();
     let runtime = tokio::runtime::Handle::current();
-    let waiting = progress.clone();
-    let told = refusal.clone();
+    let read_progress = progress.clone();
+    let error_slot = remote_error.clone();
     let messages = move || {
         runtime
-            .block_on(next(&mut chunks, &waiting))
-            .map_err(|e| *told.lock() = Some(e))
+            .block_on(next_chunk(&mut chunks, &read_progress))
+            .map_err(|e| *error_slot.lock() = Some(e))
             .ok()
             .flatten()
     };
-    Ok((RelayedSource::new(messages, None, None, progress), refusal))
+    Ok((RelayedSource::new(messages, None, None, progress), remote_error))
 }
 
-async fn copy(
+async fn copy_from_peer(
     peer: &mainstay_rpc::AgentClient,
     verb: &StreamNodeData,
     sink: DirectorySink,
     progress: &Progress,
 ) -> Result<BackupMetadata> {
-    let (source, refusal) = receive(peer, verb, progress).await?;
-    let counted = progress.clone();
-    blocking(move || write(source, &sink, &counted))
+    let (source, remote_error) = stream_from_peer(peer, verb, progress).await?;
+    let write_progress = progress.clone();
+    blocking(move || write_source(source, &sink, &write_progress))
         .await
-        .map_err(|e| refusal.lock().take().unwrap_or(e))
+        .map_err(|e| remote_error.lock().take().unwrap_or(e))
 }
 
-fn write(
+fn write_source(
     mut source: impl SnapshotSource,
     sink: &dyn SnapshotSink,
     progress: &Progress,

@@ -31,17 +31,17 @@ impl Agent {
         verb: UseRepository,
         context: &CallContext,
     ) -> Result<Done> {
-        let RepositoryTicket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
+        let RepositoryTicket { repository, rights, .. } = self.open_ticket(host, &verb.ticket)?;
         let create = rights.store.is_some()
             && matches!(
                 verb.work,
                 RepositoryCall::Open { create: true, .. } | RepositoryCall::Put { .. }
             );
         let storages = &self.config.storages;
-        let is_first = matches!(verb.work, RepositoryCall::Open { .. });
+        let is_open_call = matches!(verb.work, RepositoryCall::Open { .. });
         let storage = with_storage_timeout(
             STORAGE_TIMEOUT,
-            if is_first {
+            if is_open_call {
                 storages.open(&repository, create)
             } else {
                 storages.reopen(&repository, create)
@@ -70,22 +70,24 @@ impl Agent {
                 RepositoryCall::Entries { snapshot } => {
                     replies.send(&storage.entries(&snapshot).await?).await
                 }
-                RepositoryCall::LoadBase { snapshot, lists } => {
-                    let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
+                RepositoryCall::LoadBase { snapshot, lists: manifest_paths } => {
+                    let manifest_paths: Vec<&str> =
+                        manifest_paths.iter().map(String::as_str).collect();
                     replies
                         .send(
                             &storage
                                 .bases()
-                                .ok_or_else(refused)?
-                                .load_base(&snapshot, &lists)
+                                .ok_or_else(not_allowed)?
+                                .load_base(&snapshot, &manifest_paths)
                                 .await?,
                         )
                         .await
                 }
                 RepositoryCall::Get { snapshot, compress, skipped } => {
-                    let sending = RelaySink::new(compressing(sender(&context.streams), compress))
-                        .except(skipped);
-                    storage.get(&snapshot, Arc::new(sending), &context.progress).await?;
+                    let sink =
+                        RelaySink::new(compressing(blocking_sender(&context.streams), compress))
+                            .except(skipped);
+                    storage.get(&snapshot, Arc::new(sink), &context.progress).await?;
                     context.streams.send_chunk(Frame::Whole.write()?).await
                 }
                 RepositoryCall::GetSelection { snapshot } => {
@@ -95,7 +97,7 @@ impl Agent {
                     if rights.store.as_ref() != Some(&label.backup)
                         || label.cluster != repository.cluster
                     {
-                        return Err(refused());
+                        return Err(not_allowed());
                     }
                     // An earlier call, whose connection was lost, may not have ended yet.
                     let _lock = self
@@ -105,11 +107,13 @@ impl Agent {
                             &context.progress,
                         )
                         .await?;
-                    let source = receive(base, expected_bytes, deduplicate, context);
-                    replies.send(&put(&*storage, &label, source, context).await?).await
+                    let source = receive_source(base, expected_bytes, deduplicate, context);
+                    replies
+                        .send(&put_with_heartbeat(&*storage, &label, source, context).await?)
+                        .await
                 }
                 RepositoryCall::Delete { snapshots } => {
-                    replies.send(&delete(&*storage, &snapshots, &rights).await?).await
+                    replies.send(&delete_permitted(&*storage, &snapshots, &rights).await?).await
                 }
             }
         };
@@ -119,42 +123,44 @@ impl Agent {
             std::future::pending().await
         };
         let result = tokio::select! { result = work => result, never = abandoned => never };
-        // Ends the thread that takes the input.
+        // This ends the thread that reads the input.
         context.progress.cancel();
         result.map(|()| Done {})
     }
 
-    fn ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
+    fn open_ticket(&self, host: &HostId, sealed: &Secret) -> Result<RepositoryTicket> {
         let opened = self
             .config
             .sealer
             .decrypt(host.as_str(), RepositoryTicket::KIND, sealed.reveal())
-            .map_err(|_| refused())?;
+            .map_err(|_| not_allowed())?;
         let ticket: RepositoryTicket = serde_json::from_slice(&opened).map_err(Error::internal)?;
-        if (self.config.clock)() < ticket.until { Ok(ticket) } else { Err(refused()) }
+        if (self.config.clock)() < ticket.until { Ok(ticket) } else { Err(not_allowed()) }
     }
 }
 
-fn refused() -> Error {
+fn not_allowed() -> Error {
     Error::conflict(
         ErrorCode::NoTicket,
         "this host was not given this work in the backup storage, or too long ago; start it again",
     )
 }
 
-/// For threads that may block.
-pub(crate) fn sender(out: &CallStreams) -> Sender {
-    let out = out.clone();
+/// Returns a sender of the reply's chunks, for threads that may block.
+pub(crate) fn blocking_sender(streams: &CallStreams) -> Sender {
+    let streams = streams.clone();
     Arc::new(move |message| {
-        out.blocking_send_chunk(message).map_err(|e| std::io::Error::other(e.message))
+        streams.blocking_send_chunk(message).map_err(|e| std::io::Error::other(e.message))
     })
 }
 
-/// For threads that may block.
-pub(crate) fn input(out: &CallStreams) -> impl FnMut() -> Option<Vec<u8>> + Send + use<> {
-    let out = out.clone();
+/// Returns a reader of the call's input, for threads that may block.
+pub(crate) fn blocking_input(
+    streams: &CallStreams,
+) -> impl FnMut() -> Option<Vec<u8>> + Send + use<> {
+    let streams = streams.clone();
     let runtime = tokio::runtime::Handle::current();
-    move || runtime.block_on(out.read_input())
+    move || runtime.block_on(streams.read_input())
 }
 
 struct Replies<'a> {
@@ -163,7 +169,7 @@ struct Replies<'a> {
 }
 
 impl Replies<'_> {
-    /// Sends it in parts, since the list of a snapshot's files may be longer than one message.
+    /// Sends a value in parts, since the list of a snapshot's files may be longer than one message.
     async fn send(&self, value: &(impl Serialize + Sync)) -> Result<()> {
         for part in serde_json::to_vec(value).map_err(Error::internal)?.chunks(CHUNK_BYTES) {
             let frame = bytes_frame(0, part);
@@ -175,17 +181,17 @@ impl Replies<'_> {
     }
 }
 
-fn receive(
+fn receive_source(
     base: Option<String>,
     expected_bytes: Option<u64>,
     deduplicate: bool,
     context: &CallContext,
 ) -> Box<dyn SnapshotSource> {
-    let next = input(&context.streams);
+    let next = blocking_input(&context.streams);
     match deduplicate {
         true => Box::new(ReceivedChunks::new(
             next,
-            compressing(sender(&context.streams), true),
+            compressing(blocking_sender(&context.streams), true),
             base,
             expected_bytes,
             &context.progress,
@@ -196,11 +202,11 @@ fn receive(
 
 async fn get_selection(storage: &dyn Storage, snapshot: &str, context: &CallContext) -> Result<()> {
     /// This is enough if every second chunk of several terabytes differs.
-    const MOST_BYTES: usize = 1 << 30;
+    const MAX_SELECTION_BYTES: usize = 1 << 30;
     let mut json = vec![];
     while let Some(part) = context.streams.read_input().await {
         json.extend(part);
-        if json.len() > MOST_BYTES {
+        if json.len() > MAX_SELECTION_BYTES {
             return Err(Error::malformed("the list of the wanted parts of the backup is too long"));
         }
     }
@@ -209,14 +215,14 @@ async fn get_selection(storage: &dyn Storage, snapshot: &str, context: &CallCont
         .get_selection(
             snapshot,
             selection,
-            Arc::new(RelaySink::new(compressing(sender(&context.streams), true))),
+            Arc::new(RelaySink::new(compressing(blocking_sender(&context.streams), true))),
             &context.progress,
         )
         .await?;
     context.streams.send_chunk(Frame::Whole.write()?).await
 }
 
-async fn put(
+async fn put_with_heartbeat(
     storage: &dyn Storage,
     label: &SnapshotLabel,
     source: Box<dyn SnapshotSource>,
@@ -232,15 +238,15 @@ async fn put(
     }
 }
 
-/// What the ticket names, and earlier attempts at the backup that it is for.
-async fn delete(
+/// Deletes snapshots, if the ticket names them or they are earlier attempts at the ticket's backup.
+async fn delete_permitted(
     storage: &dyn Storage,
     snapshots: &[String],
     rights: &RepositoryRights,
 ) -> Result<()> {
     for snapshot in snapshots.iter().filter(|snapshot| !rights.delete.contains(snapshot)) {
         if rights.store.as_ref() != Some(&storage.metadata(snapshot).await?.0.backup) {
-            return Err(refused());
+            return Err(not_allowed());
         }
     }
     storage.delete(snapshots).await

@@ -84,7 +84,7 @@ impl Agent {
         // The version that made the backup. The cluster's may be newer by now.
         let plan = NodePlan { version: self.registry.get(&plan.id)?.plan.version, ..plan.clone() };
         Ok(Node {
-            paths: self.volumes.beside(&plan.id, label),
+            paths: self.volumes.staging_paths(&plan.id, label),
             exposure: Exposure::Isolated,
             ..self.node(&plan).await?
         })

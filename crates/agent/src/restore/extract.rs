@@ -95,7 +95,7 @@ impl Agent {
     ) -> Result<Node> {
         let served = self.node(plan).await?;
         let owner = Owner::for_user(served.installed.user.as_deref())?;
-        let paths = self.volumes.prepare_beside(plan, label, owner.as_ref())?;
+        let paths = self.volumes.prepare_staging(plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         let engine = self.engine(&plan.engine)?;
         let mut service = engine.service_for(&node).await?;

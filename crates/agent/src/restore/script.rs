@@ -56,7 +56,7 @@ impl Agent {
             return Ok(vec![]);
         }
         let owner = self.owner_of(&verb.plan).await?;
-        let paths = self.volumes.prepare_beside(&verb.plan, &label, owner.as_ref())?;
+        let paths = self.volumes.prepare_staging(&verb.plan, &label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..self.node(&verb.plan).await? };
         let instance = isolated(&verb.plan.id, &label);
         let masking = Masking {

@@ -261,7 +261,7 @@ impl Agent {
     ) -> Result<StagedRestore<'a>> {
         let served = self.node(&verb.plan).await?;
         let owner = Owner::for_user(served.installed.user.as_deref())?;
-        let paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
+        let paths = self.volumes.prepare_staging(&verb.plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         // A restore test is judged by the engine's own tools, from the disk.
         let restore = if verb.restore_test.is_none() {
@@ -462,7 +462,7 @@ impl Agent {
         let volumes = self.volumes.clone();
         let node = node.clone();
         let label = label.clone();
-        blocking(move || volumes.drop_beside(&node, &label)).await
+        blocking(move || volumes.remove_staging(&node, &label)).await
     }
 
     pub(super) async fn end_isolated(&self, id: &InstanceId, mode: StopMode) -> Result<()> {

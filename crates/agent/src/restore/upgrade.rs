@@ -191,10 +191,11 @@ impl Agent {
         let mut old = self.node(&verb.plan).await?;
         let mut new = self.node(&verb.to).await?;
         if !verb.source.is_empty() {
-            old.paths.data = self.volumes.beside(&verb.plan.id, &Label::parse(&verb.source)?).data;
+            old.paths.data =
+                self.volumes.staging_paths(&verb.plan.id, &Label::parse(&verb.source)?).data;
         }
         let owner = self.owner_of(&verb.to).await?;
-        new.paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
+        new.paths = self.volumes.prepare_staging(&verb.plan, label, owner.as_ref())?;
         new.exposure = Exposure::Isolated;
         Ok((old, new))
     }

@@ -7,7 +7,7 @@ use crate::{
     host::{files::blocking, owner::Owner},
     peers::{
         relay::{self, Frame, RelaySink},
-        storage_proxy::{input, sender},
+        storage_proxy::{blocking_input, blocking_sender},
     },
     restore::sinks::DirectorySink,
     wal::{
@@ -36,7 +36,7 @@ impl Agent {
             )
         })?;
         self.config.runtime.stop(&receiver_id(&verb.cluster), StopMode::Graceful).await?;
-        let sink = RelaySink::new(sender(&context.streams));
+        let sink = RelaySink::new(blocking_sender(&context.streams));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
         context.streams.send_chunk(Frame::Whole.write()?).await.map(|()| Done {})
     }
@@ -59,7 +59,7 @@ impl Agent {
             DirectorySink::new(self.volumes.spools()?.open(cluster.as_str())?, owner, |path| {
                 Some(path.into())
             });
-        let mut next_message = input(&context.streams);
+        let mut next_message = blocking_input(&context.streams);
         blocking(move || {
             relay::write_all(|| Ok(next_message()), &sink).and_then(|()| Ok(sink.sync()?))
         })

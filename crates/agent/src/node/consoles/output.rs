@@ -1,5 +1,5 @@
-//! The output of one statement: all of it is sent to a script, and the first part to a screen; the
-//! rest is counted.
+//! Sends the output of one statement. A script gets all of it. A screen gets the first part, and
+//! the rest is only counted.
 
 use async_trait::async_trait;
 use mainstay_drivers::console::ConsoleSink;
@@ -10,17 +10,18 @@ use mainstay_model::{
 use mainstay_rpc::CallStreams;
 
 /// How many bytes of notices a statement may send: a loop can make any number of them.
-const NOTICE_BYTES: usize = 64 << 10;
+const MAX_NOTICE_BYTES: usize = 64 << 10;
 /// Raw output is sent in parts of about this size.
 const DATA_BYTES: usize = 64 << 10;
 
-pub(super) async fn send(out: &CallStreams, said: &ConsoleOutput) -> Result<()> {
-    out.send_chunk(serde_json::to_vec(said).map_err(Error::internal)?).await
+pub(super) async fn send(streams: &CallStreams, output: &ConsoleOutput) -> Result<()> {
+    streams.send_chunk(serde_json::to_vec(output).map_err(Error::internal)?).await
 }
 
 pub(super) struct Output {
-    out: CallStreams,
-    full: bool,
+    streams: CallStreams,
+    /// Whether the output is sent without limits.
+    is_full: bool,
     /// Raw output that was not sent yet.
     data: Vec<u8>,
     rows_left: usize,
@@ -33,15 +34,15 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn new(out: CallStreams, full: bool) -> Self {
-        let limit = |shown: usize| if full { usize::MAX } else { shown };
+    pub(super) fn new(streams: CallStreams, is_full: bool) -> Self {
+        let limit = |shown: usize| if is_full { usize::MAX } else { shown };
         Output {
-            out,
-            full,
+            streams,
+            is_full,
             data: vec![],
             rows_left: limit(MAX_SHOWN_ROWS),
             bytes_left: limit(MAX_SHOWN_BYTES),
-            notice_bytes_left: limit(NOTICE_BYTES),
+            notice_bytes_left: limit(MAX_NOTICE_BYTES),
             rows_sent: 0,
             rows_seen: 0,
             truncated: false,
@@ -49,25 +50,26 @@ impl Output {
         }
     }
 
-    /// The first of these rows, as many as may still be sent.
-    fn fitting(&mut self, rows: Vec<Vec<Option<String>>>) -> Vec<Vec<Option<String>>> {
+    /// Returns the first of these rows, as many as may still be sent.
+    fn rows_within_limit(&mut self, rows: Vec<Vec<Option<String>>>) -> Vec<Vec<Option<String>>> {
         self.rows_seen += rows.len() as u64;
-        let mut fits = Vec::new();
+        let mut accepted = Vec::new();
         for row in rows {
-            let bytes: usize = row.iter().map(|v| v.as_ref().map_or(4, String::len) + 1).sum();
+            let bytes: usize =
+                row.iter().map(|value| value.as_ref().map_or(4, String::len) + 1).sum();
             if self.truncated || self.rows_left == 0 || bytes > self.bytes_left {
                 self.truncated = true;
                 break;
             }
             self.rows_left -= 1;
             self.bytes_left -= bytes;
-            fits.push(row);
+            accepted.push(row);
         }
-        self.rows_sent += fits.len() as u64;
-        fits
+        self.rows_sent += accepted.len() as u64;
+        accepted
     }
 
-    fn text(&mut self, text: String) -> Option<String> {
+    fn text_within_limit(&mut self, text: String) -> Option<String> {
         if self.truncated || text.len() > self.bytes_left {
             self.truncated = true;
             return None;
@@ -79,19 +81,19 @@ impl Output {
     async fn send_data(&mut self) -> Result<()> {
         match std::mem::take(&mut self.data) {
             bytes if bytes.is_empty() => Ok(()),
-            bytes => send(&self.out, &ConsoleOutput::Data { bytes }).await,
+            bytes => send(&self.streams, &ConsoleOutput::Data { bytes }).await,
         }
     }
 
-    /// Adds a sentence if the output was truncated.
-    fn done(&self, done: ConsoleDone) -> ConsoleDone {
+    /// Adds a note if the output was truncated.
+    fn with_truncation_note(&self, done: ConsoleDone) -> ConsoleDone {
         let cut = match (self.truncated, self.rows_seen) {
             (false, _) => done.cut,
             (true, 0) => {
                 Some(format!("truncated: the first {} KiB are shown", MAX_SHOWN_BYTES >> 10))
             }
-            (true, seen) => Some(format!(
-                "truncated: the first {} of {seen} rows are shown; use LIMIT to get fewer",
+            (true, total) => Some(format!(
+                "truncated: the first {} of {total} rows are shown; use LIMIT to get fewer",
                 self.rows_sent
             )),
         };
@@ -102,25 +104,25 @@ impl Output {
 #[async_trait]
 impl ConsoleSink for Output {
     fn wants_full_output(&self) -> bool {
-        self.full
+        self.is_full
     }
 
     async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
-        if !self.full {
+        if !self.is_full {
             return self.send(ConsoleOutput::text(bytes)).await;
         }
         self.data.extend_from_slice(bytes);
         if self.data.len() >= DATA_BYTES { self.send_data().await } else { Ok(()) }
     }
 
-    async fn send(&mut self, said: ConsoleOutput) -> Result<()> {
+    async fn send(&mut self, output: ConsoleOutput) -> Result<()> {
         self.send_data().await?;
-        let said = match said {
-            ConsoleOutput::Rows { rows } => match self.fitting(rows) {
+        let output = match output {
+            ConsoleOutput::Rows { rows } => match self.rows_within_limit(rows) {
                 rows if rows.is_empty() => return Ok(()),
                 rows => ConsoleOutput::Rows { rows },
             },
-            ConsoleOutput::Text { text } => match self.text(text) {
+            ConsoleOutput::Text { text } => match self.text_within_limit(text) {
                 Some(text) => ConsoleOutput::Text { text },
                 None => return Ok(()),
             },
@@ -131,10 +133,10 @@ impl ConsoleSink for Output {
             }
             ConsoleOutput::Done(done) => {
                 self.succeeded = true;
-                ConsoleOutput::Done(self.done(done))
+                ConsoleOutput::Done(self.with_truncation_note(done))
             }
             other => other,
         };
-        send(&self.out, &said).await
+        send(&self.streams, &output).await
     }
 }

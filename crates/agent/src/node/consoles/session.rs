@@ -1,4 +1,4 @@
-//! One terminal session: reads lines, runs their statements, and sends the results.
+//! Runs one terminal session: reads lines, runs their statements, and sends the results.
 //!
 //! A session ends with its client, its node or its agent. However it ends, the running statement is
 //! cancelled in the engine first; then the connection closes, which rolls back an open transaction.
@@ -30,11 +30,11 @@ pub(crate) struct Session<'a> {
     /// Whether statements that delete data need a confirmation.
     pub(crate) confirm_deletions: bool,
     /// Whether results are sent in full.
-    pub(crate) full: bool,
-    pub(crate) conversation: Box<dyn ConsoleSession>,
+    pub(crate) wants_full_output: bool,
+    pub(crate) connection: Box<dyn ConsoleSession>,
     pub(crate) lines: mpsc::Receiver<String>,
     pub(crate) interrupts: Arc<Interrupts>,
-    pub(crate) out: CallStreams,
+    pub(crate) streams: CallStreams,
     pub(crate) limits: Limits,
 }
 
@@ -58,7 +58,7 @@ impl Default for Limits {
     }
 }
 
-/// What happened while no statement was running.
+/// An event that arrives while no statement runs.
 enum Event {
     Line(Option<String>),
     Interrupted,
@@ -76,20 +76,20 @@ enum Cancelled {
 }
 
 impl Session<'_> {
-    pub(crate) async fn say(&mut self, said: ConsoleOutput) -> Result<()> {
-        send(&self.out, &said).await
+    pub(crate) async fn send(&mut self, output: ConsoleOutput) -> Result<()> {
+        send(&self.streams, &output).await
     }
 
-    /// Runs until the session ends, and returns why.
+    /// Runs until the session ends, and returns the reason.
     pub(crate) async fn serve(&mut self) -> ConsoleEnded {
         loop {
-            if self.say(ConsoleOutput::Prompt(self.conversation.prompt())).await.is_err() {
+            if self.send(ConsoleOutput::Prompt(self.connection.prompt())).await.is_err() {
                 return closed();
             }
             let ended = match self.next_line().await {
                 Ok(Some(line)) => self.run_line(&line).await,
                 Ok(None) => {
-                    self.conversation.clear_input();
+                    self.connection.clear_input();
                     None
                 }
                 Err(ended) => Some(ended),
@@ -100,7 +100,7 @@ impl Session<'_> {
         }
     }
 
-    /// The next line that the user enters; `None` is an interrupt.
+    /// Waits for the next line from the user. Returns `None` after an interrupt.
     async fn next_line(&mut self) -> Result<Option<String>, ConsoleEnded> {
         let since = Instant::now();
         loop {
@@ -114,7 +114,7 @@ impl Session<'_> {
                         format!("closed after {} min without input", IDLE_TIMEOUT_SECONDS / 60),
                     ));
                 }
-                Event::Engine(Ok(said)) => drop(self.say(said).await),
+                Event::Engine(Ok(output)) => drop(self.send(output).await),
                 Event::Engine(Err(e)) => return Err(self.connection_ended(&e)),
             }
         }
@@ -123,10 +123,10 @@ impl Session<'_> {
     async fn next_event(&mut self, timeout: Duration) -> Event {
         tokio::select! {
             biased;
-            () = self.out.closed() => Event::ClientGone,
-            () = self.interrupts.came.notified() => Event::Interrupted,
+            () = self.streams.closed() => Event::ClientGone,
+            () = self.interrupts.arrived.notified() => Event::Interrupted,
             line = self.lines.recv() => Event::Line(line),
-            said = self.conversation.wait_for_message() => Event::Engine(said),
+            output = self.connection.wait_for_message() => Event::Engine(output),
             () = tokio::time::sleep(timeout) => Event::Idle,
         }
     }
@@ -139,51 +139,51 @@ impl Session<'_> {
         ));
         let text = format!("Type {cluster} to confirm: ");
         let prompt =
-            ConsolePrompt { text, confirm: Some(cluster.clone()), ..self.conversation.prompt() };
-        for said in [warning, ConsoleOutput::Prompt(prompt)] {
-            self.say(said).await.map_err(|_| closed())?;
+            ConsolePrompt { text, confirm: Some(cluster.clone()), ..self.connection.prompt() };
+        for output in [warning, ConsoleOutput::Prompt(prompt)] {
+            self.send(output).await.map_err(|_| closed())?;
         }
         Ok(self.next_line().await?.is_some_and(|typed| typed.trim() == cluster))
     }
 
-    /// Runs all statements of a line. `None` if the session goes on.
+    /// Runs all statements of a line. Returns `None` if the session continues.
     async fn run_line(&mut self, line: &str) -> Option<ConsoleEnded> {
         let ended = self.run_statements(line).await;
         // An interrupt that came too late must not stop the next line.
-        while futures::FutureExt::now_or_never(self.interrupts.came.notified()).is_some() {}
+        while futures::FutureExt::now_or_never(self.interrupts.arrived.notified()).is_some() {}
         ended
     }
 
     async fn run_statements(&mut self, line: &str) -> Option<ConsoleEnded> {
         let parsed = if line.len() > MAX_STATEMENT_BYTES {
-            Err(too_long())
+            Err(line_too_long())
         } else {
-            self.conversation.push_line(line)
+            self.connection.push_line(line)
         };
         let statements = match parsed {
             Ok(statements) => statements,
             Err(e) => {
-                self.conversation.clear_input();
-                return self.say(ConsoleOutput::refused(e.message)).await.err().map(|_| closed());
+                self.connection.clear_input();
+                return self.send(ConsoleOutput::refused(e.message)).await.err().map(|_| closed());
             }
         };
         let interrupts = self.interrupts.count.load(Ordering::Acquire);
-        let all = statements.len();
-        for (at, statement) in statements.iter().enumerate() {
-            let ran = self.run(statement).await;
-            match ran {
+        let count = statements.len();
+        for (index, statement) in statements.iter().enumerate() {
+            let result = self.run(statement).await;
+            match result {
                 Err(ended) => return Some(ended),
-                Ok(good)
-                    if at + 1 < all
-                        && (!good
+                Ok(has_succeeded)
+                    if index + 1 < count
+                        && (!has_succeeded
                             || self.interrupts.count.load(Ordering::Acquire) != interrupts) =>
                 {
-                    let rest = all - at - 1;
+                    let rest = count - index - 1;
                     let text = format!(
                         "{rest} more of this line {} not run",
                         if rest == 1 { "was" } else { "were" }
                     );
-                    return self.say(ConsoleOutput::notice(text)).await.err().map(|_| closed());
+                    return self.send(ConsoleOutput::notice(text)).await.err().map(|_| closed());
                 }
                 Ok(_) => {}
             }
@@ -194,19 +194,19 @@ impl Session<'_> {
     /// Runs a statement and returns whether it succeeded. An error ends the session.
     async fn run(&mut self, statement: &str) -> Result<bool, ConsoleEnded> {
         if self.confirm_deletions
-            && self.conversation.is_destructive(statement)
+            && self.connection.is_destructive(statement)
             && !self.confirm_deletion().await?
         {
             let reason = format!("not run: the name {} was not confirmed", self.cluster);
             return self
-                .say(ConsoleOutput::refused(reason))
+                .send(ConsoleOutput::refused(reason))
                 .await
                 .map(|()| false)
                 .map_err(|_| closed());
         }
-        let mut output = Output::new(self.out.clone(), self.full);
-        let (end, cancelled) = self.run_limited(statement, &mut output).await;
-        match (end, cancelled) {
+        let mut output = Output::new(self.streams.clone(), self.wants_full_output);
+        let (result, cancelled) = self.run_with_timeout(statement, &mut output).await;
+        match (result, cancelled) {
             (_, Some(Cancelled::ClientGone)) => Err(closed()),
             (Err(e), _) => Err(self.connection_ended(&e)),
             (Ok(()), Some(Cancelled::TooLong)) => {
@@ -214,7 +214,7 @@ impl Session<'_> {
                     "statements are cancelled after {} min",
                     STATEMENT_TIMEOUT_SECONDS / 60
                 );
-                self.say(ConsoleOutput::notice(text)).await.map_err(|_| closed())?;
+                self.send(ConsoleOutput::notice(text)).await.map_err(|_| closed())?;
                 Ok(false)
             }
             (Ok(()), None) => Ok(output.succeeded),
@@ -222,20 +222,20 @@ impl Session<'_> {
     }
 
     /// Runs a statement. Cancels it when it takes too long or the client is gone.
-    async fn run_limited(
+    async fn run_with_timeout(
         &mut self,
         statement: &str,
         output: &mut Output,
     ) -> (Result<()>, Option<Cancelled>) {
-        let interrupter = self.conversation.interrupter();
-        let client = self.out.clone();
-        let running = self.conversation.run(statement, output);
+        let interrupter = self.connection.interrupter();
+        let client = self.streams.clone();
+        let running = self.connection.run(statement, output);
         let limit = tokio::time::sleep(self.limits.statement);
         tokio::pin!(running, limit);
         let mut cancelled = None;
         loop {
             let reason = tokio::select! {
-                end = &mut running => return (end, cancelled),
+                result = &mut running => return (result, cancelled),
                 () = client.closed(), if cancelled.is_none() => Cancelled::ClientGone,
                 () = &mut limit => Cancelled::TooLong,
             };
@@ -263,7 +263,7 @@ fn closed() -> ConsoleEnded {
     ConsoleEnded::new(ErrorCode::Closed, "ended")
 }
 
-fn too_long() -> Error {
+fn line_too_long() -> Error {
     Error::new(
         ErrorKind::TooLarge,
         ErrorCode::TooLarge,

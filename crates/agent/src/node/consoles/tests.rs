@@ -1,3 +1,5 @@
+//! Tests terminal sessions with a fake engine.
+
 use super::{
     session::{Limits, Session},
     *,
@@ -11,21 +13,21 @@ use mainstay_model::console::{
 use mainstay_rpc::{CallStreams, OutputReceiver};
 use std::sync::atomic::Ordering;
 
-/// Answers `rows N` and `copy N`, runs `sleep` until it is interrupted, and does not end `stuck` at
-/// all.
-struct FakeEngine(Arc<Interrupted>);
+/// An engine that answers `rows N` and `copy N`, runs `sleep` until it is interrupted, and never
+/// ends `stuck`.
+struct FakeEngine(Arc<FakeInterrupter>);
 
 #[derive(Default)]
-struct Interrupted {
+struct FakeInterrupter {
     count: AtomicU64,
-    came: Notify,
+    arrived: Notify,
 }
 
 #[async_trait]
-impl Interrupter for Interrupted {
+impl Interrupter for FakeInterrupter {
     async fn interrupt(&self) -> Result<()> {
         self.count.fetch_add(1, Ordering::AcqRel);
-        self.came.notify_one();
+        self.arrived.notify_one();
         Ok(())
     }
 }
@@ -54,25 +56,25 @@ impl ConsoleSession for FakeEngine {
     fn is_destructive(&self, statement: &str) -> bool {
         statement == "flush"
     }
-    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
+    async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
         match statement.split_once(' ') {
             Some(("rows", n)) => {
                 let rows = vec![vec![Some("x".repeat(100))]; n.parse().unwrap()];
-                to.send(ConsoleOutput::Rows { rows }).await?;
-                to.send(ConsoleOutput::Done(ConsoleDone::default())).await
+                sink.send(ConsoleOutput::Rows { rows }).await?;
+                sink.send(ConsoleOutput::Done(ConsoleDone::default())).await
             }
             Some(("copy", n)) => {
                 for _ in 0..n.parse().unwrap() {
-                    to.send_raw(b"a\t\xff\n").await?;
+                    sink.send_raw(b"a\t\xff\n").await?;
                 }
-                to.send(ConsoleOutput::Done(ConsoleDone::default())).await
+                sink.send(ConsoleOutput::Done(ConsoleDone::default())).await
             }
             _ if statement == "sleep" => {
-                self.0.came.notified().await;
-                to.send(ConsoleOutput::Error(ConsoleError::default())).await
+                self.0.arrived.notified().await;
+                sink.send(ConsoleOutput::Error(ConsoleError::default())).await
             }
             _ if statement == "stuck" => std::future::pending().await,
-            _ => to.send(ConsoleOutput::Done(ConsoleDone::default())).await,
+            _ => sink.send(ConsoleOutput::Done(ConsoleDone::default())).await,
         }
     }
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
@@ -84,9 +86,9 @@ impl ConsoleSession for FakeEngine {
 }
 
 struct Client {
-    interrupted: Arc<Interrupted>,
+    interrupter: Arc<FakeInterrupter>,
     lines: mpsc::Sender<String>,
-    heard: OutputReceiver,
+    output: OutputReceiver,
     serving: tokio::task::JoinHandle<ConsoleEnded>,
 }
 
@@ -94,41 +96,41 @@ const MS: fn(u64) -> Duration = Duration::from_millis;
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn open(limits: Limits) -> Client {
-    open_for(limits, false)
+    open_with(limits, false)
 }
 
-fn open_for(limits: Limits, full: bool) -> Client {
-    let interrupted = Arc::new(Interrupted::default());
+fn open_with(limits: Limits, wants_full_output: bool) -> Client {
+    let interrupter = Arc::new(FakeInterrupter::default());
     let (lines, inbox) = mpsc::channel(8);
-    let (out, heard) = CallStreams::pair();
-    let conversation = Box::new(FakeEngine(interrupted.clone()));
+    let (streams, output) = CallStreams::pair();
+    let connection = Box::new(FakeEngine(interrupter.clone()));
     let serving = tokio::spawn(async move {
         let mut session = Session {
             node: "shop-1",
             cluster: "shop",
             confirm_deletions: true,
-            full,
-            conversation,
+            wants_full_output,
+            connection,
             lines: inbox,
             interrupts: Arc::default(),
-            out,
+            streams,
             limits,
         };
         session.serve().await
     });
-    Client { interrupted, lines, heard, serving }
+    Client { interrupter, lines, output, serving }
 }
 
 impl Client {
-    async fn said(&mut self) -> ConsoleOutput {
-        serde_json::from_slice(&self.heard.next().await.expect("it goes on")).unwrap()
+    async fn next_output(&mut self) -> ConsoleOutput {
+        serde_json::from_slice(&self.output.next().await.expect("it goes on")).unwrap()
     }
     async fn until_prompt(&mut self) -> Vec<ConsoleOutput> {
-        let mut all = Vec::new();
+        let mut outputs = Vec::new();
         loop {
-            match self.said().await {
-                ConsoleOutput::Prompt(_) => return all,
-                said => all.push(said),
+            match self.next_output().await {
+                ConsoleOutput::Prompt(_) => return outputs,
+                output => outputs.push(output),
             }
         }
     }
@@ -146,12 +148,12 @@ async fn long_statements_are_cancelled_and_stuck_ones_close_the_connection() {
     let mut client = open(Limits { idle: HOUR, statement: MS(20), cancel: MS(20) });
     client.until_prompt().await;
     client.lines.send("sleep".into()).await.unwrap();
-    let said = client.until_prompt().await;
+    let outputs = client.until_prompt().await;
     assert!(
-        matches!(&said[..], [ConsoleOutput::Error(_), ConsoleOutput::Notice { text }] if text.contains("10 min")),
-        "{said:?}"
+        matches!(&outputs[..], [ConsoleOutput::Error(_), ConsoleOutput::Notice { text }] if text.contains("10 min")),
+        "{outputs:?}"
     );
-    assert_eq!(client.interrupted.count.load(Ordering::Acquire), 1);
+    assert_eq!(client.interrupter.count.load(Ordering::Acquire), 1);
     client.lines.send("stuck".into()).await.unwrap();
     assert_eq!(client.serving.await.unwrap().code, "node_gone");
 }
@@ -163,22 +165,22 @@ async fn deletions_need_the_name_of_the_cluster() {
     for (answer, is_run) in [("yes", false), ("shop-1", false), (" shop ", true)] {
         client.lines.send("flush;other".into()).await.unwrap();
         assert!(
-            matches!(client.said().await, ConsoleOutput::Notice { text } if text.contains("shop"))
+            matches!(client.next_output().await, ConsoleOutput::Notice { text } if text.contains("shop"))
         );
         assert!(
-            matches!(client.said().await, ConsoleOutput::Prompt(p) if p.confirm.as_deref() == Some("shop"))
+            matches!(client.next_output().await, ConsoleOutput::Prompt(p) if p.confirm.as_deref() == Some("shop"))
         );
         client.lines.send(answer.into()).await.unwrap();
-        let said = client.until_prompt().await;
+        let outputs = client.until_prompt().await;
         match is_run {
             true => assert!(
-                matches!(&said[..], [ConsoleOutput::Done(_), ConsoleOutput::Done(_)]),
-                "{said:?}"
+                matches!(&outputs[..], [ConsoleOutput::Done(_), ConsoleOutput::Done(_)]),
+                "{outputs:?}"
             ),
-            // What was to come after it is not run either.
+            // The rest of the line is not run either.
             false => assert!(
-                matches!(&said[..], [ConsoleOutput::Error(e), ConsoleOutput::Notice { .. }] if e.message.contains("not run")),
-                "{said:?}"
+                matches!(&outputs[..], [ConsoleOutput::Error(e), ConsoleOutput::Notice { .. }] if e.message.contains("not run")),
+                "{outputs:?}"
             ),
         }
     }
@@ -190,9 +192,9 @@ async fn a_client_that_leaves_cancels_its_statement() {
     client.until_prompt().await;
     client.lines.send("sleep".into()).await.unwrap();
     tokio::task::yield_now().await;
-    drop(client.heard);
+    drop(client.output);
     assert_eq!(client.serving.await.unwrap().code, "closed");
-    assert_eq!(client.interrupted.count.load(Ordering::Acquire), 1);
+    assert_eq!(client.interrupter.count.load(Ordering::Acquire), 1);
 }
 
 #[tokio::test]
@@ -200,12 +202,12 @@ async fn long_output_is_truncated() {
     let mut client = open(Limits::default());
     client.until_prompt().await;
     client.lines.send("rows 7".into()).await.unwrap();
-    let said = client.until_prompt().await;
-    assert!(matches!(&said[1], ConsoleOutput::Done(done) if done.cut.is_none()), "{said:?}");
+    let outputs = client.until_prompt().await;
+    assert!(matches!(&outputs[1], ConsoleOutput::Done(done) if done.cut.is_none()), "{outputs:?}");
     client.lines.send(format!("rows {}", MAX_SHOWN_ROWS + 5)).await.unwrap();
-    let said = client.until_prompt().await;
-    let ConsoleOutput::Rows { rows } = &said[0] else { panic!("{said:?}") };
-    let ConsoleOutput::Done(done) = &said[1] else { panic!("{said:?}") };
+    let outputs = client.until_prompt().await;
+    let ConsoleOutput::Rows { rows } = &outputs[0] else { panic!("{outputs:?}") };
+    let ConsoleOutput::Done(done) = &outputs[1] else { panic!("{outputs:?}") };
     assert_eq!(
         (rows.len(), done.cut.as_deref()),
         (
@@ -214,32 +216,32 @@ async fn long_output_is_truncated() {
         )
     );
     client.lines.send("x".repeat(MAX_STATEMENT_BYTES + 1)).await.unwrap();
-    let said = client.until_prompt().await;
+    let outputs = client.until_prompt().await;
     assert!(
-        matches!(&said[..], [ConsoleOutput::Error(e)] if e.message.contains("64 KiB")),
-        "{said:?}"
+        matches!(&outputs[..], [ConsoleOutput::Error(e)] if e.message.contains("64 KiB")),
+        "{outputs:?}"
     );
 }
 
 #[tokio::test]
 async fn a_script_gets_all_of_it_and_copies_byte_by_byte() {
-    let mut client = open_for(Limits::default(), true);
+    let mut client = open_with(Limits::default(), true);
     client.until_prompt().await;
     client.lines.send("rows 30000".into()).await.unwrap();
-    let said = client.until_prompt().await;
+    let outputs = client.until_prompt().await;
     assert!(
-        matches!(&said[..], [ConsoleOutput::Rows { rows }, ConsoleOutput::Done(d)] if rows.len() == 30_000 && d.cut.is_none())
+        matches!(&outputs[..], [ConsoleOutput::Rows { rows }, ConsoleOutput::Done(d)] if rows.len() == 30_000 && d.cut.is_none())
     );
     client.lines.send("copy 500000".into()).await.unwrap();
-    let said = client.until_prompt().await;
-    let bytes = |said: &ConsoleOutput| {
-        if let ConsoleOutput::Data { bytes } = said { bytes.clone() } else { vec![] }
+    let outputs = client.until_prompt().await;
+    let bytes = |output: &ConsoleOutput| {
+        if let ConsoleOutput::Data { bytes } = output { bytes.clone() } else { vec![] }
     };
     assert!(
-        said.iter().flat_map(bytes).eq(b"a\t\xff\n".repeat(500_000)),
+        outputs.iter().flat_map(bytes).eq(b"a\t\xff\n".repeat(500_000)),
         "{} messages",
-        said.len()
+        outputs.len()
     );
-    assert!(said.len() < 50);
-    assert!(matches!(said.last(), Some(ConsoleOutput::Done(d)) if d.cut.is_none()));
+    assert!(outputs.len() < 50);
+    assert!(matches!(outputs.last(), Some(ConsoleOutput::Done(d)) if d.cut.is_none()));
 }

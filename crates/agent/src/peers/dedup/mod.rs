@@ -1,4 +1,5 @@
-//! Carries a source to the first host without the chunks that the repository has (decision 0047).
+//! Sends a source to the first host without the chunks that the repository already has (decision
+//! 0047).
 //!
 //! The node's host offers the IDs of a batch of chunks, the first host answers which of them it
 //! wants, and the batch follows.

@@ -1,5 +1,5 @@
-//! The side of the first host. It answers offers from the index of the running backup, and passes
-//! the chunks on to the storage.
+//! Receives a deduplicated source on the first host. It answers offers from the index of the
+//! running backup, and passes the chunks on to the storage.
 
 use super::wire::{NEXT_CHUNK, OFFER, RECORDS, WANTED, read_record};
 use crate::peers::relay::{Frame, RelayedSource, Sender, bytes_frame};
@@ -15,29 +15,29 @@ use std::{
     sync::{Arc, mpsc},
 };
 
-/// A sender is never so many chunks ahead with its offers.
-const MOST_OFFERED: usize = 1 << 16;
-/// The IDs of so many new chunks take 9 MB. A chunk that repeats an earlier one is sent twice, and
-/// still stored once.
-const MOST_REMEMBERED: usize = 200_000;
+/// The limit of offered chunks that have not arrived. A correct sender never reaches it.
+const MAX_OFFERED: usize = 1 << 16;
+/// How many IDs of new chunks are remembered, which takes 9 MB. A chunk that repeats a forgotten
+/// one is sent twice, and still stored once.
+const MAX_REMEMBERED: usize = 200_000;
 
 /// The source that `send_new_chunks` reads on another host.
 pub(crate) struct ReceivedChunks {
     received: RelayedSource,
-    index: Option<mpsc::Sender<Arc<dyn ChunkIndex>>>,
+    index_sender: Option<mpsc::Sender<Arc<dyn ChunkIndex>>>,
 }
 
 impl ReceivedChunks {
     pub fn new(
-        next: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
+        next_message: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
         answer: Sender,
         base: Option<String>,
         expected_bytes: Option<u64>,
         progress: &Progress,
     ) -> ReceivedChunks {
-        let (index, given) = mpsc::channel();
+        let (index_sender, index_receiver) = mpsc::channel();
         let mut records = Records {
-            next,
+            next_message,
             answer,
             index: None,
             offered: VecDeque::new(),
@@ -46,7 +46,7 @@ impl ReceivedChunks {
         };
         let frames = move || {
             if records.index.is_none() {
-                records.index = Some(given.recv().ok()?);
+                records.index = Some(index_receiver.recv().ok()?);
             }
             records
                 .next_frame()
@@ -55,15 +55,16 @@ impl ReceivedChunks {
         };
         ReceivedChunks {
             received: RelayedSource::new(frames, base, expected_bytes, progress),
-            index: Some(index),
+            index_sender: Some(index_sender),
         }
     }
 }
 
 impl SnapshotSource for ReceivedChunks {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        // A storage that has given no index would store the heads as content, so it gets an error.
-        self.index = None;
+        // A storage that has offered no index would store the chunk headers as content, so it gets
+        // an error.
+        self.index_sender = None;
         self.received.next()
     }
 
@@ -80,18 +81,19 @@ impl SnapshotSource for ReceivedChunks {
     }
 
     fn offer_chunk_index(&mut self, index: Arc<dyn ChunkIndex>) -> bool {
-        self.index.take().is_some_and(|waiting| waiting.send(index).is_ok())
+        self.index_sender.take().is_some_and(|waiting| waiting.send(index).is_ok())
     }
 }
 
 /// The stream of records. Reading it answers the offers between its parts.
 struct Records<F> {
-    next: F,
+    next_message: F,
     answer: Sender,
     index: Option<Arc<dyn ChunkIndex>>,
     /// The chunks whose records have not arrived yet.
     offered: VecDeque<ChunkHeader>,
-    /// The storage gets the content of these before any later mention of them.
+    /// The chunks that were requested. The storage gets the content of each before any later
+    /// mention of it.
     wanted: HashSet<ChunkId>,
     unread: VecDeque<u8>,
 }
@@ -102,23 +104,23 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
         if record != NEXT_CHUNK {
             return Ok(record);
         }
-        let head =
+        let header =
             self.offered.pop_front().ok_or_else(|| io::Error::other("a chunk was not offered"))?;
-        Ok(bytes_frame(0, &head.to_bytes()))
+        Ok(bytes_frame(0, &header.to_bytes()))
     }
 
     fn answer_offer(&mut self, mut offer: &[u8]) -> io::Result<()> {
         let mut answer = vec![];
-        while let Some(head) = ChunkHeader::read(&mut offer)? {
-            if self.wanted.len() == MOST_REMEMBERED {
+        while let Some(header) = ChunkHeader::read(&mut offer)? {
+            if self.wanted.len() == MAX_REMEMBERED {
                 self.wanted.clear();
             }
-            let is_stored = self.index.as_ref().is_some_and(|index| index.contains(&head.id));
-            let has_content = !is_stored && self.wanted.insert(head.id);
-            self.offered.push_back(ChunkHeader { has_content, ..head });
+            let is_stored = self.index.as_ref().is_some_and(|index| index.contains(&header.id));
+            let has_content = !is_stored && self.wanted.insert(header.id);
+            self.offered.push_back(ChunkHeader { has_content, ..header });
             answer.push(u8::from(has_content));
         }
-        if self.offered.len() > MOST_OFFERED {
+        if self.offered.len() > MAX_OFFERED {
             return Err(io::Error::other("too many chunks were offered"));
         }
         (self.answer)(bytes_frame(WANTED, &answer))
@@ -129,7 +131,7 @@ impl<F: FnMut() -> Option<Vec<u8>>> Read for Records<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.is_empty() {
             let message =
-                (self.next)().ok_or_else(|| io::Error::other("the connection was lost"))?;
+                (self.next_message)().ok_or_else(|| io::Error::other("the connection was lost"))?;
             match Frame::read(&message)? {
                 Frame::Bytes(OFFER, offer) => self.answer_offer(&offer)?,
                 Frame::Bytes(RECORDS, part) => self.unread = part.into(),

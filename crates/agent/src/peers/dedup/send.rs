@@ -1,5 +1,5 @@
-//! The side of the node's host. One thread reads the source, one cuts and offers its chunks, and
-//! one sends what is wanted.
+//! Sends a deduplicated source from the node's host. One thread reads the source, one cuts and
+//! offers its chunks, and one sends the chunks that are wanted.
 
 use super::wire::{NEXT_CHUNK, OFFER, RECORDS, write_record};
 use crate::{
@@ -20,12 +20,13 @@ use std::{
 };
 
 const FRAMES_AHEAD: usize = 8;
-/// So many batches wait for their answers, which hides the time of a round trip.
+/// How many batches may wait for their answers, which hides the time of a round trip.
 const BATCHES_AHEAD: usize = 3;
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_ITEMS: usize = 4096;
-/// A slow source still shows progress on the first host.
-const BATCH_TIME: Duration = Duration::from_secs(1);
+/// A batch is sent after this long even if it is small, so that a slow source shows progress on the
+/// first host.
+const MAX_BATCH_AGE: Duration = Duration::from_secs(1);
 
 enum OutgoingItem {
     Frame(Vec<u8>),
@@ -48,17 +49,17 @@ pub(crate) fn send_new_chunks(
     answers: &Receiver<Vec<u8>>,
 ) -> io::Result<()> {
     exclude_one_cpu();
-    let (read, frames) = sync_channel(FRAMES_AHEAD);
-    let read: Sender = Arc::new(move |frame| read.send(frame).map_err(|_| ended()));
+    let (frame_sender, frames) = sync_channel(FRAMES_AHEAD);
+    let frame_sender: Sender = Arc::new(move |frame| frame_sender.send(frame).map_err(|_| ended()));
     thread::Builder::new()
         .name("backup source".into())
-        .spawn(move || send_source(source, &read))?;
+        .spawn(move || send_source(source, &frame_sender))?;
     let (offered, batches) = sync_channel(BATCHES_AHEAD);
     let cutter = Cutter {
         chunker,
         uncut: vec![],
         batch: Batch::default(),
-        begun: Instant::now(),
+        batch_started_at: Instant::now(),
         send: send.clone(),
         offered,
     };
@@ -66,7 +67,7 @@ pub(crate) fn send_new_chunks(
     for batch in batches {
         let wanted =
             if batch.offer.is_empty() { vec![] } else { answers.recv().map_err(|_| ended())? };
-        records(batch, wanted)?
+        encode_records(batch, wanted)?
             .chunks(CHUNK_BYTES)
             .try_for_each(|part| send(bytes_frame(RECORDS, part)))?;
     }
@@ -77,7 +78,7 @@ fn ended() -> io::Error {
     io::Error::other("the backup has ended")
 }
 
-fn records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
+fn encode_records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut wanted = wanted.into_iter();
     let mut records = vec![];
     for item in batch.items {
@@ -100,12 +101,13 @@ fn records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
     Ok(records)
 }
 
+/// Cuts files into chunks, and offers them in batches.
 struct Cutter {
     chunker: Chunker,
     /// The bytes of the current file that are in no chunk yet.
     uncut: Vec<u8>,
     batch: Batch,
-    begun: Instant,
+    batch_started_at: Instant,
     send: Sender,
     offered: SyncSender<Batch>,
 }
@@ -113,7 +115,8 @@ struct Cutter {
 impl Cutter {
     fn run(mut self, frames: &Receiver<Vec<u8>>) -> io::Result<()> {
         loop {
-            match frames.recv_timeout(BATCH_TIME.saturating_sub(self.begun.elapsed())) {
+            match frames.recv_timeout(MAX_BATCH_AGE.saturating_sub(self.batch_started_at.elapsed()))
+            {
                 Ok(frame) => self.add_frame(frame)?,
                 Err(RecvTimeoutError::Timeout) => self.offer()?,
                 Err(RecvTimeoutError::Disconnected) => return self.offer(),
@@ -169,7 +172,7 @@ impl Cutter {
             (self.send)(bytes_frame(OFFER, &batch.offer))?;
         }
         self.offered.send(batch).map_err(|_| ended())?;
-        self.begun = Instant::now();
+        self.batch_started_at = Instant::now();
         Ok(())
     }
 }

@@ -1,3 +1,5 @@
+//! Tests the sender and the receiver of a deduplicated source together.
+
 use super::{
     receive::ReceivedChunks,
     send::send_new_chunks,
@@ -20,7 +22,7 @@ use std::{
     thread,
 };
 
-const PIECE: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 
 struct Files(std::vec::IntoIter<Vec<u8>>);
 
@@ -66,20 +68,20 @@ impl Repository {
             let SourceEntryKind::File { open, .. } = entry?.kind else { continue };
             let mut reader = open()?;
             let mut file = vec![];
-            while let Some(head) = ChunkHeader::read(&mut reader)? {
-                if head.has_content {
-                    let mut content = vec![0; head.size as usize];
+            while let Some(header) = ChunkHeader::read(&mut reader)? {
+                if header.has_content {
+                    let mut content = vec![0; header.size as usize];
                     reader.read_exact(&mut content)?;
-                    assert!(self.0.insert(head.id, content).is_none(), "a chunk was sent twice");
+                    assert!(self.0.insert(header.id, content).is_none(), "a chunk was sent twice");
                 }
-                file.extend_from_slice(&self.0[&head.id]);
+                file.extend_from_slice(&self.0[&header.id]);
             }
             files.push(file);
         }
         source.finish().map(|_| files)
     }
 
-    /// Returns the messages of the node's host.
+    /// Backs up `files`, and returns the messages that the node's host sent.
     fn back_up(&mut self, files: Vec<Vec<u8>>, chunker: Chunker) -> Vec<Vec<u8>> {
         let (link, messages) = mpsc::sync_channel(1);
         let send = compressing(
@@ -95,20 +97,20 @@ impl Repository {
         });
         let source = Box::new(Files(files.clone().into_iter()));
         thread::spawn(move || send_new_chunks(source, chunker, &send, &answers));
-        let seen = Arc::<Mutex<Vec<Vec<u8>>>>::default();
-        let shared = seen.clone();
+        let sent_messages = Arc::<Mutex<Vec<Vec<u8>>>>::default();
+        let recorder = sent_messages.clone();
         let next =
-            move || messages.recv().ok().inspect(|message| shared.lock().push(message.clone()));
+            move || messages.recv().ok().inspect(|message| recorder.lock().push(message.clone()));
         assert!(
             self.store(ReceivedChunks::new(next, answer, None, None, &Progress::default()))
                 .unwrap()
                 == files
         );
-        seen.lock().clone()
+        sent_messages.lock().clone()
     }
 }
 
-fn replayed(messages: Vec<Vec<u8>>) -> ReceivedChunks {
+fn replay(messages: Vec<Vec<u8>>) -> ReceivedChunks {
     let mut messages = messages.into_iter();
     ReceivedChunks::new(
         move || messages.next(),
@@ -125,47 +127,52 @@ fn noise(length: usize) -> Vec<u8> {
     bytes
 }
 
-fn fixed() -> Chunker {
-    Chunker::new(PIECE, PIECE, PIECE, None).unwrap()
+fn fixed_chunker() -> Chunker {
+    Chunker::new(CHUNK_SIZE, CHUNK_SIZE, CHUNK_SIZE, None).unwrap()
 }
 
 #[test]
 fn a_chunk_crosses_the_link_once() {
     let mut repository = Repository::default();
-    let mut file = noise(200 * PIECE + 7);
-    let first =
-        repository.back_up(vec![file.clone(), vec![], file.clone()], fixed()).concat().len();
-    assert!((200 * PIECE..201 * PIECE).contains(&first), "{first}");
-    file[70 * PIECE] ^= 1;
-    let next = repository.back_up(vec![file], fixed()).concat().len();
-    assert!((PIECE..PIECE * 12 / 10).contains(&next), "{next}");
+    let mut file = noise(200 * CHUNK_SIZE + 7);
+    let first = repository
+        .back_up(vec![file.clone(), vec![], file.clone()], fixed_chunker())
+        .concat()
+        .len();
+    assert!((200 * CHUNK_SIZE..201 * CHUNK_SIZE).contains(&first), "{first}");
+    file[70 * CHUNK_SIZE] ^= 1;
+    let next = repository.back_up(vec![file], fixed_chunker()).concat().len();
+    assert!((CHUNK_SIZE..CHUNK_SIZE * 12 / 10).contains(&next), "{next}");
 }
 
 #[test]
 fn an_insertion_costs_its_chunk_if_the_content_decides_the_cuts() {
-    let by_content =
-        || Chunker::new(4 * PIECE, 4 * PIECE, 16 * PIECE, Some(0x003D_A335_8B4D_C173)).unwrap();
+    let by_content = || {
+        Chunker::new(4 * CHUNK_SIZE, 4 * CHUNK_SIZE, 16 * CHUNK_SIZE, Some(0x003D_A335_8B4D_C173))
+            .unwrap()
+    };
     let mut repository = Repository::default();
-    let mut file = noise(100 * PIECE);
+    let mut file = noise(100 * CHUNK_SIZE);
     repository.back_up(vec![file.clone()], by_content());
     file.insert(5, 0);
     let next = repository.back_up(vec![file], by_content()).concat().len();
-    assert!(next < 33 * PIECE, "{next}");
+    assert!(next < 33 * CHUNK_SIZE, "{next}");
 }
 
 #[test]
 fn the_entries_of_many_files_are_compressed_together() {
-    let sent = Repository::default().back_up(vec![vec![1]; 5000], fixed()).concat().len();
+    let sent = Repository::default().back_up(vec![vec![1]; 5000], fixed_chunker()).concat().len();
     assert!(sent < 5000 * 10, "{sent}");
 }
 
 #[test]
 fn a_lost_link_never_looks_like_the_end() {
-    let all = Repository::default().back_up(vec![noise(9 * PIECE), vec![1]], fixed());
-    for cut in 0..=all.len() {
+    let messages =
+        Repository::default().back_up(vec![noise(9 * CHUNK_SIZE), vec![1]], fixed_chunker());
+    for cut in 0..=messages.len() {
         assert_eq!(
-            Repository::default().store(replayed(all[..cut].to_vec())).is_ok(),
-            cut == all.len(),
+            Repository::default().store(replay(messages[..cut].to_vec())).is_ok(),
+            cut == messages.len(),
             "after {cut} messages"
         );
     }
@@ -176,25 +183,30 @@ fn a_sender_without_answers_ends() {
     let send: Sender = Arc::new(|_| Ok(()));
     let (_, answers) = mpsc::channel();
     assert!(
-        send_new_chunks(Box::new(Files(vec![vec![1]].into_iter())), fixed(), &send, &answers)
-            .is_err()
+        send_new_chunks(
+            Box::new(Files(vec![vec![1]].into_iter())),
+            fixed_chunker(),
+            &send,
+            &answers
+        )
+        .is_err()
     );
 }
 
 #[test]
 fn malformed_messages_are_refused() {
-    let good = Repository::default().back_up(vec![vec![]], fixed());
-    let head = ChunkHeader { id: [1; 32], size: 1, has_content: false }.to_bytes();
+    let good = Repository::default().back_up(vec![vec![]], fixed_chunker());
+    let header = ChunkHeader { id: [1; 32], size: 1, has_content: false }.to_bytes();
     let cases = [
-        ("half a head", bytes_frame(OFFER, &head[..20])),
-        ("too many offers", bytes_frame(OFFER, &head.repeat(70_000))),
+        ("half a head", bytes_frame(OFFER, &header[..20])),
+        ("too many offers", bytes_frame(OFFER, &header.repeat(70_000))),
         ("a chunk without an offer", bytes_frame(RECORDS, &[0; 4])),
         ("a record of 4 GB", bytes_frame(RECORDS, &[0xff; 4])),
         ("plain bytes", bytes_frame(0, &[1])),
     ];
     for (name, bad) in cases {
         assert!(
-            Repository::default().store(replayed([vec![bad], good.clone()].concat())).is_err(),
+            Repository::default().store(replay([vec![bad], good.clone()].concat())).is_err(),
             "{name}"
         );
     }
@@ -202,6 +214,6 @@ fn malformed_messages_are_refused() {
 
 #[test]
 fn a_storage_that_takes_no_chunks_gets_no_file() {
-    let all = Repository::default().back_up(vec![vec![1]], fixed());
-    assert!(replayed(all).next().is_some_and(|entry| entry.is_err()));
+    let messages = Repository::default().back_up(vec![vec![1]], fixed_chunker());
+    assert!(replay(messages).next().is_some_and(|entry| entry.is_err()));
 }

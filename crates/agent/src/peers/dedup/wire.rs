@@ -1,9 +1,9 @@
-//! The messages of a deduplicated source. Each is a frame of bytes, whose number says what it
-//! holds.
+//! Defines the messages of a deduplicated source. Each is a frame of bytes, whose number says what
+//! it holds.
 
 use std::io::{self, Read};
 
-/// The heads of the chunks of one batch.
+/// An offer has the headers of the chunks of one batch.
 pub(crate) const OFFER: u32 = 1;
 /// The answer to an offer has a byte for each chunk, which is zero if its content is not wanted.
 pub(crate) const WANTED: u32 = 2;
@@ -11,10 +11,10 @@ pub(crate) const WANTED: u32 = 2;
 /// small frames are compressed together.
 pub(crate) const RECORDS: u32 = 3;
 
-/// This record stands for the head of the next chunk that was offered, so an ID crosses the link
+/// The record that stands for the header of the next offered chunk, so that an ID crosses the link
 /// only once.
 pub(crate) const NEXT_CHUNK: &[u8] = &[];
-/// No frame could be longer as a message of its own.
+/// The limit of a record's size. No frame could be longer as a message of its own.
 const MAX_RECORD: usize = 8 << 20;
 
 pub(crate) fn write_record(records: &mut Vec<u8>, record: &[u8]) {

@@ -1,8 +1,10 @@
+//! Tests that the relay delivers a snapshot completely or fails.
+
 use super::*;
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-/// A file that is gone, and one of more than two chunks.
+/// A source of the given entries, the last one first.
 struct Files(Vec<SourceEntry>);
 
 fn content() -> Vec<u8> {
@@ -27,28 +29,29 @@ impl SnapshotSource for Files {
     }
 }
 
-fn recorded(write: impl FnOnce(&Sender)) -> Vec<Vec<u8>> {
+fn record_messages(write: impl FnOnce(&Sender)) -> Vec<Vec<u8>> {
     let messages = Arc::new(Mutex::new(vec![]));
-    let kept = messages.clone();
+    let recorder = messages.clone();
     let send: Sender = Arc::new(move |message| {
-        kept.lock().push(message);
+        recorder.lock().push(message);
         Ok(())
     });
     write(&send);
     messages.lock().clone()
 }
 
-fn sent(is_compressed: bool) -> Vec<Vec<u8>> {
+/// Returns the messages for a file that is gone, and for one of more than two chunks.
+fn source_messages(is_compressed: bool) -> Vec<Vec<u8>> {
     let whole = file("whole", Box::new(|| Ok(Box::new(io::Cursor::new(content())))));
     let gone = file("gone", Box::new(|| Err(io::ErrorKind::NotFound.into())));
-    recorded(|send| {
+    record_messages(|send| {
         send_source(Box::new(Files(vec![whole, gone])), &compressing(send.clone(), is_compressed))
             .unwrap()
     })
 }
 
-/// What a storage makes of these messages.
-fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, BackupMetadata)> {
+/// Reads these messages as a storage would.
+fn receive_source(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, BackupMetadata)> {
     let mut messages = messages.into_iter();
     let mut source = RelayedSource::new(move || messages.next(), None, None, &Progress::default());
     let mut bytes = vec![];
@@ -64,37 +67,41 @@ fn stored(messages: Vec<Vec<u8>>) -> Result<(Vec<u8>, BackupMetadata)> {
 
 #[test]
 fn a_source_arrives_whole_or_fails() {
-    for all in [sent(false), sent(true)] {
-        let (bytes, facts) = stored(all.clone()).unwrap();
+    for all in [source_messages(false), source_messages(true)] {
+        let (bytes, facts) = receive_source(all.clone()).unwrap();
         assert!(bytes == content());
         assert!(facts.node == "shop-2");
         for cut in 0..all.len() {
-            assert!(stored(all[..cut].to_vec()).is_err(), "after {cut} messages");
+            assert!(receive_source(all[..cut].to_vec()).is_err(), "after {cut} messages");
         }
     }
 }
 
 #[test]
 fn bytes_are_compressed_only_if_that_is_agreed_and_shorter() {
-    assert!(sent(false).concat().len() > content().len());
-    assert!(sent(true).concat().len() < content().len() / 100);
+    assert!(source_messages(false).concat().len() > content().len());
+    assert!(source_messages(true).concat().len() < content().len() / 100);
     let mut random = StdRng::seed_from_u64(1);
     let noise = bytes_frame(0, &(0..CHUNK_BYTES).map(|_| random.random()).collect::<Vec<u8>>());
-    assert!(recorded(|send| compressing(send.clone(), true)(noise.clone()).unwrap()) == [noise]);
+    assert!(
+        record_messages(|send| compressing(send.clone(), true)(noise.clone()).unwrap()) == [noise]
+    );
 }
 
 #[test]
 fn a_compressed_frame_that_is_cut_or_too_long_is_refused() {
-    let packed = |length| {
-        recorded(|send| compressing(send.clone(), true)(bytes_frame(7, &vec![9; length])).unwrap())
-            .concat()
+    let compressed = |length| {
+        record_messages(|send| {
+            compressing(send.clone(), true)(bytes_frame(7, &vec![9; length])).unwrap()
+        })
+        .concat()
     };
-    let whole = packed(CHUNK_BYTES);
+    let whole = compressed(CHUNK_BYTES);
     assert!(
         matches!(Frame::read(&whole), Ok(Frame::Bytes(7, bytes)) if bytes == vec![9; CHUNK_BYTES])
     );
     assert!((0..whole.len()).all(|cut| Frame::read(&whole[..cut]).is_err()));
-    assert!(Frame::read(&packed(CHUNK_BYTES + 1)).is_err());
+    assert!(Frame::read(&compressed(CHUNK_BYTES + 1)).is_err());
 }
 
 #[test]
@@ -105,33 +112,36 @@ fn what_is_written_arrives_whole_or_fails() {
         mtime: Time(1),
         kind: SnapshotEntryKind::File { size: 1 },
     };
-    let messages = recorded(|send| {
+    let messages = record_messages(|send| {
         let mut file = RelaySink::new(send.clone()).create_file(&entry).unwrap();
         file.write(&content()).unwrap();
         file.finish().unwrap();
         send(Frame::Whole.write().unwrap()).unwrap();
     });
     for cut in 0..=messages.len() {
-        let mut some = messages[..cut].iter().cloned();
-        let again = recorded(|send| {
+        let mut prefix = messages[..cut].iter().cloned();
+        let forwarded = record_messages(|send| {
             assert_eq!(
-                write_all(|| Ok(some.next()), &RelaySink::new(send.clone())).is_ok(),
+                write_all(|| Ok(prefix.next()), &RelaySink::new(send.clone())).is_ok(),
                 cut == messages.len()
             )
         });
-        assert!(again == messages[..cut.min(messages.len() - 1)]);
+        assert!(forwarded == messages[..cut.min(messages.len() - 1)]);
     }
 }
 
 #[test]
 fn messages_in_any_order_end_without_bytes_that_were_not_sent() {
-    let all = sent(false);
+    let all = source_messages(false);
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut messages: Vec<_> =
             (0..8).map(|_| all[random.random_range(0..all.len())].clone()).collect();
         messages[random.random_range(0..8)].truncate(random.random_range(0..12));
-        let most = messages.iter().map(Vec::len).sum::<usize>();
-        assert!(stored(messages).map_or(0, |(bytes, _)| bytes.len()) <= most, "seed {seed}");
+        let sent_bytes = messages.iter().map(Vec::len).sum::<usize>();
+        assert!(
+            receive_source(messages).map_or(0, |(bytes, _)| bytes.len()) <= sent_bytes,
+            "seed {seed}"
+        );
     }
 }

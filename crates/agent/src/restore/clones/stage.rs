@@ -141,7 +141,7 @@ impl Agent {
         sink: Arc<DirectorySink>,
     ) -> Result<ClonedData> {
         const DOING: &str = "sharing the disk blocks of the source";
-        self.volumes.has_data(source)?;
+        self.volumes.require_data(source)?;
         let node = self.node(source).await?;
         let progress = &beside.act.progress;
         progress.start_phase(DOING);

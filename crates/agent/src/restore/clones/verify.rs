@@ -93,7 +93,7 @@ impl Agent {
             |entry: SnapshotEntry| Some((entry.path.clone(), (place(&entry.path)?, entry)));
         Ok(Verifier {
             engine: Arc::clone(self.engine(&plan.engine)?),
-            root: self.volumes.beside(&plan.id, label).data,
+            root: self.volumes.staging_paths(&plan.id, label).data,
             unread: files.into_iter().filter_map(placed).collect(),
             cloned,
             damage: vec![],

@@ -68,7 +68,7 @@ impl Agent {
         let restored = if is_replica {
             served
         } else {
-            let paths = self.volumes.beside(&plan.id, &Label::parse(OVERWRITE_LABEL)?);
+            let paths = self.volumes.staging_paths(&plan.id, &Label::parse(OVERWRITE_LABEL)?);
             Node { paths, exposure: Exposure::Isolated, ..served }
         };
         let engine = backups.begin_restore(&restored);

@@ -98,8 +98,12 @@ impl Agent {
             && restore.slots.is_none();
         match basis {
             DeltaBasis::Clone(node) if compares => {
-                self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), context)
-                    .await
+                self.restore_from(
+                    restore,
+                    Start::Clone(self.volumes.node_paths(&node).data),
+                    context,
+                )
+                .await
             }
             DeltaBasis::Clone(_) => self.restore_from(restore, Start::Empty, context).await,
             DeltaBasis::Overwrite => self.overwrite(&restore, compares, context).await,
