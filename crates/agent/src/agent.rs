@@ -170,7 +170,7 @@ impl Agent {
             first_host: OnceLock::new(),
             config,
         };
-        agent.end_isolated_of(None).await?;
+        agent.end_isolated_instances(None).await?;
         agent.finish_interrupted_deletions();
         let agent = Arc::new(agent);
         agent.config.runtime.set_restart_guard(Arc::<Agent>::downgrade(&agent));

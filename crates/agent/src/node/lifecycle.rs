@@ -352,7 +352,7 @@ impl Agent {
         self.cancel_work(&id, &staging_lock_key(&id), context)?;
         let _lock = self.lock_node_by_id(&id, context).await?;
         let _staging_lock = self.locks.hold(staging_lock_key(&id), &context.progress).await?;
-        self.end_isolated_of(Some(&id)).await?;
+        self.end_isolated_instances(Some(&id)).await?;
         if let Some(record) = self.registry.find(&id)? {
             self.remove_spool_of_node(&id, &record.plan.cluster).await?;
             self.remove_dump_if_last_node(&record).await?;

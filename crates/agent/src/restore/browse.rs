@@ -1,5 +1,5 @@
-//! Keeps a restored backup open for a while: an isolated instance that is read and copied from, and
-//! never written to by users.
+//! Keeps a restored backup open for a while, as an isolated instance. Users read and copy from it,
+//! and never write to it.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -11,23 +11,25 @@ use crate::{
         locks::cancelled,
         volumes::Label,
     },
-    restore::{disk_watch::Purpose, markers::Stage, partial::is_partial, stage_restore::isolated},
+    restore::{
+        disk_watch::Purpose, markers::Stage, partial::is_partial, stage_restore::isolated_id,
+    },
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
     runtime::{InstanceState, StopMode},
+    wait::Wait,
 };
 use mainstay_model::{Error, ErrorCode, ErrorKind, Result, backup_contents::BackupContents};
 use mainstay_rpc::verbs::{Done, ExportTable, ListContents, OpenStagedData, QueryStagedData};
 use std::{fs::File, io, os::fd::OwnedFd, time::Duration};
-use tokio::time::Instant;
 
 /// The time limit of one query.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Agent {
-    /// Returns when the time is over. The isolated instance always ends with the call.
+    /// Keeps the backup open for the verb's time. The isolated instance always ends with the call.
     pub(crate) async fn open_staged_data(
         &self,
         verb: OpenStagedData,
@@ -36,44 +38,44 @@ impl Agent {
         let label = Label::parse(&verb.label)?;
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
-        let until = Instant::now() + Duration::from_secs(verb.seconds);
+        let wait = Wait::new(Duration::from_secs(verb.seconds), POLL_INTERVAL);
         let work = Box::pin(with_heartbeat(
             &context.progress,
             "the backup is open",
-            self.stay_open(&verb.plan, &label, until, context),
+            self.keep_open(&verb.plan, &label, wait, context),
         ));
-        let stayed =
+        let result =
             self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
-        let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
-        stayed?;
+        let ended = self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await;
+        result?;
         ended.map(|()| Done {})
     }
 
-    async fn stay_open(
+    async fn keep_open(
         &self,
         plan: &NodePlan,
         label: &Label,
-        until: Instant,
+        mut wait: Wait,
         context: &CallContext,
     ) -> Result<()> {
         context.progress.start_phase("starting the backup in isolation");
         self.start_restored(plan, label, context).await?;
         context.progress.start_phase("the backup is open");
-        while Instant::now() < until {
+        while !wait.is_expired() {
             if context.progress.is_cancelled() {
                 return Err(cancelled());
             }
             self.opened_node(plan, label).await?;
-            tokio::time::sleep(LOOK_EVERY).await;
+            let _ = wait.tick().await;
         }
         Ok(())
     }
 
     async fn opened_node(&self, plan: &NodePlan, label: &Label) -> Result<Node> {
-        // While it is checked, it runs too.
+        // The instance also runs while the restore is checked, so the marker has to be ready too.
         let is_restored = self.markers.get(&plan.id, label)?.is_some_and(|m| m.is_ready());
         if !is_restored
-            || self.config.runtime.inspect(&isolated(&plan.id, label)).await?.state
+            || self.config.runtime.inspect(&isolated_id(&plan.id, label)).await?.state
                 != InstanceState::Running
         {
             return Err(Error::conflict(
@@ -81,7 +83,8 @@ impl Agent {
                 "the backup is not open: it is still being restored, or was closed",
             ));
         }
-        // The version that made the backup. The cluster's may be newer by now.
+        // The record has the version that made the backup. The cluster's version may be newer by
+        // now.
         let plan = NodePlan { version: self.registry.get(&plan.id)?.plan.version, ..plan.clone() };
         Ok(Node {
             paths: self.volumes.staging_paths(&plan.id, label),
@@ -96,7 +99,7 @@ impl Agent {
         _: &CallContext,
     ) -> Result<BackupContents> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
-        let contents = self.extract(&verb.plan.engine)?.list_contents(&source).await?;
+        let contents = self.extractor(&verb.plan.engine)?.list_contents(&source).await?;
         Ok(BackupContents { partial: self.is_opened_in_part(&verb.plan, &verb.label)?, ..contents })
     }
 
@@ -107,7 +110,7 @@ impl Agent {
         ))
     }
 
-    /// As the cluster's user, who can change nothing here.
+    /// Runs a query as the cluster's user, who can change nothing here.
     pub(crate) async fn query_staged_data(
         &self,
         verb: QueryStagedData,
@@ -131,27 +134,30 @@ impl Agent {
             .capabilities()
             .assertion_queries
             .ok_or_else(unsupported)?
-            .run_query(&source, &verb.query, ANSWER_WITHIN)
+            .run_query(&source, &verb.query, QUERY_TIMEOUT)
             .await
     }
 
-    /// The file comes as chunks, as it is written.
+    /// Exports a table, and sends the file as chunks while it is written.
     pub(crate) async fn export_table(
         &self,
         verb: ExportTable,
         context: &CallContext,
     ) -> Result<Done> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
-        let (from, to) = io::pipe()?;
-        let (mut from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
-        let mut out = ChunkWriter::new(context.streams.clone());
+        let (reader, writer) = io::pipe()?;
+        let mut reader = File::from(OwnedFd::from(reader));
+        let writer = File::from(OwnedFd::from(writer));
+        let mut chunks = ChunkWriter::new(context.streams.clone());
         let sending = blocking(move || {
-            io::copy(&mut from, &mut out)?;
-            Ok(io::Write::flush(&mut out)?)
+            io::copy(&mut reader, &mut chunks)?;
+            Ok(io::Write::flush(&mut chunks)?)
         });
-        let writing = self.extract(&verb.plan.engine)?.export(&source, &verb.name, verb.format, to);
+        let writing =
+            self.extractor(&verb.plan.engine)?.export(&source, &verb.name, verb.format, writer);
         let (written, sent) = tokio::join!(writing, sending);
-        // Where nobody reads any more, the tool cannot write: what it says then says little.
+        // The error of sending comes first: if the client is gone, the tool cannot write either,
+        // and its error says little.
         sent?;
         match written {
             // The engine's own error for an omitted file reads like damage.

@@ -1,6 +1,6 @@
-//! Additional checks of a restore test: the engine's own tools, the user's assertions, and the log
-//! of the temporary instance. A wrong result is a failed check, and a check that could not run is
-//! absent. The caller decides what that means.
+//! Runs the additional checks of a restore test: the engine's own tools, the user's assertions, and
+//! the log of the temporary instance. A wrong result is a failed check, and a check that could not
+//! run is absent. The caller decides what that means.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -21,15 +21,16 @@ use mainstay_rpc::verbs::{CheckAssertions, Done, RestoreTestOptions, RunAssertio
 use std::time::Duration;
 
 /// The time limit of one query.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many lines of the log are searched.
 const LOG_LINES: usize = 10_000;
 
-/// One hour, and the time to read the data several times from a slow disk.
-pub(crate) fn drill_limit(bytes: u64) -> Duration {
-    const SLOW: u64 = 4 << 20;
-    Duration::from_secs(3600 + bytes / SLOW)
+/// Returns the time limit of a restore test: one hour, plus the time to read the data several times
+/// from a slow disk.
+pub(crate) fn restore_test_timeout(bytes: u64) -> Duration {
+    const SLOW_BYTES_PER_SECOND: u64 = 4 << 20;
+    Duration::from_secs(3600 + bytes / SLOW_BYTES_PER_SECOND)
 }
 
 impl Agent {
@@ -40,10 +41,11 @@ impl Agent {
         context: &CallContext,
     ) -> Result<Vec<Check>> {
         let node = self.node(&verb.plan).await?;
-        self.assertions(&node, &verb.assertions, &context.progress).await
+        self.evaluate_assertions(&node, &verb.assertions, &context.progress).await
     }
 
-    /// A query that is slow, or asks about a table that is not there yet, is valid.
+    /// Refuses assertions that the engine rejects. A query that is slow, or that names a table that
+    /// does not exist yet, is valid.
     pub(crate) async fn check_assertions(
         &self,
         verb: CheckAssertions,
@@ -70,27 +72,28 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn prove(
+    /// Runs the checks of a restore test on the running instance.
+    pub(crate) async fn run_test_checks(
         &self,
         node: &Node,
         instance: &InstanceId,
         facts: &BackupMetadata,
-        drill: &RestoreTestOptions,
+        options: &RestoreTestOptions,
         progress: &Progress,
     ) -> Result<Vec<Check>> {
         progress.start_phase("checking the restored data with the tools of the database");
-        let mut proof = vec![self.apart(instance).await?];
-        proof.extend(self.backups(&node.plan.engine)?.run_test_checks(node, facts).await?);
+        let mut test_checks = vec![self.check_no_network(instance).await?];
+        test_checks.extend(self.backups(&node.plan.engine)?.run_test_checks(node, facts).await?);
         let engine = self.engine(&node.plan.engine)?;
         let applies = |assertion: &Assertion| {
             engine
                 .capabilities()
                 .assertion_queries
-                .is_none_or(|asks| asks.applies_to(&assertion.query, facts))
+                .is_none_or(|queries| queries.applies_to(&assertion.query, facts))
         };
-        let (asked, skipped): (Vec<_>, Vec<_>) =
-            drill.assertions.iter().cloned().partition(applies);
-        proof.extend(self.assertions(node, &asked, progress).await?);
+        let (applicable, skipped): (Vec<_>, Vec<_>) =
+            options.assertions.iter().cloned().partition(applies);
+        test_checks.extend(self.evaluate_assertions(node, &applicable, progress).await?);
         if !skipped.is_empty() {
             let names = skipped
                 .iter()
@@ -98,17 +101,17 @@ impl Agent {
                 .collect::<Vec<_>>()
                 .join(", ");
             let contents = facts.contents.as_deref().unwrap_or("only a part of the data");
-            proof.push(Check::skipped(
+            test_checks.push(Check::skipped(
                 assertion::SKIPPED_CHECK,
                 format!("{names}: not run, because the backup has {contents}"),
             ));
         }
-        Ok(proof)
+        Ok(test_checks)
     }
 
-    /// Whether the instance has no network. Without root rights no client gets in, but it could
-    /// connect to others.
-    async fn apart(&self, instance: &InstanceId) -> Result<Check> {
+    /// Checks that the instance has no network. Without root rights no client can connect to it,
+    /// but it could connect to others.
+    async fn check_no_network(&self, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "no_network";
         if self.config.runtime.inspect(instance).await?.is_offline {
             return Ok(Check::new(
@@ -123,37 +126,37 @@ impl Agent {
         ))
     }
 
-    /// One check for each assertion, in order.
-    async fn assertions(
+    /// Returns one check for each assertion, in order.
+    async fn evaluate_assertions(
         &self,
         node: &Node,
-        all: &[Assertion],
+        assertions: &[Assertion],
         progress: &Progress,
     ) -> Result<Vec<Check>> {
-        if all.is_empty() {
+        if assertions.is_empty() {
             return Ok(vec![]);
         }
         let engine = self.engine(&node.plan.engine)?;
-        let asks = engine.capabilities().assertion_queries.ok_or_else(|| {
+        let queries = engine.capabilities().assertion_queries.ok_or_else(|| {
             Error::invalid("query", format!("{} does not support assertions", node.plan.engine))
         })?;
         let mut checks = Vec::new();
-        for assertion in all {
+        for assertion in assertions {
             progress.start_phase(&format!("asking: {}", assertion.name));
             let name = assertion.check_name();
-            checks.push(match asks.run_query(node, &assertion.query, ANSWER_WITHIN).await {
+            checks.push(match queries.run_query(node, &assertion.query, QUERY_TIMEOUT).await {
                 Ok(answer) => {
                     let (ok, detail) = assertion.expect.evaluate(&answer);
                     Check::new(&name, ok, detail)
                 }
-                // The instance may have crashed because of damaged data; its log tells.
+                // The instance may have crashed because of damaged data, which its log will show.
                 Err(e)
                     if node.exposure == Exposure::Isolated && e.kind == ErrorKind::Unavailable =>
                 {
                     return Err(e.context(format!("the assertion {}", assertion.name)));
                 }
                 // On the temporary instance, the result is then unknown, not wrong.
-                Err(e) if node.exposure == Exposure::Isolated && !is_of_the_data(&e) => {
+                Err(e) if node.exposure == Exposure::Isolated && !is_data_error(&e) => {
                     Check::skipped(&name, format!("not checked: {}", e.message))
                 }
                 Err(e) => Check::new(
@@ -167,16 +170,16 @@ impl Agent {
     }
 
     /// Searches the server's log for errors.
-    pub(crate) async fn read_log(&self, engine: &str, instance: &InstanceId) -> Result<Check> {
+    pub(crate) async fn check_log(&self, engine: &str, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "log";
         let backups = self.backups(engine)?;
         let lines = self.config.runtime.logs(instance, LOG_LINES).await?;
-        let alarms: Vec<String> = lines
+        let damage_reports: Vec<String> = lines
             .iter()
             .filter(|line| backups.is_damage_report(line))
             .map(|line| text::clean(line))
             .collect();
-        Ok(match alarms.first() {
+        Ok(match damage_reports.first() {
             None => Check::new(
                 NAME,
                 true,
@@ -187,7 +190,7 @@ impl Agent {
                 false,
                 format!(
                     "its log reports damage in {}, the first: {first}",
-                    pluralize(alarms.len(), "line")
+                    pluralize(damage_reports.len(), "line")
                 ),
             ),
         })
@@ -195,10 +198,15 @@ impl Agent {
 }
 
 impl Agent {
-    /// The error if an instance stopped answering: damaged data if its log says so, otherwise
-    /// unknown.
-    pub(crate) async fn broke_off(&self, engine: &str, instance: &InstanceId, e: Error) -> Error {
-        match self.read_log(engine, instance).await {
+    /// Returns the error for an instance that stopped answering: damaged data if its log reports
+    /// that, and otherwise `e`.
+    pub(crate) async fn explain_failure(
+        &self,
+        engine: &str,
+        instance: &InstanceId,
+        e: Error,
+    ) -> Error {
+        match self.check_log(engine, instance).await {
             Ok(log) if log.failed() => {
                 Error::integrity(format!("{}; its log: {}", e.message, log.detail))
             }
@@ -208,6 +216,6 @@ impl Agent {
 }
 
 /// Whether the engine's error is about the data: something is missing or damaged.
-fn is_of_the_data(e: &Error) -> bool {
+fn is_data_error(e: &Error) -> bool {
     e.code == NOT_THERE || e.kind == ErrorKind::Integrity
 }

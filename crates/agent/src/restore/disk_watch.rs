@@ -8,18 +8,19 @@ use mainstay_rpc::verbs::{OVERWRITE_LABEL, StageRestore};
 use std::{path::PathBuf, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// Enough for Mainstay to record a failure. The plan of a delta restore leaves twice as much.
-const LEAST_FREE_BYTES: u64 = 32 << 20;
+/// The space that Mainstay needs to record a failure. The plan of a delta restore leaves twice as
+/// much.
+const MIN_FREE_BYTES: u64 = 32 << 20;
 /// The disk is checked again before a writer of this speed could reach the limit.
 const FASTEST_BYTES_PER_MS: u64 = 4 << 20;
-const SHORTEST_PAUSE_MS: u64 = 20;
-const LONGEST_PAUSE_MS: u64 = 500;
+const MIN_PAUSE_MS: u64 = 20;
+const MAX_PAUSE_MS: u64 = 500;
 /// How long cancelled work may take to end. Some tools of engines end only when they are dropped.
-const ENDS_WITHIN: Duration = Duration::from_millis(300);
+const CANCEL_TIMEOUT: Duration = Duration::from_millis(300);
 /// The control plane gives this port to a node that exists only to read a backup.
 const TEMPORARY_NODE_PORT: u16 = 1;
 
-/// What the data is for. That decides how much of the disk it may take.
+/// The purpose of the restored data, which decides how much of the disk it may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A restore test or a rehearsal. The agent of a rehearsal does not know the nodes that share
@@ -48,9 +49,10 @@ impl Purpose {
         }
     }
 
-    /// The bytes that must stay free, for work that begins with this `space`.
-    fn kept_bytes(self, space: DiskSpace, has_running_nodes: bool) -> u64 {
-        // More than the margin, as the work goes on for a moment after the limit is reached.
+    /// Returns the bytes that must stay free, for work that begins with this `space`.
+    fn min_free_bytes(self, space: DiskSpace, has_running_nodes: bool) -> u64 {
+        // This is more than the margin, as the work continues for a moment after the limit is
+        // reached.
         let above_margin = space.margin() + space.margin() / 4;
         // A disk that is almost full already must not rule out a recovery.
         let quarter_of_free = space.free_bytes / 4;
@@ -58,7 +60,7 @@ impl Purpose {
             Purpose::Test => above_margin,
             Purpose::Additional if has_running_nodes => above_margin,
             Purpose::Replacement if has_running_nodes => quarter_of_free.min(space.margin() / 2),
-            _ => quarter_of_free.min(LEAST_FREE_BYTES),
+            _ => quarter_of_free.min(MIN_FREE_BYTES),
         }
     }
 }
@@ -67,7 +69,7 @@ impl Purpose {
 struct DiskLimit {
     purpose: Purpose,
     dir: PathBuf,
-    kept_bytes: u64,
+    min_free_bytes: u64,
 }
 
 impl DiskLimit {
@@ -80,24 +82,24 @@ impl DiskLimit {
             "{result}: {} had only {} ({free} bytes) free, and {} must stay free; free space there or enlarge the disk, and try again",
             self.dir.display(),
             mib(free),
-            mib(self.kept_bytes)
+            mib(self.min_free_bytes)
         );
         Error::new(ErrorKind::NoSpace, ErrorCode::NoSpace, message)
     }
 }
 
 impl Agent {
-    /// An error unless the files and the WAL fit, with a tenth of the files or the space that must
-    /// stay free, whichever is more.
+    /// Fails unless the files and the WAL fit. A tenth of the files' size or the space that must
+    /// stay free has to remain, whichever is more.
     pub(super) async fn require_space(
         &self,
         verb: &StageRestore,
         bytes: u64,
-        log_bytes: u64,
+        wal_bytes: u64,
     ) -> Result<()> {
         let (limit, free) = self.disk_limit(&verb.plan.id, Purpose::of_restore(verb)).await?;
-        let spare = limit.kept_bytes.max(bytes / 10);
-        let needed = bytes.saturating_add(log_bytes).saturating_add(spare);
+        let spare = limit.min_free_bytes.max(bytes / 10);
+        let needed = bytes.saturating_add(wal_bytes).saturating_add(spare);
         if free >= needed {
             return Ok(());
         }
@@ -124,20 +126,21 @@ impl Agent {
         let (limit, free) = self.disk_limit(node, purpose).await?;
         let free = tokio::select! {
             biased;
-            result = &mut work => return self.blame_disk(&limit, result).await,
-            free = self.until_limit(&limit, free) => free,
+            result = &mut work => return self.attribute_to_disk(&limit, result).await,
+            free = self.wait_until_low(&limit, free) => free,
         };
         progress.cancel();
-        // The work may hold a lock that the stop needs, so both go on together.
-        let _ = tokio::join!(timeout(ENDS_WITHIN, work), self.end_isolated_of(Some(node)));
+        // The work may hold a lock that the stop needs, so both are awaited together.
+        let _ =
+            tokio::join!(timeout(CANCEL_TIMEOUT, work), self.end_isolated_instances(Some(node)));
         // The work may have started an instance meanwhile.
-        if let Err(e) = self.end_isolated_of(Some(node)).await {
+        if let Err(e) = self.end_isolated_instances(Some(node)).await {
             tracing::warn!(%node, "an instance that fills the disk could not be stopped: {e}");
         }
         Err(limit.error(free))
     }
 
-    /// The limit, and the bytes that are free now.
+    /// Returns the limit, and the bytes that are free now.
     async fn disk_limit(&self, node: &NodeId, purpose: Purpose) -> Result<(DiskLimit, u64)> {
         let root = self.volumes.root_path(node);
         let dir = if files::is_dir(&root) { root } else { self.config.data_dir.clone() };
@@ -147,31 +150,32 @@ impl Agent {
             .all()
             .iter()
             .any(|record| record.initialised && record.wanted == DesiredRunState::Running);
-        let kept_bytes = purpose.kept_bytes(space, has_running_nodes);
-        Ok((DiskLimit { purpose, dir, kept_bytes }, space.free_bytes))
+        let min_free_bytes = purpose.min_free_bytes(space, has_running_nodes);
+        Ok((DiskLimit { purpose, dir, min_free_bytes }, space.free_bytes))
     }
 
-    /// Returns the free bytes when they are below the limit.
-    async fn until_limit(&self, limit: &DiskLimit, mut free: u64) -> u64 {
+    /// Waits until the free bytes are below the limit, and returns them.
+    async fn wait_until_low(&self, limit: &DiskLimit, mut free: u64) -> u64 {
         loop {
-            let pause_ms = free.saturating_sub(limit.kept_bytes) / FASTEST_BYTES_PER_MS;
-            sleep(Duration::from_millis(pause_ms.clamp(SHORTEST_PAUSE_MS, LONGEST_PAUSE_MS))).await;
+            let pause_ms = free.saturating_sub(limit.min_free_bytes) / FASTEST_BYTES_PER_MS;
+            sleep(Duration::from_millis(pause_ms.clamp(MIN_PAUSE_MS, MAX_PAUSE_MS))).await;
             let Ok(host) = self.config.runtime.host_resources(&limit.dir).await else { continue };
             free = host.disk_free_bytes;
-            if free < limit.kept_bytes {
+            if free < limit.min_free_bytes {
                 return free;
             }
         }
     }
 
-    /// An engine that ran out of space between two checks fails as it does with damaged data.
-    async fn blame_disk<T>(&self, limit: &DiskLimit, result: Result<T>) -> Result<T> {
+    /// Replaces an error by a lack of space if the disk is below the limit. An engine that ran out
+    /// of space between two checks fails just as it does with damaged data.
+    async fn attribute_to_disk<T>(&self, limit: &DiskLimit, result: Result<T>) -> Result<T> {
         let failure = match result {
             Err(e) if e.kind != ErrorKind::NoSpace && e.code != ErrorCode::Cancelled => e,
             result => return result,
         };
         match self.config.runtime.host_resources(&limit.dir).await {
-            Ok(host) if host.disk_free_bytes < limit.kept_bytes => {
+            Ok(host) if host.disk_free_bytes < limit.min_free_bytes => {
                 Err(limit.error(host.disk_free_bytes).with_internal_detail(failure))
             }
             _ => Err(failure),
@@ -203,7 +207,7 @@ mod tests {
         ] {
             let space = DiskSpace { total_bytes: 100 << 30, free_bytes: free << 20 };
             assert_eq!(
-                purpose.kept_bytes(space, has_running_nodes) >> 20,
+                purpose.min_free_bytes(space, has_running_nodes) >> 20,
                 kept,
                 "{purpose:?} {has_running_nodes} {free}"
             );

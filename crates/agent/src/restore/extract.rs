@@ -1,9 +1,9 @@
 //! Copies one table, or some keys, out of a restored backup. The backup runs as an isolated
 //! instance meanwhile.
 //!
-//! The target is a live node that other operations may change in between, such as its settings. So
-//! these calls are not refused for being older than the last one: they touch only what belongs to
-//! their own copy.
+//! The target is a live node that other operations may change in between, for example its settings.
+//! So these calls are not refused for being older than the last one: they touch only what belongs
+//! to their own copy.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -14,7 +14,7 @@ use crate::{
         ready::{AwaitedInstance, is_ready},
         volumes::Label,
     },
-    restore::{disk_watch::Purpose, stage_restore::isolated},
+    restore::{disk_watch::Purpose, stage_restore::isolated_id},
 };
 use mainstay_drivers::{
     engine::{Exposure, Node, NodePlan},
@@ -25,7 +25,7 @@ use mainstay_model::{Error, ErrorCode, Result};
 use mainstay_rpc::verbs::{ApplyExtractAction, CheckExtract, CopyExtract, Done};
 
 impl Agent {
-    pub(super) fn extract(&self, engine: &str) -> Result<&dyn Extractor> {
+    pub(super) fn extractor(&self, engine: &str) -> Result<&dyn Extractor> {
         let engine = self.engine(engine)?;
         let unsupported = || {
             let reason = format!(
@@ -42,9 +42,9 @@ impl Agent {
         verb: CheckExtract,
         _: &CallContext,
     ) -> Result<Option<u64>> {
-        let extract = self.extract(&verb.target.engine)?;
+        let extractor = self.extractor(&verb.target.engine)?;
         let target = self.running_node(&verb.target).await?;
-        extract.check(&target, &verb.facts, &verb.part).await
+        extractor.check(&target, &verb.facts, &verb.part).await
     }
 
     pub(crate) async fn copy_extract(
@@ -66,7 +66,7 @@ impl Agent {
         let copied =
             self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
+        let ended = self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await;
         let copied = copied?;
         ended.map(|()| copied)
     }
@@ -82,25 +82,25 @@ impl Agent {
         let source = self.start_restored(&verb.plan, label, context).await?;
         context.progress.start_phase("copying");
         let copy =
-            self.extract(&verb.plan.engine)?.copy(&source, target, &verb.part, &context.progress);
+            self.extractor(&verb.plan.engine)?.copy(&source, target, &verb.part, &context.progress);
         with_heartbeat(&context.progress, "copying", copy).await
     }
 
-    /// Starts what was restored as `label`, out of everybody's reach.
+    /// Starts the data that was restored as `label`, as an isolated instance.
     pub(super) async fn start_restored(
         &self,
         plan: &NodePlan,
         label: &Label,
         context: &CallContext,
     ) -> Result<Node> {
-        let served = self.node(plan).await?;
-        let owner = Owner::for_user(served.installed.user.as_deref())?;
+        let live = self.node(plan).await?;
+        let owner = Owner::for_user(live.installed.user.as_deref())?;
         let paths = self.volumes.prepare_staging(plan, label, owner.as_ref())?;
-        let node = Node { paths, exposure: Exposure::Isolated, ..served };
+        let node = Node { paths, exposure: Exposure::Isolated, ..live };
         let engine = self.engine(&plan.engine)?;
         let mut service = engine.service_for(&node).await?;
         service.spec.restarts = 0;
-        let instance = isolated(&plan.id, label);
+        let instance = isolated_id(&plan.id, label);
         self.ensure_instance(&node, &instance, &service).await?;
         let awaited = AwaitedInstance {
             node: &node,
@@ -120,7 +120,9 @@ impl Agent {
         _: &CallContext,
     ) -> Result<Done> {
         let target = self.running_node(&verb.target).await?;
-        self.extract(&verb.target.engine)?.apply_action(&target, &verb.part, verb.placing).await?;
+        self.extractor(&verb.target.engine)?
+            .apply_action(&target, &verb.part, verb.placing)
+            .await?;
         Ok(Done {})
     }
 }

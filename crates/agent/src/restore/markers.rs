@@ -18,21 +18,19 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub(crate) enum Stage {
+    /// The files are being written.
     Fetching,
+    /// The files are complete, and have passed their checks.
     Prepared,
+    /// The data has run in an isolated instance.
     Checked,
-    /// It can replace the current data. With the result of the call.
-    Ready {
-        reply: Box<StagedData>,
-    },
+    /// The directory can replace the current data. `reply` is the result of the call that restored
+    /// it.
+    Ready { reply: Box<StagedData> },
     /// The directory has the files that a copy started from, and never replaces any data.
-    Unverified {
-        cloned: Box<ClonedData>,
-    },
-    /// Those files have been read.
-    Verified {
-        damage: Option<String>,
-    },
+    Unverified { cloned: Box<ClonedData> },
+    /// The files that a copy started from were verified, with this result.
+    Verified { damage: Option<String> },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -75,14 +73,14 @@ impl Markers {
         blocking(move || remove_file(&file)).await
     }
 
-    /// All restores of a node that have a marker.
+    /// Lists the labels of all restores of a node that have a marker.
     pub fn labels(&self, node: &NodeId) -> Result<Vec<Label>> {
         let prefix = format!("{node}.");
         let label =
             |name: String| Label::parse(name.strip_prefix(&prefix)?.strip_suffix(".json")?).ok();
         Ok(std::fs::read_dir(&self.0)?
             .flatten()
-            .filter_map(|f| label(f.file_name().into_string().ok()?))
+            .filter_map(|entry| label(entry.file_name().into_string().ok()?))
             .collect())
     }
 

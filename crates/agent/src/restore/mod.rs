@@ -1,4 +1,4 @@
-//! Restores: next to the current data, with checks, then the switch.
+//! Restores backups next to a node's current data, checks them, and swaps them in.
 
 pub mod browse;
 pub mod checks;

@@ -1,6 +1,6 @@
-//! Restores only the files that one table or database needs, on a temporary node. If that cannot be
-//! known to be right, nothing remains, and the reply says why: the caller then restores the whole
-//! backup.
+//! Restores only the files that one table or database needs, on a temporary node. If the result
+//! cannot be shown to be right, it is deleted, and the reply says why. The caller then restores the
+//! whole backup.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -16,7 +16,7 @@ use crate::{
         markers::Stage,
         shard_parts::ShardParts,
         sinks::DirectorySink,
-        stage_restore::{RestoreChecks, StagedRestore, good},
+        stage_restore::{RestoreChecks, StagedRestore, require_passed},
     },
 };
 use mainstay_drivers::{
@@ -38,18 +38,18 @@ use std::{
     time::Instant,
 };
 
-/// Only a partial restore has this check.
+/// The name of a check that only a partial restore has.
 const NEEDED_FILES: &str = "needed_files";
 /// The second attempt adds the files that the server missed in the first.
 const ATTEMPTS: usize = 2;
-/// So many paths fit well into one request to another host.
-const MOST_SKIPPED: usize = 20_000;
+/// How many paths are sent as skipped. This many fit well into one request to another host.
+const MAX_SKIPPED: usize = 20_000;
 
 pub(super) fn is_partial(restored: &StagedData) -> bool {
     restored.checks.iter().any(|check| check.name == NEEDED_FILES)
 }
 
-/// What all attempts have in common.
+/// The inputs that all attempts share.
 struct PartialRestore<'a> {
     engine: &'a dyn PartialRestores,
     subset: &'a RestoreSubset,
@@ -57,12 +57,13 @@ struct PartialRestore<'a> {
     facts: BackupMetadata,
     /// All files of the backup.
     files: OmittedFiles,
-    /// Their paths in the snapshot, the largest file first.
-    captured: Vec<PathBuf>,
+    /// The paths of all files in the snapshot, the largest file first.
+    snapshot_paths: Vec<PathBuf>,
 }
 
 enum PartialAttempt {
     Ended(RestoredFiles),
+    /// The server needed these files, which were omitted.
     Missed(BTreeSet<PathBuf>),
 }
 
@@ -76,21 +77,21 @@ impl Agent {
         let label = Label::parse(&verb.restore.label)?;
         drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
-        match self.restored_already(&verb.restore, &label)? {
+        match self.finished_restore(&verb.restore, &label)? {
             Some(restored) if is_partial(&restored) => {
                 return Ok(RestoredFiles::Partial { bytes: restored.bytes });
             }
             Some(_) => {
                 return Ok(RestoredFiles::full("an interrupted attempt had already restored it"));
             }
-            None => self.make_room(plan, &label).await?,
+            None => self.clear_unfinished(plan, &label).await?,
         }
         let work = Box::pin(self.restore_subset(&verb, &label, context));
         let outcome = self.watch_disk(&plan.id, Purpose::Additional, &context.progress, work).await;
         if matches!(outcome, Ok(RestoredFiles::Partial { .. })) {
             return outcome;
         }
-        let cleared = self.clear_beside(plan, &label).await;
+        let cleared = self.remove_staged_data(plan, &label).await;
         outcome.and_then(|outcome| cleared.map(|()| outcome))
     }
 
@@ -101,7 +102,7 @@ impl Agent {
         context: &CallContext,
     ) -> Result<RestoredFiles> {
         let StagePartialRestore { restore, subset } = verb;
-        let Some(engine) = self.extract(&restore.plan.engine)?.partial_restores() else {
+        let Some(engine) = self.extractor(&restore.plan.engine)?.partial_restores() else {
             return Ok(RestoredFiles::full("this engine needs all files of a backup"));
         };
         let storage = self.open_repository(&restore.repository).await?;
@@ -118,18 +119,17 @@ impl Agent {
                 by_size.insert((size, entry.path));
             }
         }
-        let snapshot_path = by_size.into_iter().rev().map(|(_, path)| path).collect();
-        let partial =
-            PartialRestore { engine, subset, storage, facts, files, captured: snapshot_path };
+        let snapshot_paths = by_size.into_iter().rev().map(|(_, path)| path).collect();
+        let partial = PartialRestore { engine, subset, storage, facts, files, snapshot_paths };
         let mut missed = BTreeSet::new();
         for _ in 0..ATTEMPTS {
-            let beside = self.beside(restore, label, context).await?;
-            match self.attempt_partial(&partial, &beside, missed).await? {
+            let staged = self.begin_staging(restore, label, context).await?;
+            match self.attempt_partial(&partial, &staged, missed).await? {
                 PartialAttempt::Ended(outcome) => return Ok(outcome),
                 PartialAttempt::Missed(files) => missed = files,
             }
             tracing::info!(node = %restore.plan.id, files = missed.len(), "a partial restore needs more files");
-            self.clear_beside(&restore.plan, label).await?;
+            self.remove_staged_data(&restore.plan, label).await?;
         }
         Ok(RestoredFiles::full("the files that are needed could not be determined"))
     }
@@ -137,30 +137,29 @@ impl Agent {
     async fn attempt_partial(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         missed: BTreeSet<PathBuf>,
     ) -> Result<PartialAttempt> {
         let started_at = Instant::now();
-        let plan = &beside.verb.plan;
-        self.mark(beside, Stage::Fetching).await?;
+        let plan = &staged.verb.plan;
+        self.mark_stage(staged, Stage::Fetching).await?;
         let root = self.volumes.verified_root(plan)?;
-        root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
-        // Only a descriptor from before the first write is told of every write that failed.
-        let directory = root.open(beside.label.as_str())?;
-        let omitted = self.fetch_subset(partial, beside, missed).await?;
-        let recovered = self.recover_partial(partial, beside, &omitted).await;
-        self.end_isolated(&beside.instance, StopMode::Kill).await?;
-        let RestoreChecks { mut checks, proof: test_checks, answers, start_seconds } =
-            match recovered {
-                _ if beside.act.progress.is_cancelled() => return Err(cancelled()),
-                Ok((ran, missing)) if missing.is_empty() => ran,
-                Ok((_, missing)) => return Ok(PartialAttempt::Missed(missing)),
-                // An omitted file may be the cause, so only a full restore can say that the backup
-                // is bad.
-                Err(e) => return Ok(PartialAttempt::Ended(RestoredFiles::full(e.message))),
-            };
+        root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
+        // Only a descriptor that was opened before the first write reports every write that failed.
+        let directory = root.open(staged.label.as_str())?;
+        let omitted = self.fetch_subset(partial, staged, missed).await?;
+        let recovered = self.recover_partial(partial, staged, &omitted).await;
+        self.end_isolated(&staged.instance, StopMode::Kill).await?;
+        let RestoreChecks { mut checks, test_checks, answers, start_seconds } = match recovered {
+            _ if staged.context.progress.is_cancelled() => return Err(cancelled()),
+            Ok((outcome, missing)) if missing.is_empty() => outcome,
+            Ok((_, missing)) => return Ok(PartialAttempt::Missed(missing)),
+            // An omitted file may be the cause, so only a full restore can say that the backup
+            // is bad.
+            Err(e) => return Ok(PartialAttempt::Ended(RestoredFiles::full(e.message))),
+        };
         blocking(move || Ok(rustix::fs::syncfs(directory).map_err(std::io::Error::from)?)).await?;
-        self.clear_isolated_files(&plan.id, beside.label).await?;
+        self.clear_isolated_files(&plan.id, staged.label).await?;
         checks.push(Check::new(
             NEEDED_FILES,
             true,
@@ -178,7 +177,7 @@ impl Agent {
             answers,
             delta: None,
         };
-        self.mark(beside, Stage::Ready { reply: Box::new(reply) }).await?;
+        self.mark_stage(staged, Stage::Ready { reply: Box::new(reply) }).await?;
         Ok(PartialAttempt::Ended(RestoredFiles::Partial { bytes }))
     }
 
@@ -186,15 +185,15 @@ impl Agent {
     async fn fetch_subset(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         mut wanted: BTreeSet<PathBuf>,
     ) -> Result<OmittedFiles> {
-        let progress = &beside.act.progress;
-        let log_bytes = beside.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
+        let progress = &staged.context.progress;
+        let wal_bytes = staged.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
         let mut omitted = partial.files.clone();
         loop {
             let choosing =
-                partial.engine.choose_files(&beside.node, &partial.facts, partial.subset, &omitted);
+                partial.engine.choose_files(&staged.node, &partial.facts, partial.subset, &omitted);
             wanted.extend(with_heartbeat(progress, "reading the catalogues", choosing).await?);
             if wanted.is_empty() {
                 return Ok(omitted);
@@ -202,24 +201,24 @@ impl Agent {
             let bytes = wanted.iter().filter_map(|path| omitted.remove(path)).sum();
             // Replaying writes about as much into the placeholders as the WAL has, until they are
             // full.
-            let replayed_bytes = log_bytes.min(omitted.values().sum());
-            self.require_space(beside.verb, bytes, log_bytes.saturating_add(replayed_bytes))
+            let replayed_bytes = wal_bytes.min(omitted.values().sum());
+            self.require_space(staged.verb, bytes, wal_bytes.saturating_add(replayed_bytes))
                 .await?;
-            self.fetch_files(partial, beside, std::mem::take(&mut wanted)).await?;
+            self.fetch_files(partial, staged, std::mem::take(&mut wanted)).await?;
         }
     }
 
     async fn fetch_files(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         wanted: BTreeSet<PathBuf>,
     ) -> Result<()> {
-        let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
+        let engine = Arc::clone(self.engine(&staged.verb.plan.engine)?);
         // Directories are in neither set, and are always restored.
         let skipped: BTreeSet<PathBuf> =
             partial.files.keys().filter(|path| !wanted.contains(*path)).cloned().collect();
-        let place = move |snapshot_path: &Path| {
+        let map_path = move |snapshot_path: &Path| {
             engine
                 .capabilities()
                 .backups?
@@ -227,66 +226,68 @@ impl Agent {
                 .filter(|path| !skipped.contains(path))
         };
         let largest = partial
-            .captured
+            .snapshot_paths
             .iter()
-            .filter(|path| place(path).is_none())
-            .take(MOST_SKIPPED)
+            .filter(|path| map_path(path).is_none())
+            .take(MAX_SKIPPED)
             .cloned()
             .collect();
         let directory =
-            self.volumes.verified_root(&beside.verb.plan)?.open(beside.label.as_str())?;
+            self.volumes.verified_root(&staged.verb.plan)?.open(staged.label.as_str())?;
         let sink = Arc::new(
-            DirectorySink::new(directory, beside.owner.clone(), place)
-                .through(beside.restore.clone()),
+            DirectorySink::new(directory, staged.owner.clone(), map_path)
+                .with_hooks(staged.hooks.clone()),
         );
-        let got = partial
+        let result = partial
             .storage
-            .get_except(&beside.verb.snapshot, largest, sink.clone(), &beside.act.progress)
+            .get_except(&staged.verb.snapshot, largest, sink.clone(), &staged.context.progress)
             .await;
-        sink.refused().map_or(got, |entry| {
+        sink.refusal().map_or(result, |entry| {
             Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive))
         })
     }
 
     /// Recovers with the checks of every restore. Then it starts the server again, without
-    /// placeholders, and returns what that misses.
+    /// placeholders, and returns the files that the server misses.
     async fn recover_partial(
         &self,
         partial: &PartialRestore<'_>,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         omitted: &OmittedFiles,
     ) -> Result<(RestoreChecks, BTreeSet<PathBuf>)> {
-        let StagedRestore { verb, node, act: context, .. } = beside;
+        let StagedRestore { verb, node, context, .. } = staged;
         let backups = self.backups(&verb.plan.engine)?;
-        let restore = beside.restore.as_deref();
+        let hooks = staged.hooks.as_deref();
         context.progress.start_phase("checking the files");
         partial.engine.remove_from_manifest(node, omitted).await?;
-        let preparing = restore.map_or_else(
+        let preparing = hooks.map_or_else(
             || backups.prepare_restore(node, &partial.facts),
-            |restore| restore.prepare_restore(&partial.facts),
+            |hooks| hooks.prepare_restore(&partial.facts),
         );
-        let prepared =
-            good(with_heartbeat(&context.progress, "checking the files", preparing).await?)?;
+        let prepared = require_passed(
+            with_heartbeat(&context.progress, "checking the files", preparing).await?,
+        )?;
         partial.engine.add_placeholders(node, omitted).await?;
         if let Some(replay) = &verb.replay {
-            self.fetch_wal(beside, replay).await?;
+            self.fetch_wal(staged, replay).await?;
         }
-        let mut ran = self.check_running(beside, &ShardParts::of(&partial.facts, None)?).await?;
-        self.end_isolated(&beside.instance, StopMode::Kill).await?;
-        ran.checks.extend(prepared);
-        ensure_checks_passed(&ran.checks)?;
+        let mut outcome =
+            self.check_in_isolation(staged, &ShardParts::select(&partial.facts, None)?).await?;
+        self.end_isolated(&staged.instance, StopMode::Kill).await?;
+        outcome.checks.extend(prepared);
+        ensure_checks_passed(&outcome.checks)?;
         partial.engine.remove_placeholders(node, omitted).await?;
         with_heartbeat(
             &context.progress,
             "checking every page",
-            restore.map_or_else(|| backups.finish_restore(node), RestoreHooks::finish_restore),
+            hooks.map_or_else(|| backups.finish_restore(node), RestoreHooks::finish_restore),
         )
         .await?;
 
         context.progress.start_phase("checking that no file is missing");
-        let running = self.start_restored(&verb.plan, beside.label, context).await?;
+        let running = self.start_restored(&verb.plan, staged.label, context).await?;
         let missing = partial.engine.missing_files(&running, partial.subset, omitted).await?;
-        self.stop_cleanly(&beside.instance, context).await?;
-        Ok((ran, missing))
+        self.stop_cleanly(&staged.instance, context).await?;
+        Ok((outcome, missing))
     }
 }

@@ -26,10 +26,11 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, ExportKey};
 
-/// Clocks may differ by this much. A later date is not believed.
-const AHEAD_SECONDS: f64 = 86_400.0;
-/// Listing a repository mostly waits for the storage, but needs the memory for its index.
-const SURVEYED_AT_ONCE: usize = 3;
+/// Clocks may differ by this much. A later date is refused.
+const MAX_CLOCK_SKEW_SECONDS: f64 = 86_400.0;
+/// How many repositories are listed at once. A listing mostly waits for the storage, but needs
+/// memory for the repository's index.
+const CONCURRENT_LISTINGS: usize = 3;
 
 /// Lists everything that `key` can open.
 pub async fn survey(
@@ -45,12 +46,14 @@ pub async fn survey(
         listings.push(async move { list_repository(storages, &repository, false, now).await });
     }
     let mut found: Vec<_> =
-        stream::iter(listings).buffer_unordered(SURVEYED_AT_ONCE).collect().await;
-    found.sort_by(|a, b| (&a.name, &a.cluster, a.edition).cmp(&(&b.name, &b.cluster, b.edition)));
+        stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS).collect().await;
+    found.sort_by(|a, backup| {
+        (&a.name, &a.cluster, a.edition).cmp(&(&backup.name, &backup.cluster, backup.edition))
+    });
     Ok(found)
 }
 
-/// The repository, opened with nothing but a recovery key.
+/// Returns a reference that opens the repository with nothing but a recovery key.
 pub fn reference(
     spec: &StorageSpec,
     project: &ProjectId,
@@ -61,14 +64,15 @@ pub fn reference(
         storage: spec.clone(),
         project: project.clone(),
         cluster: cluster.clone(),
-        // Ignored: an existing repository keeps the chunking that it was made with.
+        // This value is ignored, as an existing repository keeps the chunking that it was made
+        // with.
         chunking: Chunking::ContentDefined,
         keys: RepositoryKeys { own: key.clone(), recovery: vec![] },
     }
 }
 
-/// With `is_thorough`, the structure of each backup is checked. Otherwise that is done only if a
-/// file is known to be damaged or missing.
+/// Lists the backups of one repository. With `is_thorough`, the structure of each backup is
+/// checked. Otherwise that is done only if a file is known to be damaged or missing.
 pub async fn list_repository(
     storages: &dyn Storages,
     repository: &RepositoryRef,
@@ -111,7 +115,8 @@ pub async fn list_repository(
     found
 }
 
-/// Backups that use data which is missing, or known to be damaged, are listed with the reason.
+/// Adds the repository's backups to `found`. Backups whose data is missing, or known to be damaged,
+/// are listed with the reason.
 async fn add_backups(
     found: &mut DiscoveredRepository,
     storage: &dyn Storage,
@@ -119,35 +124,39 @@ async fn add_backups(
     now: Time,
 ) -> Result<()> {
     let SnapshotListing { snapshots, damaged } = storage.list_with_damage().await?;
-    let mut all = backups(storage, snapshots, &found.cluster, now).await?;
-    let plausible: Vec<String> =
-        all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
+    let mut backups = describe_backups(storage, snapshots, &found.cluster, now).await?;
+    let plausible: Vec<String> = backups
+        .iter()
+        .filter(|(_, backup)| backup.error.is_none())
+        .map(|(_, backup)| backup.snapshot.clone())
+        .collect();
     let progress = Progress::default();
-    let is_needed = is_thorough
+    let needs_scrub = is_thorough
         || !storage.scrub(&[], ScrubDepth::Structure, &progress).await?.damaged_files.is_empty();
-    let scrubbed = if is_needed {
+    let scrubbed = if needs_scrub {
         storage.scrub(&plausible, ScrubDepth::Structure, &progress).await?
     } else {
         Default::default()
     };
-    name(found, &all);
-    for (_, backup) in all.iter_mut().filter(|(_, b)| b.error.is_none()) {
+    set_name_and_content(found, &backups);
+    for (_, backup) in backups.iter_mut().filter(|(_, backup)| backup.error.is_none()) {
         backup.error = scrubbed.damaged.get(&backup.snapshot).map(|reason| clean(reason));
     }
-    found.backups = all.into_iter().map(|(_, backup)| backup).collect();
+    found.backups = backups.into_iter().map(|(_, backup)| backup).collect();
     damaged
         .into_iter()
         .next()
         .map_or(Ok(()), |e| Err(e.context("a backup or a part of the WAL archive is not listed")))
 }
 
-/// The latest backup has the cluster's current name. The label of an unchecked backup counts only
-/// if no backup is usable, so that the cluster is not reported as missing.
-fn name(found: &mut DiscoveredRepository, backups: &[(String, DiscoveredBackup)]) {
-    let newest = backups.iter().rev().find(|(_, b)| b.error.is_none());
-    let newest = newest.or_else(|| backups.iter().rev().find(|(_, b)| b.unchecked));
-    if let Some((called, backup)) = newest {
-        found.name.clone_from(called);
+/// Sets the repository's name and content from its latest backup, which has the cluster's current
+/// name. The label of an unchecked backup counts only if no backup is usable, so that the cluster
+/// is not reported as missing.
+fn set_name_and_content(found: &mut DiscoveredRepository, backups: &[(String, DiscoveredBackup)]) {
+    let newest = backups.iter().rev().find(|(_, backup)| backup.error.is_none());
+    let newest = newest.or_else(|| backups.iter().rev().find(|(_, backup)| backup.unchecked));
+    if let Some((name, backup)) = newest {
+        found.name.clone_from(name);
         found.holds = if backup.kind == CONTROL_PLANE_KIND {
             RepositoryContent::ControlPlane
         } else {
@@ -156,32 +165,36 @@ fn name(found: &mut DiscoveredRepository, backups: &[(String, DiscoveredBackup)]
     }
 }
 
-/// Oldest first, each with the cluster's name at that time.
-async fn backups(
+/// Describes the backups, oldest first, each with the cluster's name at that time.
+async fn describe_backups(
     storage: &dyn Storage,
     listed: Vec<Snapshot>,
     cluster: &ClusterId,
     now: Time,
 ) -> Result<Vec<(String, DiscoveredBackup)>> {
-    let mut all = Vec::new();
-    let mut tests = test_results::load_test_results(storage, &listed, cluster).await?;
+    let mut backups = Vec::new();
+    let mut test_verdicts = test_results::load_test_results(storage, &listed, cluster).await?;
     for snapshot in listed
         .into_iter()
-        .filter(|s| !matches!(s.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND))
+        .filter(|snapshot| !matches!(snapshot.label.kind.as_str(), WAL_KIND | TEST_RESULTS_KIND))
     {
         let described = storage.describe(&snapshot.id).await;
-        let name = shown(&snapshot.label.cluster_name);
-        let tested = tests.remove(&snapshot.label.backup).map(|t| match t {
-            TestVerdict::Passed => t,
+        let name = printable(&snapshot.label.cluster_name);
+        let tested = test_verdicts.remove(&snapshot.label.backup).map(|verdict| match verdict {
+            TestVerdict::Passed => verdict,
             TestVerdict::Damaged(reason) => TestVerdict::Damaged(clean(&reason)),
             TestVerdict::Doubtful(reason) => TestVerdict::Doubtful(clean(&reason)),
         });
-        all.push((name, DiscoveredBackup { tested, ..backup(&snapshot, described, cluster, now) }));
+        backups.push((
+            name,
+            DiscoveredBackup { tested, ..backup(&snapshot, described, cluster, now) },
+        ));
     }
-    Ok(all)
+    Ok(backups)
 }
 
-/// What a snapshot says about itself, with an error if that is not plausible or could not be read.
+/// Describes one snapshot as a backup, with an error if its description is not plausible or could
+/// not be read.
 pub fn backup(
     snapshot: &Snapshot,
     described: Result<SnapshotDescription>,
@@ -192,7 +205,7 @@ pub fn backup(
     let mut found = DiscoveredBackup {
         snapshot: snapshot.id.clone(),
         backup: label.backup.clone(),
-        kind: shown(&label.kind),
+        kind: printable(&label.kind),
         description: clean(&label.description).chars().take(500).collect(),
         created_at: label.created_at,
         data_bytes: 0,
@@ -201,8 +214,11 @@ pub fn backup(
         unchecked: false,
         tested: None,
     };
-    match described.and_then(|d| believable(snapshot, d, cluster, now)) {
-        Ok(described) => (found.data_bytes, found.facts) = (described.data_bytes, described.facts),
+    match described.and_then(|description| check_plausible(snapshot, description, cluster, now)) {
+        Ok(described) => {
+            found.data_bytes = described.data_bytes;
+            found.facts = described.facts;
+        }
         Err(e) => {
             found.unchecked = !is_damage(&e);
             found.error = Some(clean(&e.message));
@@ -211,39 +227,39 @@ pub fn backup(
     found
 }
 
-fn shown(text: &str) -> String {
+fn printable(text: &str) -> String {
     clean(&mainstay_model::error::sanitize(text))
 }
 
-/// An error if Mainstay would not have written this.
-fn believable(
+/// Fails if Mainstay would not have written this description.
+fn check_plausible(
     snapshot: &Snapshot,
-    d: SnapshotDescription,
+    description: SnapshotDescription,
     cluster: &ClusterId,
     now: Time,
 ) -> Result<SnapshotDescription> {
-    let word = |w: &str, more: &str| {
-        (1..=64).contains(&w.len())
-            && w.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
+    let is_word = |text: &str, extra_chars: &str| {
+        (1..=64).contains(&text.len())
+            && text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
     };
-    let kind = serde_json::from_value::<BackupKind>(d.label.kind.clone().into());
-    let reason = if d.label != snapshot.label {
+    let kind = serde_json::from_value::<BackupKind>(description.label.kind.clone().into());
+    let reason = if description.label != snapshot.label {
         "its record and its label do not match"
-    } else if &d.label.cluster != cluster {
+    } else if &description.label.cluster != cluster {
         "it belongs to a different cluster than its directory"
-    } else if ClusterName::parse(&d.label.cluster_name).is_err() {
+    } else if ClusterName::parse(&description.label.cluster_name).is_err() {
         "the name of its cluster is not valid"
-    } else if kind.is_err() && d.label.kind != CONTROL_PLANE_KIND {
+    } else if kind.is_err() && description.label.kind != CONTROL_PLANE_KIND {
         "this version does not know its kind"
-    } else if d.label.created_at.seconds_since(now) > AHEAD_SECONDS {
+    } else if description.label.created_at.seconds_since(now) > MAX_CLOCK_SKEW_SECONDS {
         "its date is in the future"
-    } else if !word(&d.facts.engine, "-_")
-        || !word(&d.facts.engine_version, ".-+_")
-        || !d.facts.builds.iter().all(|id| is_build_id(id))
+    } else if !is_word(&description.facts.engine, "-_")
+        || !is_word(&description.facts.engine_version, ".-+_")
+        || !description.facts.builds.iter().all(|id| is_build_id(id))
     {
         "its engine is unknown"
     } else {
-        return Ok(d);
+        return Ok(description);
     };
     Err(Error::integrity(reason))
 }
@@ -264,11 +280,16 @@ impl Agent {
         verb: AdoptRepository,
         _: &CallContext,
     ) -> Result<DiscoveredRepository> {
-        let r = &verb.repository;
-        let by_recovery = reference(&r.storage, &r.project, &r.cluster, &verb.recovery);
+        let repository = &verb.repository;
+        let by_recovery = reference(
+            &repository.storage,
+            &repository.project,
+            &repository.cluster,
+            &verb.recovery,
+        );
         let storage = self.config.storages.open(&by_recovery, false).await?;
         let added = match storage.keys() {
-            Some(keys) => keys.add_keys(&r.keys).await,
+            Some(keys) => keys.add_keys(&repository.keys).await,
             None => Ok(()),
         };
         let takes_keys = match added {
@@ -283,27 +304,24 @@ impl Agent {
         };
         let mut found = list_repository(
             self.config.storages.as_ref(),
-            if takes_keys { r } else { &by_recovery },
+            if takes_keys { repository } else { &by_recovery },
             true,
             (self.config.clock)(),
         )
         .await;
         found.takes_keys = takes_keys;
-        found.wal_parts = wal_archive::list_wal_parts(storage.as_ref(), &r.cluster).await?;
+        found.wal_parts =
+            wal_archive::list_wal_parts(storage.as_ref(), &repository.cluster).await?;
         Ok(found)
     }
-}
 
-impl Agent {
     pub(crate) async fn check_key(&self, verb: CheckKey, _: &CallContext) -> Result<Done> {
         if let Some(keys) = self.open_repository(&verb.repository).await?.keys() {
             keys.try_key(&verb.repository.keys.own).await?;
         }
         Ok(Done {})
     }
-}
 
-impl Agent {
     pub(crate) async fn export_key(
         &self,
         verb: ExportKey,
@@ -350,20 +368,26 @@ mod tests {
         let good = snapshot(&cluster);
         let found = backup(&good, Ok(described(&good.label)), &cluster, Time(0));
         assert_eq!((found.error, found.data_bytes, found.description.as_str()), (None, 7, "ab"));
-        let bad = |change: &dyn Fn(&mut Snapshot, &mut BackupMetadata), part: &str| {
-            let mut s = snapshot(&cluster);
-            let mut d = described(&s.label);
-            change(&mut s, &mut d.facts);
-            d.label = s.label.clone();
-            let reason = backup(&s, Ok(d), &cluster, Time(0)).error.expect(part);
+        let assert_refused = |change: &dyn Fn(&mut Snapshot, &mut BackupMetadata), part: &str| {
+            let mut snapshot = snapshot(&cluster);
+            let mut description = described(&snapshot.label);
+            change(&mut snapshot, &mut description.facts);
+            description.label = snapshot.label.clone();
+            let reason = backup(&snapshot, Ok(description), &cluster, Time(0)).error.expect(part);
             assert!(reason.contains(part), "{reason}");
         };
-        bad(&|s, _| s.label.cluster = ClusterId::new(), "different cluster");
-        bad(&|s, _| s.label.cluster_name = "../etc".into(), "name of its cluster");
-        bad(&|s, _| s.label.kind = "rm".into(), "kind");
-        bad(&|s, _| s.label.created_at = Time(0).plus_days(3), "future");
-        bad(&|_, f| f.engine = "a b".into(), "engine");
-        bad(&|_, f| f.engine_version = "1;id".into(), "engine");
+        assert_refused(
+            &|snapshot, _| snapshot.label.cluster = ClusterId::new(),
+            "different cluster",
+        );
+        assert_refused(
+            &|snapshot, _| snapshot.label.cluster_name = "../etc".into(),
+            "name of its cluster",
+        );
+        assert_refused(&|snapshot, _| snapshot.label.kind = "rm".into(), "kind");
+        assert_refused(&|snapshot, _| snapshot.label.created_at = Time(0).plus_days(3), "future");
+        assert_refused(&|_, facts| facts.engine = "a b".into(), "engine");
+        assert_refused(&|_, facts| facts.engine_version = "1;id".into(), "engine");
         let mut lying = described(&good.label);
         lying.label.cluster_name = "other".into();
         assert!(

@@ -13,7 +13,7 @@ use crate::{
     restore::{
         disk_watch::Purpose,
         markers::{Marker, Stage},
-        stage_restore::isolated,
+        stage_restore::isolated_id,
     },
 };
 use mainstay_drivers::{
@@ -24,9 +24,11 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, Result, backup::Check, text::pluralize};
 use mainstay_rpc::verbs::MaskStagedData;
 
-/// In the marker, once the script has run. Its detail has the notes, from the second line on.
-const CHECK: &str = "script";
-/// The result is stored with its operation, so it sums up the statements after these.
+/// The name of the check that the marker has once the script has run. Its detail holds the notes,
+/// from the second line on.
+const SCRIPT_CHECK: &str = "script";
+/// How many statements the result lists. It is stored with its operation, so further statements are
+/// only summed up.
 const MAX_LISTED: usize = 200;
 
 impl Agent {
@@ -46,19 +48,19 @@ impl Agent {
         };
         let marker = self.markers.get(&verb.plan.id, &label)?.ok_or_else(missing)?;
         let Stage::Ready { mut reply } = marker.stage else { return Err(missing()) };
-        if let Some(result) = reply.checks.iter().find(|c| c.name == CHECK) {
-            return Ok(result.detail.lines().skip(1).map(String::from).collect());
+        if let Some(check) = reply.checks.iter().find(|c| c.name == SCRIPT_CHECK) {
+            return Ok(check.detail.lines().skip(1).map(String::from).collect());
         }
         if verb.is_masked_already {
-            reply.checks.push(Check::new(CHECK, true, "the script ran in another copy"));
-            let result = Marker { stage: Stage::Ready { reply }, ..marker };
-            self.markers.put(&verb.plan.id, &label, result).await?;
+            reply.checks.push(Check::new(SCRIPT_CHECK, true, "the script ran in another copy"));
+            let ready = Marker { stage: Stage::Ready { reply }, ..marker };
+            self.markers.put(&verb.plan.id, &label, ready).await?;
             return Ok(vec![]);
         }
         let owner = self.owner_of(&verb.plan).await?;
         let paths = self.volumes.prepare_staging(&verb.plan, &label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..self.node(&verb.plan).await? };
-        let instance = isolated(&verb.plan.id, &label);
+        let instance = isolated_id(&verb.plan.id, &label);
         let masking = Masking {
             script: verb.script.clone(),
             keep_databases: verb.keep_databases.clone(),
@@ -66,39 +68,44 @@ impl Agent {
             source_settings: verb.source_settings.clone(),
         };
         // Data that a script has changed in part is restored again, so no statement runs twice.
-        let started_at = Marker {
+        let unfinished = Marker {
             snapshot: marker.snapshot,
             source: marker.source,
             until: marker.until,
             stage: Stage::Checked,
         };
-        self.markers.put(&verb.plan.id, &label, started_at.clone()).await?;
+        self.markers.put(&verb.plan.id, &label, unfinished.clone()).await?;
         let work = Box::pin(self.run_script(&node, &instance, &masking, context));
-        let ran =
+        let result =
             self.watch_disk(&verb.plan.id, Purpose::Additional, &context.progress, work).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
         self.clear_isolated_files(&verb.plan.id, &label).await?;
-        let report = ran?;
+        let report = result?;
         ended?;
         if !verb.allow_no_changes {
             require_changes(&report.changes)?;
         }
-        let mut notes = describe(&report.changes);
+        let mut notes = describe_changes(&report.changes);
         notes.extend(report.notes);
-        reply.checks.push(Check::new(CHECK, true, format!("the script ran\n{}", notes.join("\n"))));
+        reply.checks.push(Check::new(
+            SCRIPT_CHECK,
+            true,
+            format!("the script ran\n{}", notes.join("\n")),
+        ));
         self.markers
-            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..started_at })
+            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..unfinished })
             .await?;
         Ok(notes)
     }
 
-    /// Fails if the node is of a masked copy, and the directory has another cluster's data on which
-    /// the script has not run to its end. A directory without a marker was the node's data before.
+    /// Fails if the node belongs to a masked copy, and the directory has another cluster's data on
+    /// which the script has not run to its end. A directory without a marker was the node's data
+    /// before.
     pub(super) fn require_masked(&self, plan: &NodePlan, label: &Label) -> Result<()> {
         let Some(marker) = self.markers.get(&plan.id, label)? else { return Ok(()) };
         let has_run = match &marker.stage {
-            Stage::Ready { reply } => reply.checks.iter().any(|check| check.name == CHECK),
+            Stage::Ready { reply } => reply.checks.iter().any(|check| check.name == SCRIPT_CHECK),
             _ => false,
         };
         if !plan.masked || marker.source == plan.cluster || has_run {
@@ -148,7 +155,7 @@ impl Agent {
     }
 }
 
-/// A script that matches nothing has probably missed what it was written to mask.
+/// Fails if the script changed no row, as it has then probably missed what it was written to mask.
 fn require_changes(changes: &[RowChange]) -> Result<()> {
     if changes.iter().any(|change| change.rows != Some(0)) {
         return Ok(());
@@ -159,22 +166,22 @@ fn require_changes(changes: &[RowChange]) -> Result<()> {
 }
 
 /// Returns one sentence for each statement.
-fn describe(changes: &[RowChange]) -> Vec<String> {
+fn describe_changes(changes: &[RowChange]) -> Vec<String> {
     let (listed, others) = changes.split_at(changes.len().min(MAX_LISTED));
-    let message = |RowChange { line, keyword, rows }: &RowChange| match rows {
+    let describe_change = |RowChange { line, keyword, rows }: &RowChange| match rows {
         Some(rows) => {
             format!("line {line} of the script ({keyword}) changed {}", pluralize(*rows, "row"))
         }
         None => format!("line {line} of the script ({keyword}) deleted all rows"),
     };
-    let mut sentences: Vec<String> = listed.iter().map(message).collect();
+    let mut lines: Vec<String> = listed.iter().map(describe_change).collect();
     if let Some(first) = others.first() {
         let rows: u64 = others.iter().filter_map(|change| change.rows).sum();
         let changed = pluralize(rows, "row");
-        sentences.push(format!("from line {} on, the script changed {changed}", first.line));
+        lines.push(format!("from line {} on, the script changed {changed}", first.line));
     }
     if changes.is_empty() {
-        sentences.push("the script has no statement that changes rows".into());
+        lines.push("the script has no statement that changes rows".into());
     }
-    sentences
+    lines
 }

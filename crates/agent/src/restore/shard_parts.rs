@@ -1,4 +1,4 @@
-//! Which parts of a snapshot a restore needs, if the backup or the cluster is sharded.
+//! Selects the parts of a snapshot that a restore needs, if the backup or the cluster is sharded.
 
 use crate::agent::Agent;
 use mainstay_drivers::{engine::Node, sharding::RestoredShard};
@@ -13,13 +13,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The first part becomes the data directory. The others lie in it under their own names.
+/// The directory and the metadata of each needed part. The first part becomes the data directory,
+/// and the others are restored inside it under their own names.
 #[derive(Clone)]
 pub(super) struct ShardParts(Vec<(PathBuf, BackupMetadata)>);
 
 impl ShardParts {
-    /// Those that have keys of `slots`, or without them all.
-    pub fn of(facts: &BackupMetadata, slots: Option<&HashSlots>) -> Result<ShardParts> {
+    /// Selects the parts that have keys of `slots`, or all parts without `slots`.
+    pub fn select(facts: &BackupMetadata, slots: Option<&HashSlots>) -> Result<ShardParts> {
         if facts.shards.is_empty() {
             return Ok(ShardParts(vec![(PathBuf::new(), facts.clone())]));
         }
@@ -41,46 +42,48 @@ impl ShardParts {
         &self.0[0].1
     }
 
-    /// Where a captured path belongs; `within` says that for a path inside a part.
-    pub fn place(
+    /// Maps a path in the snapshot to its restored path. `map_within_part` does that for a path
+    /// inside a part.
+    pub fn restored_path(
         &self,
         snapshot_path: &Path,
-        within: impl Fn(&Path) -> Option<PathBuf>,
+        map_within_part: impl Fn(&Path) -> Option<PathBuf>,
     ) -> Option<PathBuf> {
-        let (n, (directory, _)) = self
+        let (index, (directory, _)) = self
             .0
             .iter()
             .enumerate()
             .find(|(_, (directory, _))| snapshot_path.starts_with(directory))?;
-        let inside = within(snapshot_path.strip_prefix(directory).ok()?)?;
-        Some(if n == 0 { inside } else { directory.join(inside) })
+        let inside = map_within_part(snapshot_path.strip_prefix(directory).ok()?)?;
+        Some(if index == 0 { inside } else { directory.join(inside) })
     }
 
-    pub fn has(&self, snapshot_path: &Path) -> bool {
+    pub fn contains(&self, snapshot_path: &Path) -> bool {
         self.0.iter().any(|(directory, _)| snapshot_path.starts_with(directory))
     }
 
     pub fn restored_in(&self, data: &Path) -> Vec<RestoredShard> {
-        let part = |(n, (directory, facts)): (usize, &(PathBuf, BackupMetadata))| RestoredShard {
-            directory: if n == 0 { data.into() } else { data.join(directory) },
-            facts: facts.clone(),
-        };
+        let part =
+            |(index, (directory, facts)): (usize, &(PathBuf, BackupMetadata))| RestoredShard {
+                directory: if index == 0 { data.into() } else { data.join(directory) },
+                facts: facts.clone(),
+            };
         self.0.iter().enumerate().map(part).collect()
     }
 }
 
 impl Agent {
-    /// For the restore test of one shard: the assertions about its keys, and its answers to those
-    /// that name no key.
-    pub(super) async fn drill_of_shard(
+    /// Splits the assertions for the restore test of one shard. Returns those about the shard's
+    /// keys, and the shard's answers to those that name no key.
+    pub(super) async fn split_assertions(
         &self,
         node: &Node,
-        drill: &RestoreTestOptions,
+        options: &RestoreTestOptions,
         slots: &HashSlots,
     ) -> Result<(RestoreTestOptions, BTreeMap<String, String>)> {
-        let mut own = RestoreTestOptions::default();
+        let mut for_shard = RestoreTestOptions::default();
         let mut answers = BTreeMap::new();
-        for assertion in &drill.assertions {
+        for assertion in &options.assertions {
             match self.sharding(&node.plan)?.query_slot(node, &assertion.query).await {
                 Ok(Some(slot)) if !slots.contains(slot) => {}
                 Ok(None) => {
@@ -88,7 +91,7 @@ impl Agent {
                         capabilities.assertion_queries
                     })?;
                     let answer = queries
-                        .run_query(node, &assertion.query, super::checks::ANSWER_WITHIN)
+                        .run_query(node, &assertion.query, super::checks::QUERY_TIMEOUT)
                         .await;
                     answers.insert(
                         assertion.name.to_string(),
@@ -96,10 +99,10 @@ impl Agent {
                             .map_err(|e| e.context(format!("the assertion {}", assertion.name)))?,
                     );
                 }
-                Ok(Some(_)) => own.assertions.push(assertion.clone()),
+                Ok(Some(_)) => for_shard.assertions.push(assertion.clone()),
                 Err(e) => return Err(e.context(format!("the assertion {}", assertion.name))),
             }
         }
-        Ok((own, answers))
+        Ok((for_shard, answers))
     }
 }

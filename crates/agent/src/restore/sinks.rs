@@ -25,8 +25,8 @@ use std::{
     sync::Arc,
 };
 
-const DIRECTORY: OFlags =
-    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const OPEN_DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::OPEN_DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 const NEW_FILE: OFlags = OFlags::RDWR
     .union(OFlags::CREATE)
     .union(OFlags::EXCL)
@@ -34,16 +34,16 @@ const NEW_FILE: OFlags = OFlags::RDWR
     .union(OFlags::CLOEXEC);
 const FLUSH_BYTES: u64 = 8 << 20;
 
-/// Maps the path in the snapshot to the path on disk; `None` skips the file.
-type Place = Box<dyn Fn(&Path) -> Option<PathBuf> + Send + Sync>;
+/// Maps a path in the snapshot to its path on disk, or to `None` to skip the file.
+type PathMapper = Box<dyn Fn(&Path) -> Option<PathBuf> + Send + Sync>;
 
 /// Writes below an opened directory. Call [`DirectorySink::sync`] at the end to make all files
 /// durable.
 pub(crate) struct DirectorySink {
     root: OwnedFd,
     owner: Option<Owner>,
-    place: Place,
-    restore: Option<Arc<dyn RestoreHooks>>,
+    map_path: PathMapper,
+    hooks: Option<Arc<dyn RestoreHooks>>,
     refused: Mutex<Option<String>>,
 }
 
@@ -51,36 +51,36 @@ impl DirectorySink {
     pub fn new(
         root: OwnedFd,
         owner: Option<Owner>,
-        place: impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static,
+        map_path: impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static,
     ) -> Self {
         DirectorySink {
             root,
             owner,
-            place: Box::new(place),
-            restore: None,
+            map_path: Box::new(map_path),
+            hooks: None,
             refused: Mutex::default(),
         }
     }
 
     /// Lets the engine see the files while they are written.
-    pub fn through(self, restore: Option<Arc<dyn RestoreHooks>>) -> Self {
-        DirectorySink { restore, ..self }
+    pub fn with_hooks(self, hooks: Option<Arc<dyn RestoreHooks>>) -> Self {
+        DirectorySink { hooks, ..self }
     }
 
-    /// The entry that was refused, and why. The storage's own error does not say that.
-    pub fn refused(&self) -> Option<String> {
+    /// Returns which entry was refused, and why. The storage's own error does not say that.
+    pub fn refusal(&self) -> Option<String> {
         self.refused.lock().clone()
     }
 
-    /// Calls `act` with the entry's path on disk.
-    fn at<T>(
+    /// Calls `create` with the entry's path on disk, and remembers a refusal.
+    fn with_path<T>(
         &self,
         entry: &SnapshotEntry,
-        context: impl FnOnce(&Path) -> io::Result<T>,
+        create: impl FnOnce(&Path) -> io::Result<T>,
     ) -> io::Result<T> {
-        let path = (self.place)(&entry.path)
+        let path = (self.map_path)(&entry.path)
             .ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
-        let result = context(&path);
+        let result = create(&path);
         if let Err(e) = result.as_ref().map(drop)
             && e.kind() == io::ErrorKind::InvalidData
         {
@@ -93,14 +93,14 @@ impl DirectorySink {
         Ok(rustix::fs::syncfs(&self.root)?)
     }
 
-    /// The opened directory of an entry, and the entry's name in it.
-    fn parent<'p>(&self, path: &'p Path) -> io::Result<(OwnedFd, &'p OsStr)> {
+    /// Opens the parent directory of an entry, and returns it with the entry's name.
+    fn open_parent<'p>(&self, path: &'p Path) -> io::Result<(OwnedFd, &'p OsStr)> {
         let names = plain_names(path)?;
         let (name, parents) =
             names.split_last().ok_or_else(|| unsafe_entry(path, "has no name"))?;
-        let mut dir = rustix::fs::openat(&self.root, c".", DIRECTORY, Mode::empty())?;
+        let mut dir = rustix::fs::openat(&self.root, c".", OPEN_DIRECTORY, Mode::empty())?;
         for parent in parents {
-            dir = match rustix::fs::openat(&dir, *parent, DIRECTORY, Mode::empty()) {
+            dir = match rustix::fs::openat(&dir, *parent, OPEN_DIRECTORY, Mode::empty()) {
                 // Snapshots contain a directory before its files, but the copy of a single file may
                 // not.
                 Err(Errno::NOENT) => self.make_dir(&dir, parent)?,
@@ -117,14 +117,14 @@ impl DirectorySink {
         volumes::make_dir(parent, name, self.owner.as_ref())
     }
 
-    fn own(&self, fd: &OwnedFd) -> io::Result<()> {
+    fn set_owner(&self, fd: &OwnedFd) -> io::Result<()> {
         let Some(owner) = &self.owner else { return Ok(()) };
         let (uid, gid) = owner.ids();
         Ok(rustix::fs::fchown(fd, uid, gid)?)
     }
 }
 
-/// The components of a relative path. An error for `..` and the like.
+/// Returns the components of a relative path. Fails for `..` and the like.
 fn plain_names(path: &Path) -> io::Result<Vec<&OsStr>> {
     let name = |c| match c {
         Component::Normal(name) => Ok(name),
@@ -143,7 +143,7 @@ impl DirectorySink {
         if plain_names(path)?.is_empty() {
             return Ok(());
         }
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.open_parent(path)?;
         match self.make_dir(&parent, name) {
             Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::LOOP | Errno::NOTDIR)) => {
                 Err(unsafe_entry(path, "exists twice"))
@@ -156,8 +156,8 @@ impl DirectorySink {
         if target.components().any(|c| !matches!(c, Component::Normal(_))) {
             return Err(unsafe_entry(path, "is a link to a place outside the directory"));
         }
-        let (parent, name) = self.parent(path)?;
-        rustix::fs::symlinkat(target, &parent, name).map_err(|e| twice(path, e))?;
+        let (parent, name) = self.open_parent(path)?;
+        rustix::fs::symlinkat(target, &parent, name).map_err(|e| creation_error(path, e))?;
         if let Some(owner) = &self.owner {
             let (uid, gid) = owner.ids();
             rustix::fs::chownat(&parent, name, uid, gid, rustix::fs::AtFlags::SYMLINK_NOFOLLOW)?;
@@ -166,13 +166,13 @@ impl DirectorySink {
     }
 
     fn put_file(&self, path: &Path) -> io::Result<Box<dyn FileSink>> {
-        let (parent, name) = self.parent(path)?;
+        let (parent, name) = self.open_parent(path)?;
         let fd = rustix::fs::openat(&parent, name, NEW_FILE, Mode::RUSR | Mode::WUSR)
-            .map_err(|e| twice(path, e))?;
-        self.own(&fd)?;
+            .map_err(|e| creation_error(path, e))?;
+        self.set_owner(&fd)?;
         let file = Box::new(PlainFileSink { file: File::from(fd), unflushed: 0..0 });
-        match &self.restore {
-            Some(restore) => restore.wrap_file(path, file),
+        match &self.hooks {
+            Some(hooks) => hooks.wrap_file(path, file),
             None => Ok(file),
         }
     }
@@ -180,20 +180,20 @@ impl DirectorySink {
 
 impl SnapshotSink for DirectorySink {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
-        (self.place)(&entry.path).is_some()
+        (self.map_path)(&entry.path).is_some()
     }
     fn create_dir(&self, entry: &SnapshotEntry) -> io::Result<()> {
-        self.at(entry, |path| self.put_dir(path))
+        self.with_path(entry, |path| self.put_dir(path))
     }
     fn create_symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()> {
-        self.at(entry, |path| self.put_link(path, target))
+        self.with_path(entry, |path| self.put_link(path, target))
     }
     fn create_file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        self.at(entry, |path| self.put_file(path))
+        self.with_path(entry, |path| self.put_file(path))
     }
 }
 
-fn twice(path: &Path, e: Errno) -> io::Error {
+fn creation_error(path: &Path, e: Errno) -> io::Error {
     if e == Errno::EXIST { unsafe_entry(path, "exists twice") } else { e.into() }
 }
 
@@ -241,20 +241,22 @@ mod tests {
     use mainstay_model::Time;
     use std::os::unix::fs::PermissionsExt;
 
-    fn sink(dir: &Path) -> DirectorySink {
-        DirectorySink::new(rustix::fs::open(dir, DIRECTORY, Mode::empty()).unwrap(), None, |p| {
-            Some(p.into())
-        })
+    fn sink_for(dir: &Path) -> DirectorySink {
+        DirectorySink::new(
+            rustix::fs::open(dir, OPEN_DIRECTORY, Mode::empty()).unwrap(),
+            None,
+            |p| Some(p.into()),
+        )
     }
 
     fn entry(path: &str, kind: SnapshotEntryKind) -> SnapshotEntry {
         SnapshotEntry { path: path.into(), mode: 0o7777, mtime: Time::default(), kind }
     }
 
-    fn file(sink: &DirectorySink, path: &str) -> io::Result<()> {
-        let mut f = sink.create_file(&entry(path, SnapshotEntryKind::File { size: 1 }))?;
-        f.write(b"x")?;
-        f.finish()
+    fn write_file(sink: &DirectorySink, path: &str) -> io::Result<()> {
+        let mut file = sink.create_file(&entry(path, SnapshotEntryKind::File { size: 1 }))?;
+        file.write(b"x")?;
+        file.finish()
     }
 
     fn link(sink: &DirectorySink, path: &str, target: &str) -> io::Result<()> {
@@ -271,35 +273,38 @@ mod tests {
         let outside = top.path().join("out");
         std::fs::create_dir(&inside).unwrap();
         std::fs::create_dir(&outside).unwrap();
-        let s = sink(&inside);
+        let sink = sink_for(&inside);
         for bad in ["../out/a", "/etc/a", "a/../../out/b", "..", "", "."] {
-            let e = file(&s, bad).expect_err(bad);
+            let e = write_file(&sink, bad).expect_err(bad);
             assert_eq!(e.kind(), io::ErrorKind::InvalidData, "{bad}: {e}");
         }
-        assert!(s.refused().is_some_and(|reason| reason.contains("has no name")));
+        assert!(sink.refusal().is_some_and(|reason| reason.contains("has no name")));
         for target in ["/etc", "../out", "a/../../out", "."] {
-            assert!(link(&s, "l", target).is_err(), "{target}");
+            assert!(link(&sink, "l", target).is_err(), "{target}");
         }
         std::os::unix::fs::symlink(&outside, inside.join("trap")).unwrap();
-        assert!(file(&s, "trap/c").is_err());
-        assert!(file(&s, "trap").is_err());
-        assert!(s.create_dir(&entry("trap", SnapshotEntryKind::Dir)).is_err());
-        assert!(s.create_dir(&entry("trap/d", SnapshotEntryKind::Dir)).is_err());
+        assert!(write_file(&sink, "trap/c").is_err());
+        assert!(write_file(&sink, "trap").is_err());
+        assert!(sink.create_dir(&entry("trap", SnapshotEntryKind::Dir)).is_err());
+        assert!(sink.create_dir(&entry("trap/d", SnapshotEntryKind::Dir)).is_err());
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
     }
 
     #[test]
     fn files_are_private_and_come_once() {
         let top = tempfile::tempdir().unwrap();
-        let s = sink(top.path());
-        s.create_dir(&entry("base", SnapshotEntryKind::Dir)).unwrap();
-        file(&s, "base/1").unwrap();
-        file(&s, "late/deep/2").unwrap();
-        link(&s, "near", "base").unwrap();
-        assert!(file(&s, "base/1").unwrap_err().to_string().contains("exists twice"));
-        assert!(file(&s, "near/3").is_err(), "a link of the snapshot itself is no way either");
+        let sink = sink_for(top.path());
+        sink.create_dir(&entry("base", SnapshotEntryKind::Dir)).unwrap();
+        write_file(&sink, "base/1").unwrap();
+        write_file(&sink, "late/deep/2").unwrap();
+        link(&sink, "near", "base").unwrap();
+        assert!(write_file(&sink, "base/1").unwrap_err().to_string().contains("exists twice"));
+        assert!(
+            write_file(&sink, "near/3").is_err(),
+            "a link of the snapshot itself is no way either"
+        );
         let mode = |p: &str| top.path().join(p).metadata().unwrap().permissions().mode() & 0o7777;
         assert_eq!((mode("base"), mode("base/1"), mode("late/deep/2")), (0o700, 0o600, 0o600));
-        s.sync().unwrap();
+        sink.sync().unwrap();
     }
 }

@@ -1,6 +1,6 @@
-//! Restores a backup next to a node's current data, and checks it: the files against their list,
-//! then the running engine, in an instance without network access. After that, it can replace the
-//! current data, which is not touched before. The isolated instance always ends with the call.
+//! Restores a backup next to a node's current data, and checks it: first the files against their
+//! list, then the running engine, in an instance without network access. The current data is not
+//! touched; a later call swaps the two. The isolated instance always ends with the call.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -12,7 +12,7 @@ use crate::{
         volumes::{DirectoryState, Label},
     },
     restore::{
-        checks::drill_limit,
+        checks::restore_test_timeout,
         delta::comparison::Comparison,
         disk_watch::Purpose,
         markers::{Marker, Stage},
@@ -42,17 +42,19 @@ use std::{
 /// The results of the isolated instance.
 pub(super) struct RestoreChecks {
     pub checks: Vec<Check>,
-    pub proof: Vec<Check>,
+    /// The additional checks of a restore test.
+    pub test_checks: Vec<Check>,
+    /// The answers of one shard to assertions that name no key.
     pub answers: BTreeMap<String, String>,
     pub start_seconds: f64,
 }
 
-/// What the directory of a restore begins with.
-pub(super) enum Start {
+/// The files with which the directory of a restore begins.
+pub(super) enum InitialFiles {
     Empty,
     /// Reflinks of the files in this directory.
     Clone(PathBuf),
-    /// The files that it has, with what was found out while they were in use.
+    /// The files that the directory already has, with the comparison from while they were in use.
     Existing(Option<Comparison>),
 }
 
@@ -68,21 +70,21 @@ pub(super) struct StagedRestore<'a> {
     pub verb: &'a StageRestore,
     pub label: &'a Label,
     pub node: Node,
-    /// `None` if the engine reads the files after they were written.
-    pub restore: Option<Arc<dyn RestoreHooks>>,
+    /// The engine's hooks, or `None` if the engine reads the files after they were written.
+    pub hooks: Option<Arc<dyn RestoreHooks>>,
     pub owner: Option<Owner>,
     pub instance: InstanceId,
-    pub act: &'a CallContext,
+    pub context: &'a CallContext,
     /// Whether the WAL to replay was downloaded already.
-    pub has_wal_ahead: AtomicBool,
+    pub is_wal_fetched: AtomicBool,
 }
 
-/// The ID of the instance that runs next to a node's data. IDs of nodes have no dot.
-pub(super) fn isolated(node: &NodeId, label: &Label) -> InstanceId {
+/// Returns the ID of the instance that runs next to a node's data. IDs of nodes have no dot.
+pub(super) fn isolated_id(node: &NodeId, label: &Label) -> InstanceId {
     InstanceId(format!("{node}.{}", label.as_str()))
 }
 
-/// The node of an isolated instance; `None` for other instances.
+/// Returns the node of an isolated instance, or `None` for other instances.
 fn isolated_node(id: &InstanceId) -> Option<NodeId> {
     NodeId::parse(id.0.split_once('.')?.0)
 }
@@ -93,13 +95,13 @@ impl Agent {
         verb: StageRestore,
         context: &CallContext,
     ) -> Result<StagedData> {
-        self.restore_from(verb, Start::Empty, context).await
+        self.restore_from(verb, InitialFiles::Empty, context).await
     }
 
     pub(super) async fn restore_from(
         &self,
         verb: StageRestore,
-        start: Start,
+        start: InitialFiles,
         context: &CallContext,
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
@@ -108,46 +110,48 @@ impl Agent {
         }
         drop(self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
-        if let Some(reply) = self.restored_already(&verb, &label)? {
+        if let Some(reply) = self.finished_restore(&verb, &label)? {
             return Ok(reply);
         }
-        self.make_room(&verb.plan, &label).await?;
-        let outcome = self.restore(&verb, &label, start, context).await;
+        self.clear_unfinished(&verb.plan, &label).await?;
+        let outcome = self.restore_watching_disk(&verb, &label, start, context).await;
         if outcome.is_err()
-            && let Err(e) = self.clear_beside(&verb.plan, &label).await
+            && let Err(e) = self.remove_staged_data(&verb.plan, &label).await
         {
             tracing::warn!(node = %verb.plan.id, "the data of a failed restore is still there; the next restore deletes it: {e}");
         }
         outcome
     }
 
-    /// The result, if an earlier call has already restored it.
-    pub(super) fn restored_already(
+    /// Returns the result if an earlier call has already finished this restore.
+    pub(super) fn finished_restore(
         &self,
         verb: &StageRestore,
         label: &Label,
     ) -> Result<Option<StagedData>> {
-        let until = verb.replay.as_ref().map(|r| r.until);
-        let same = |m: &Marker| {
-            m.snapshot == verb.snapshot && m.source == verb.repository.cluster && m.until == until
+        let until = verb.replay.as_ref().map(|replay| replay.until);
+        let is_same_restore = |marker: &Marker| {
+            marker.snapshot == verb.snapshot
+                && marker.source == verb.repository.cluster
+                && marker.until == until
         };
-        let Some(marker) = self.markers.get(&verb.plan.id, label)?.filter(same) else {
+        let Some(marker) = self.markers.get(&verb.plan.id, label)?.filter(is_same_restore) else {
             return Ok(None);
         };
-        let there = self.volumes.verified_root(&verb.plan)?.dir_state(label.as_str())?
+        let exists = self.volumes.verified_root(&verb.plan)?.dir_state(label.as_str())?
             == DirectoryState::NonEmpty;
         Ok(match marker.stage {
-            Stage::Ready { reply } if there => Some(*reply),
+            Stage::Ready { reply } if exists => Some(*reply),
             _ => None,
         })
     }
 
-    /// Deletes an unfinished restore with this label. A directory without a marker is something
-    /// else and is kept.
-    pub(super) async fn make_room(&self, plan: &NodePlan, label: &Label) -> Result<()> {
+    /// Deletes an unfinished restore with this label. Fails for a directory without a marker, which
+    /// holds other data.
+    pub(super) async fn clear_unfinished(&self, plan: &NodePlan, label: &Label) -> Result<()> {
         let root = self.volumes.verified_root(plan)?;
-        let taken = root.dir_state(label.as_str())? != DirectoryState::Missing;
-        if taken && self.markers.get(&plan.id, label)?.is_none() {
+        let exists = root.dir_state(label.as_str())? != DirectoryState::Missing;
+        if exists && self.markers.get(&plan.id, label)?.is_none() {
             let message = format!(
                 "\"{}\" in {} has data that was kept aside; delete it first",
                 label.as_str(),
@@ -155,14 +159,14 @@ impl Agent {
             );
             return Err(Error::conflict(ErrorCode::DirectoryExists, message));
         }
-        self.clear_beside(plan, label).await
+        self.remove_staged_data(plan, label).await
     }
 
-    pub(super) async fn restore(
+    pub(super) async fn restore_watching_disk(
         &self,
         verb: &StageRestore,
         label: &Label,
-        start: Start,
+        start: InitialFiles,
         context: &CallContext,
     ) -> Result<StagedData> {
         let work = Box::pin(self.fetch_and_check(verb, label, start, context));
@@ -173,13 +177,13 @@ impl Agent {
         &self,
         verb: &StageRestore,
         label: &Label,
-        start: Start,
+        start: InitialFiles,
         context: &CallContext,
     ) -> Result<StagedData> {
         let started_at = Instant::now();
-        let mut beside = self.beside(verb, label, context).await?;
-        if let Start::Existing(Some(ahead)) = &start {
-            beside.restore.clone_from(&ahead.engine);
+        let mut staged = self.begin_staging(verb, label, context).await?;
+        if let InitialFiles::Existing(Some(ahead)) = &start {
+            staged.hooks.clone_from(&ahead.hooks);
         }
         let storage = self.open_repository(&verb.repository).await?;
         let (_, facts) = storage.metadata(&verb.snapshot).await?;
@@ -187,84 +191,86 @@ impl Agent {
         {
             refuse_other_engine(&verb.plan, &facts)?;
         }
-        let parts = ShardParts::of(&facts, verb.slots.as_ref())?;
-        let FetchedFiles { sink, bytes, delta } =
-            match self.fetch_delta(&beside, storage.as_ref(), start).await? {
-                Some(fetched) => fetched,
-                None => {
-                    let bytes = self.refuse_without_space(storage.as_ref(), verb, &parts).await?;
-                    let fetching = Box::pin(self.fetch(&beside, storage.as_ref(), &parts, bytes));
-                    FetchedFiles {
-                        sink: self.with_wal_ahead(&beside, fetching).await?,
-                        bytes,
-                        delta: None,
-                    }
+        let parts = ShardParts::select(&facts, verb.slots.as_ref())?;
+        let FetchedFiles { sink, bytes, delta } = match self
+            .fetch_delta(&staged, storage.as_ref(), start)
+            .await?
+        {
+            Some(fetched) => fetched,
+            None => {
+                let bytes = self.require_space_for_snapshot(storage.as_ref(), verb, &parts).await?;
+                let fetching = Box::pin(self.fetch_all(&staged, storage.as_ref(), &parts, bytes));
+                FetchedFiles {
+                    sink: self.with_wal_download(&staged, fetching).await?,
+                    bytes,
+                    delta: None,
                 }
-            };
+            }
+        };
         let backups = self.backups(&verb.plan.engine)?;
         context.progress.start_phase("checking the files");
-        let restore = beside.restore.as_deref();
-        let preparing = restore.map_or_else(
-            || backups.prepare_restore(&beside.node, parts.first()),
-            |restore| restore.prepare_restore(parts.first()),
+        let hooks = staged.hooks.as_deref();
+        let preparing = hooks.map_or_else(
+            || backups.prepare_restore(&staged.node, parts.first()),
+            |hooks| hooks.prepare_restore(parts.first()),
         );
         let prepared = with_heartbeat(&context.progress, "checking the files", preparing).await?;
-        let mut checks = good(prepared)?;
+        let mut checks = require_passed(prepared)?;
         if let Some(replay) = &verb.replay {
-            self.fetch_wal(&beside, replay).await?;
+            self.fetch_wal(&staged, replay).await?;
         }
-        self.mark(&beside, Stage::Prepared).await?;
-        let started = match self.check_in_time(&beside, &parts, bytes).await {
+        self.mark_stage(&staged, Stage::Prepared).await?;
+        let result = match self.check_with_timeout(&staged, &parts, bytes).await {
             Err(e) if e.kind != ErrorKind::Integrity => {
-                Err(self.broke_off(&verb.plan.engine, &beside.instance, e).await)
+                Err(self.explain_failure(&verb.plan.engine, &staged.instance, e).await)
             }
-            ran => ran,
+            outcome => outcome,
         };
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&beside.instance, StopMode::Kill).await;
-        let ran = started?;
+        let ended = self.end_isolated(&staged.instance, StopMode::Kill).await;
+        let outcome = result?;
         ended?;
-        checks.extend(ran.checks);
-        self.mark(&beside, Stage::Checked).await?;
-        let settling = restore
-            .map_or_else(|| backups.finish_restore(&beside.node), RestoreHooks::finish_restore);
-        with_heartbeat(&context.progress, "checking every page", settling).await?;
-        // A restore test is judged by its caller, together with its proof.
+        checks.extend(outcome.checks);
+        self.mark_stage(&staged, Stage::Checked).await?;
+        let finishing = hooks
+            .map_or_else(|| backups.finish_restore(&staged.node), RestoreHooks::finish_restore);
+        with_heartbeat(&context.progress, "checking every page", finishing).await?;
+        // The caller judges a restore test, together with its additional checks.
         if !verb.accept_differences && verb.restore_test.is_none() {
             ensure_checks_passed(&checks)?;
         }
-        // Through the descriptor from before the first write: a later one is not told of a failed
-        // write that another sync has seen.
+        // The sync uses the descriptor from before the first write, as a later one would not report
+        // a failed write that another sync has seen.
         blocking(move || Ok(sink.sync()?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let seconds = started_at.elapsed().as_secs_f64();
-        let start_seconds = ran.start_seconds;
+        let start_seconds = outcome.start_seconds;
         let reply = StagedData {
             checks,
             facts,
             bytes,
             seconds,
             start_seconds,
-            test_checks: ran.proof,
-            answers: ran.answers,
+            test_checks: outcome.test_checks,
+            answers: outcome.answers,
             delta,
         };
-        self.mark(&beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
+        self.mark_stage(&staged, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 
-    pub(super) async fn beside<'a>(
+    pub(super) async fn begin_staging<'a>(
         &self,
         verb: &'a StageRestore,
         label: &'a Label,
         context: &'a CallContext,
     ) -> Result<StagedRestore<'a>> {
-        let served = self.node(&verb.plan).await?;
-        let owner = Owner::for_user(served.installed.user.as_deref())?;
+        let live = self.node(&verb.plan).await?;
+        let owner = Owner::for_user(live.installed.user.as_deref())?;
         let paths = self.volumes.prepare_staging(&verb.plan, label, owner.as_ref())?;
-        let node = Node { paths, exposure: Exposure::Isolated, ..served };
-        // A restore test is judged by the engine's own tools, from the disk.
-        let restore = if verb.restore_test.is_none() {
+        let node = Node { paths, exposure: Exposure::Isolated, ..live };
+        // A restore test has no hooks, as the engine's own tools check it from the disk.
+        let hooks = if verb.restore_test.is_none() {
             self.backups(&verb.plan.engine)?.begin_restore(&node)
         } else {
             None
@@ -273,16 +279,16 @@ impl Agent {
             verb,
             label,
             node,
-            restore,
+            hooks,
             owner,
-            instance: isolated(&verb.plan.id, label),
-            act: context,
-            has_wal_ahead: AtomicBool::new(false),
+            instance: isolated_id(&verb.plan.id, label),
+            context,
+            is_wal_fetched: AtomicBool::new(false),
         })
     }
 
-    /// The size of the snapshot's files. An error unless they and the WAL fit on the disk.
-    async fn refuse_without_space(
+    /// Returns the size of the snapshot's files. Fails unless they and the WAL fit on the disk.
+    async fn require_space_for_snapshot(
         &self,
         storage: &dyn Storage,
         verb: &StageRestore,
@@ -295,83 +301,84 @@ impl Agent {
             .entries(&verb.snapshot)
             .await?
             .iter()
-            .filter(|e| parts.has(&e.path))
+            .filter(|e| parts.contains(&e.path))
             .map(|e| size(&e.kind))
             .sum();
-        let log_bytes = verb.replay.as_ref().map_or(0, |replay| replay.bytes);
-        self.require_space(verb, bytes, log_bytes).await.map(|()| bytes)
+        let wal_bytes = verb.replay.as_ref().map_or(0, |replay| replay.bytes);
+        self.require_space(verb, bytes, wal_bytes).await.map(|()| bytes)
     }
 
-    async fn fetch(
+    async fn fetch_all(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         storage: &dyn Storage,
         parts: &ShardParts,
         bytes: u64,
     ) -> Result<Arc<DirectorySink>> {
-        let progress = &beside.act.progress;
-        self.mark(beside, Stage::Fetching).await?;
-        let root = self.volumes.verified_root(&beside.verb.plan)?;
-        root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
-        let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
+        let progress = &staged.context.progress;
+        self.mark_stage(staged, Stage::Fetching).await?;
+        let root = self.volumes.verified_root(&staged.verb.plan)?;
+        root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
+        let engine = Arc::clone(self.engine(&staged.verb.plan.engine)?);
         let parts = parts.clone();
-        let place = move |snapshot_path: &Path| {
-            parts
-                .place(snapshot_path, |inside| engine.capabilities().backups?.restored_path(inside))
+        let map_path = move |snapshot_path: &Path| {
+            parts.restored_path(snapshot_path, |inside| {
+                engine.capabilities().backups?.restored_path(inside)
+            })
         };
         let sink = Arc::new(
-            DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place)
-                .through(beside.restore.clone()),
+            DirectorySink::new(root.open(staged.label.as_str())?, staged.owner.clone(), map_path)
+                .with_hooks(staged.hooks.clone()),
         );
         progress.start_phase("fetching the backup");
         progress.set_total(bytes);
-        let got = storage
-            .get(&beside.verb.snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, progress)
+        let result = storage
+            .get(&staged.verb.snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, progress)
             .await;
-        if let Some(entry) = sink.refused() {
+        if let Some(entry) = sink.refusal() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
-        got.map(|()| sink)
+        result.map(|()| sink)
     }
 
-    /// A restore test has a time limit.
-    async fn check_in_time(
+    /// Checks the data in isolation, with a time limit if this is a restore test.
+    async fn check_with_timeout(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         parts: &ShardParts,
         bytes: u64,
     ) -> Result<RestoreChecks> {
-        let running = self.check_running(beside, parts);
-        if beside.verb.restore_test.is_none() {
+        let running = self.check_in_isolation(staged, parts);
+        if staged.verb.restore_test.is_none() {
             return running.await;
         }
-        let limit = drill_limit(bytes);
-        let late = |_| {
+        let limit = restore_test_timeout(bytes);
+        let timed_out = |_| {
             Error::timed_out(format!(
                 "the restore test was stopped: its instance was not checked within {} minutes",
                 limit.as_secs() / 60
             ))
         };
-        tokio::time::timeout(limit, running).await.map_err(late)?
+        tokio::time::timeout(limit, running).await.map_err(timed_out)?
     }
 
     /// Starts the isolated instance, checks it and stops it. The caller makes sure that it ends.
-    pub(super) async fn check_running(
+    pub(super) async fn check_in_isolation(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         parts: &ShardParts,
     ) -> Result<RestoreChecks> {
-        let engine = self.engine(&beside.verb.plan.engine)?;
-        let progress = &beside.act.progress;
+        let engine = self.engine(&staged.verb.plan.engine)?;
+        let progress = &staged.context.progress;
         progress.start_phase("starting the restored database in isolation");
-        let mut service = engine.service_for(&beside.node).await?;
+        let mut service = engine.service_for(&staged.node).await?;
         service.spec.restarts = 0;
-        service.spec.background = beside.verb.restore_test.is_some();
+        service.spec.background = staged.verb.restore_test.is_some();
         let started_at = Instant::now();
-        self.ensure_instance(&beside.node, &beside.instance, &service).await?;
+        self.ensure_instance(&staged.node, &staged.instance, &service).await?;
         let awaited = AwaitedInstance {
-            node: &beside.node,
-            instance: beside.instance.clone(),
+            node: &staged.node,
+            instance: staged.instance.clone(),
             log_file: &service.spec.log_file,
             ready_within: service.ready_within,
             progress,
@@ -381,74 +388,85 @@ impl Agent {
         let start_seconds = started_at.elapsed().as_secs_f64();
         progress.start_phase("checking the restored database");
         let facts = parts.first();
-        let slots = beside.verb.slots.as_ref();
-        let parts = parts.restored_in(&beside.node.paths.data);
+        let slots = staged.verb.slots.as_ref();
+        let parts = parts.restored_in(&staged.node.paths.data);
         let mut checks = vec![];
         let is_merged = parts.len() > 1 || slots.is_some();
         if is_merged {
-            let merging = self.sharding(&beside.verb.plan)?.merge(&beside.node, &parts, slots);
-            checks =
-                good(with_heartbeat(progress, "choosing the keys of the shard", merging).await?)?;
+            let merging = self.sharding(&staged.verb.plan)?.merge(&staged.node, &parts, slots);
+            checks = require_passed(
+                with_heartbeat(progress, "choosing the keys of the shard", merging).await?,
+            )?;
         }
         // After WAL was replayed or parts were merged, the numbers from the end of the backup no
         // longer apply.
-        let gone_on = BackupMetadata {
+        let without_counts = BackupMetadata {
             exact: Default::default(),
             estimates: Default::default(),
             stop: None,
             ..facts.clone()
         };
-        let facts = if beside.verb.replay.is_some() || is_merged { &gone_on } else { facts };
-        let later =
-            with_heartbeat(progress, "checking the restored database", self.checked(beside, facts))
-                .await?;
-        checks.extend(later.into_iter().filter(|check| !(is_merged && check.compares_counts())));
-        let mut proof = vec![];
+        let facts = if staged.verb.replay.is_some() || is_merged { &without_counts } else { facts };
+        let engine_checks = with_heartbeat(
+            progress,
+            "checking the restored database",
+            self.run_engine_checks(staged, facts),
+        )
+        .await?;
+        checks.extend(
+            engine_checks.into_iter().filter(|check| !(is_merged && check.compares_counts())),
+        );
+        let mut test_checks = vec![];
         let mut answers = BTreeMap::new();
-        if let Some(mut drill) = beside.verb.restore_test.clone() {
+        if let Some(mut options) = staged.verb.restore_test.clone() {
             if let Some(slots) = slots {
-                (drill, answers) = self.drill_of_shard(&beside.node, &drill, slots).await?;
+                (options, answers) = self.split_assertions(&staged.node, &options, slots).await?;
             }
-            proof = self.prove(&beside.node, &beside.instance, facts, &drill, progress).await?;
+            test_checks = self
+                .run_test_checks(&staged.node, &staged.instance, facts, &options, progress)
+                .await?;
         }
-        self.stop_cleanly(&beside.instance, beside.act).await?;
-        if beside.verb.restore_test.is_some() {
-            proof.push(self.read_log(&beside.verb.plan.engine, &beside.instance).await?);
+        self.stop_cleanly(&staged.instance, staged.context).await?;
+        if staged.verb.restore_test.is_some() {
+            test_checks.push(self.check_log(&staged.verb.plan.engine, &staged.instance).await?);
         }
-        Ok(RestoreChecks { checks, proof, answers, start_seconds })
+        Ok(RestoreChecks { checks, test_checks, answers, start_seconds })
     }
 
-    /// The engine's own checks of the running instance, after WAL was replayed.
-    async fn checked(
+    /// Finishes the replay of WAL, if any, and runs the engine's own checks of the running
+    /// instance.
+    async fn run_engine_checks(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         facts: &BackupMetadata,
     ) -> Result<Vec<Check>> {
-        let backups = self.backups(&beside.verb.plan.engine)?;
-        let Some(replay) = &beside.verb.replay else {
-            return good(backups.check_restore(&beside.node, facts).await?);
+        let backups = self.backups(&staged.verb.plan.engine)?;
+        let Some(replay) = &staged.verb.replay else {
+            return require_passed(backups.check_restore(&staged.node, facts).await?);
         };
-        let goal = ReplayTarget { until: replay.until, is_end: replay.is_end };
-        let mut checks = good(vec![
-            self.wal_archiver(&beside.verb.plan.engine)?.finish_replay(&beside.node, goal).await?,
+        let target = ReplayTarget { until: replay.until, is_end: replay.is_end };
+        let mut checks = require_passed(vec![
+            self.wal_archiver(&staged.verb.plan.engine)?
+                .finish_replay(&staged.node, target)
+                .await?,
         ])?;
-        checks.extend(good(backups.check_restore(&beside.node, facts).await?)?);
+        checks.extend(require_passed(backups.check_restore(&staged.node, facts).await?)?);
         Ok(checks)
     }
 
-    pub(super) async fn mark(&self, beside: &StagedRestore<'_>, stage: Stage) -> Result<()> {
+    pub(super) async fn mark_stage(&self, staged: &StagedRestore<'_>, stage: Stage) -> Result<()> {
         let marker = Marker {
-            snapshot: beside.verb.snapshot.clone(),
-            source: beside.verb.repository.cluster.clone(),
-            until: beside.verb.replay.as_ref().map(|r| r.until),
+            snapshot: staged.verb.snapshot.clone(),
+            source: staged.verb.repository.cluster.clone(),
+            until: staged.verb.replay.as_ref().map(|replay| replay.until),
             stage,
         };
-        self.markers.put(&beside.verb.plan.id, beside.label, marker).await
+        self.markers.put(&staged.verb.plan.id, staged.label, marker).await
     }
 
     /// Deletes the directory `label`, its marker, and the files of its instance.
-    pub(crate) async fn clear_beside(&self, plan: &NodePlan, label: &Label) -> Result<()> {
-        self.end_isolated(&isolated(&plan.id, label), StopMode::Kill).await?;
+    pub(crate) async fn remove_staged_data(&self, plan: &NodePlan, label: &Label) -> Result<()> {
+        self.end_isolated(&isolated_id(&plan.id, label), StopMode::Kill).await?;
         if self.volumes.root(&plan.id)?.is_some() {
             let root = self.volumes.verified_root(plan)?;
             let name = label.clone();
@@ -470,11 +488,11 @@ impl Agent {
         self.config.runtime.remove(id).await
     }
 
-    /// Ends the isolated instances of a node, or all that an earlier agent left.
-    pub(crate) async fn end_isolated_of(&self, node: Option<&NodeId>) -> Result<()> {
+    /// Ends the isolated instances of a node, or with `None` all that an earlier agent left.
+    pub(crate) async fn end_isolated_instances(&self, node: Option<&NodeId>) -> Result<()> {
         for instance in self.config.runtime.list().await? {
-            let Some(of) = isolated_node(&instance.id) else { continue };
-            if node.is_none_or(|n| *n == of) {
+            let Some(owning_node) = isolated_node(&instance.id) else { continue };
+            if node.is_none_or(|n| *n == owning_node) {
                 self.end_isolated(&instance.id, StopMode::Kill).await?;
             }
         }
@@ -495,9 +513,9 @@ fn refuse_other_engine(plan: &NodePlan, facts: &BackupMetadata) -> Result<()> {
     Err(Error::conflict(ErrorCode::OtherEngine, message))
 }
 
-/// The checks, or the error of the first one that failed. Counts are judged last, when everything
-/// else is known to be good.
-pub(super) fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
+/// Returns the checks, or the error of the first one that failed. Counts alone do not fail here:
+/// they are judged last, when everything else is known to be good.
+pub(super) fn require_passed(checks: Vec<Check>) -> Result<Vec<Check>> {
     match checks.iter().any(|c| c.failed() && !c.compares_counts()) {
         true => ensure_checks_passed(&checks).map(|()| checks),
         false => Ok(checks),

@@ -19,51 +19,53 @@ use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{Error, ErrorCode, NodeId, Result};
 use mainstay_rpc::verbs::{Done, HasInactiveData, RemoveInactiveData, SwapBack, SwapData};
 
-/// The next step.
+/// The next step of a swap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Done,
     /// `data` is missing: an empty directory takes its place, so that the other steps stay the
     /// same.
-    StandIn,
+    CreateEmpty,
     /// An empty `data` blocks the last rename.
-    Clear,
+    RemoveEmpty,
     /// Rename `data` to its new name.
-    Away,
+    MoveOut,
     /// Rename the other directory to `data`.
-    In,
+    MoveIn,
     /// The other directory is missing.
     Missing,
     /// The new name for `data` is in use.
-    Taken,
+    NameTaken,
 }
 
-/// `data`, the directory that replaces it, and the new name for `data`.
-fn step(data: DirectoryState, comes: DirectoryState, goes: DirectoryState) -> Step {
+/// Decides the next step from the states of `data`, of the directory that replaces it, and of the
+/// new name for `data`.
+fn next_step(data: DirectoryState, incoming: DirectoryState, outgoing: DirectoryState) -> Step {
     use {DirectoryState::Empty, DirectoryState::Missing, DirectoryState::NonEmpty};
-    match (data, comes, goes) {
+    match (data, incoming, outgoing) {
         (Missing, Missing, _) | (_, Missing, Missing) => Step::Missing,
         (_, Missing, _) => Step::Done,
-        (Missing, _, Missing) => Step::StandIn,
-        (_, _, Missing) => Step::Away,
-        (Missing, _, _) => Step::In,
-        (Empty, _, NonEmpty | Empty) => Step::Clear,
-        (NonEmpty, _, _) => Step::Taken,
+        (Missing, _, Missing) => Step::CreateEmpty,
+        (_, _, Missing) => Step::MoveOut,
+        (Missing, _, _) => Step::MoveIn,
+        (Empty, _, NonEmpty | Empty) => Step::RemoveEmpty,
+        (NonEmpty, _, _) => Step::NameTaken,
     }
 }
 
-/// Does all remaining steps: `data` becomes `goes`, `comes` becomes `data`.
-fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Result<()> {
+/// Does all remaining steps: `data` becomes `outgoing`, and `incoming` becomes `data`.
+fn exchange(root: &Root, incoming: &str, outgoing: &str, owner: Option<&Owner>) -> Result<()> {
     loop {
-        match step(root.dir_state(DATA)?, root.dir_state(comes)?, root.dir_state(goes)?) {
+        match next_step(root.dir_state(DATA)?, root.dir_state(incoming)?, root.dir_state(outgoing)?)
+        {
             Step::Done => return Ok(()),
-            Step::StandIn => root.ensure_dir(DATA, owner)?,
-            Step::Clear => root.remove_empty(DATA)?,
-            Step::Away => root.rename(DATA, goes)?,
-            Step::In => root.rename(comes, DATA)?,
+            Step::CreateEmpty => root.ensure_dir(DATA, owner)?,
+            Step::RemoveEmpty => root.remove_empty(DATA)?,
+            Step::MoveOut => root.rename(DATA, outgoing)?,
+            Step::MoveIn => root.rename(incoming, DATA)?,
             Step::Missing => {
                 let message = format!(
-                    "there is no directory \"{comes}\" in {} to replace the data",
+                    "there is no directory \"{incoming}\" in {} to replace the data",
                     root.path().display()
                 );
                 return Err(Error::new(
@@ -72,9 +74,9 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
                     message,
                 ));
             }
-            Step::Taken => {
+            Step::NameTaken => {
                 let message = format!(
-                    "\"{goes}\" in {} already exists, so the data cannot be moved there",
+                    "\"{outgoing}\" in {} already exists, so the data cannot be moved there",
                     root.path().display()
                 );
                 return Err(Error::conflict(ErrorCode::DirectoryExists, message));
@@ -86,9 +88,10 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
 impl Agent {
     pub(crate) async fn swap_data(&self, verb: SwapData, context: &CallContext) -> Result<Done> {
         self.failover.mark_data_replaced(&verb.plan.id);
-        let (label, aside) = labels(&verb.label, &verb.aside)?;
+        let (label, aside) = parse_labels(&verb.label, &verb.aside)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _staging_lock =
+            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         let id = &verb.plan.id;
         let Some(label) = label else {
@@ -106,12 +109,13 @@ impl Agent {
             return Err(Error::conflict(ErrorCode::RestoreUnfinished, message));
         }
         self.note_aside(id, &aside).await?;
-        self.exchanged(root, &verb.plan, &label, &aside).await?;
-        let came = |r: &mut Record| {
-            r.initialised = r.asides.remove(label.as_str()).unwrap_or(true) || marker.is_some();
-            r.fenced = r.fenced_asides.remove(label.as_str());
+        self.swap_directories(root, &verb.plan, &label, &aside).await?;
+        let record_swap = |record: &mut Record| {
+            record.initialised =
+                record.asides.remove(label.as_str()).unwrap_or(true) || marker.is_some();
+            record.fenced = record.fenced_asides.remove(label.as_str());
         };
-        self.registry.change(id, came).await?;
+        self.registry.change(id, record_swap).await?;
         self.markers.remove(id, &label).await?;
         self.clear_overwritten(&verb.plan).await?;
         Ok(Done {})
@@ -119,14 +123,15 @@ impl Agent {
 
     /// Records whether the data that is moved aside is a complete database.
     async fn note_aside(&self, id: &NodeId, aside: &Label) -> Result<()> {
-        self.registry.change(id, |r| r.note_aside(aside.as_str())).await
+        self.registry.change(id, |record| record.note_aside(aside.as_str())).await
     }
 
     pub(crate) async fn swap_back(&self, verb: SwapBack, context: &CallContext) -> Result<Done> {
         self.failover.mark_data_replaced(&verb.plan.id);
-        let (label, aside) = labels(&verb.label, &verb.aside)?;
+        let (label, aside) = parse_labels(&verb.label, &verb.aside)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _staging_lock =
+            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
         self.require_masked(&verb.plan, &aside)?;
         let id = verb.plan.id.clone();
@@ -135,19 +140,23 @@ impl Agent {
                 if root.dir_state(aside.as_str())? != DirectoryState::Missing {
                     self.note_aside(&id, label).await?;
                 }
-                self.exchanged(root, &verb.plan, &aside, label).await?;
+                self.swap_directories(root, &verb.plan, &aside, label).await?;
             }
             None if self.registry.get(&id)?.is_rewound_from(aside.as_str()) => {
-                return self.registry.change(&id, |r| r.fenced = true).await.map(|()| Done {});
+                return self
+                    .registry
+                    .change(&id, |record| record.fenced = true)
+                    .await
+                    .map(|()| Done {});
             }
             None => self.take_back(root, &aside).await?,
         }
         self.registry
-            .change(&id, |r| {
-                if let Some(complete) = r.asides.remove(aside.as_str()) {
-                    r.initialised = complete;
-                    r.fenced = r.fenced_asides.remove(aside.as_str());
-                    r.held_back = r.held_asides.remove(aside.as_str());
+            .change(&id, |record| {
+                if let Some(is_complete) = record.asides.remove(aside.as_str()) {
+                    record.initialised = is_complete;
+                    record.fenced = record.fenced_asides.remove(aside.as_str());
+                    record.held_back = record.held_asides.remove(aside.as_str());
                 }
             })
             .await?;
@@ -176,20 +185,21 @@ impl Agent {
         self.cancel_work(&verb.node, &staging_lock_key(&verb.node), context)?;
         // The node is locked only while its record changes, as deleting a large directory takes
         // long.
-        let held = self.lock_node_by_id(&verb.node, context).await?;
+        let lock = self.lock_node_by_id(&verb.node, context).await?;
         let Some(mut record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let plan = record.plan.clone();
         record.asides.remove(label.as_str());
         record.fenced_asides.remove(label.as_str());
         record.held_asides.remove(label.as_str());
         self.registry.put(record).await?;
-        drop(held);
-        let _beside = self.locks.hold(staging_lock_key(&verb.node), &context.progress).await?;
-        self.clear_beside(&plan, &label).await?;
+        drop(lock);
+        let _staging_lock =
+            self.locks.hold(staging_lock_key(&verb.node), &context.progress).await?;
+        self.remove_staged_data(&plan, &label).await?;
         Ok(Done {})
     }
 
-    /// The root of the node, which must be stopped.
+    /// Opens the root of the node. Fails unless the node is stopped.
     pub(super) async fn stopped_root(&self, plan: &NodePlan) -> Result<Root> {
         if self.is_running(&plan.id).await? {
             let message = format!("{} is running; stop it before its data is replaced", plan.name);
@@ -198,51 +208,56 @@ impl Agent {
         self.volumes.verified_root(plan)
     }
 
-    async fn exchanged(
+    async fn swap_directories(
         &self,
         root: Root,
         plan: &NodePlan,
-        comes: &Label,
-        goes: &Label,
+        incoming: &Label,
+        outgoing: &Label,
     ) -> Result<()> {
         let owner = self.owner_of(plan).await?;
-        let comes = comes.clone();
-        let goes = goes.clone();
-        blocking(move || exchange(&root, comes.as_str(), goes.as_str(), owner.as_ref())).await
+        let incoming = incoming.clone();
+        let outgoing = outgoing.clone();
+        blocking(move || exchange(&root, incoming.as_str(), outgoing.as_str(), owner.as_ref()))
+            .await
     }
 
     /// Moves `data` aside without a replacement.
     async fn put_aside(&self, root: Root, plan: &NodePlan, aside: &Label) -> Result<()> {
-        let goes = aside.clone();
+        let outgoing = aside.clone();
         let owner = self.owner_of(plan).await?;
         let emptied =
-            blocking(move || match (root.dir_state(DATA)?, root.dir_state(goes.as_str())?) {
+            blocking(move || match (root.dir_state(DATA)?, root.dir_state(outgoing.as_str())?) {
                 // `data` is missing: an empty directory takes its place, so that the undo finds it.
                 (DirectoryState::Missing, DirectoryState::Missing) => {
-                    root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true)
+                    root.ensure_dir(outgoing.as_str(), owner.as_ref()).map(|()| true)
                 }
-                (_, DirectoryState::Missing) => root.rename(DATA, goes.as_str()).map(|()| true),
+                (_, DirectoryState::Missing) => root.rename(DATA, outgoing.as_str()).map(|()| true),
                 (data, _) => Ok(data != DirectoryState::NonEmpty),
             });
         if emptied.await? {
-            self.registry.change(&plan.id, |r| (r.initialised, r.fenced) = (false, false)).await?;
+            let mark_empty = |record: &mut Record| {
+                record.initialised = false;
+                record.fenced = false;
+            };
+            self.registry.change(&plan.id, mark_empty).await?;
         }
         Ok(())
     }
 
-    /// The reverse: `aside` becomes the data again, and a new copy is deleted.
+    /// Undoes `put_aside`: `aside` becomes the data again, and a new copy is deleted.
     async fn take_back(&self, root: Root, aside: &Label) -> Result<()> {
-        let comes = aside.clone();
+        let incoming = aside.clone();
         blocking(move || {
-            if root.dir_state(comes.as_str())? == DirectoryState::Missing {
+            if root.dir_state(incoming.as_str())? == DirectoryState::Missing {
                 return if root.dir_state(DATA)? == DirectoryState::Missing {
-                    Err(no_data(&root))
+                    Err(no_data_error(&root))
                 } else {
                     Ok(())
                 };
             }
             root.discard(DATA)?;
-            root.rename(comes.as_str(), DATA)
+            root.rename(incoming.as_str(), DATA)
         })
         .await
     }
@@ -252,13 +267,13 @@ impl Agent {
     }
 }
 
-fn no_data(root: &Root) -> Error {
+fn no_data_error(root: &Root) -> Error {
     Error::integrity(format!("there is no data in {}", root.path().display()))
         .with_code(ErrorCode::DataMissing)
 }
 
-/// Both names, which must be different. An empty `label` is `None`.
-fn labels(label: &str, aside: &str) -> Result<(Option<Label>, Label)> {
+/// Parses both names, which must be different. An empty `label` is `None`.
+fn parse_labels(label: &str, aside: &str) -> Result<(Option<Label>, Label)> {
     let aside = Label::parse(aside)?;
     let label = if label.is_empty() { None } else { Some(Label::parse(label)?) };
     if label.as_ref() == Some(&aside) {
@@ -280,16 +295,25 @@ mod tests {
     /// Does all steps from this state.
     fn walk(
         mut data: DirectoryState,
-        mut comes: DirectoryState,
-        mut goes: DirectoryState,
+        mut incoming: DirectoryState,
+        mut outgoing: DirectoryState,
     ) -> (Step, DirectoryState, DirectoryState, DirectoryState) {
         for _ in 0..4 {
-            match step(data, comes, goes) {
-                Step::StandIn => data = Empty,
-                Step::Clear => (data, _) = (Missing, assert_eq!(data, Empty)),
-                Step::Away => (goes, data, _) = (data, Missing, assert_eq!(goes, Missing)),
-                Step::In => (data, comes, _) = (comes, Missing, assert_eq!(data, Missing)),
-                end => return (end, data, comes, goes),
+            match next_step(data, incoming, outgoing) {
+                Step::CreateEmpty => data = Empty,
+                Step::RemoveEmpty => {
+                    assert_eq!(data, Empty);
+                    data = Missing;
+                }
+                Step::MoveOut => {
+                    assert_eq!(outgoing, Missing);
+                    outgoing = std::mem::replace(&mut data, Missing);
+                }
+                Step::MoveIn => {
+                    assert_eq!(data, Missing);
+                    data = std::mem::replace(&mut incoming, Missing);
+                }
+                end => return (end, data, incoming, outgoing),
             }
         }
         panic!("it does not end");
@@ -299,17 +323,27 @@ mod tests {
     #[test]
     fn every_state_leads_somewhere() {
         for data in ALL {
-            for comes in ALL {
-                for goes in ALL {
-                    let (end, d, c, g) = walk(data, comes, goes);
+            for incoming in ALL {
+                for outgoing in ALL {
+                    let (end, end_data, end_incoming, end_outgoing) =
+                        walk(data, incoming, outgoing);
                     match end {
-                        Step::Done => assert!(d != Missing && c == Missing && g != Missing),
-                        Step::Missing => assert_eq!(comes, Missing),
-                        Step::Taken => assert!(d == NonEmpty && c != Missing && g != Missing),
+                        Step::Done => assert!(
+                            end_data != Missing
+                                && end_incoming == Missing
+                                && end_outgoing != Missing
+                        ),
+                        Step::Missing => assert_eq!(incoming, Missing),
+                        Step::NameTaken => assert!(
+                            end_data == NonEmpty
+                                && end_incoming != Missing
+                                && end_outgoing != Missing
+                        ),
                         other => panic!("{other:?} is no end"),
                     }
                     assert!(
-                        end == Step::Done || (d, c, g) == (data, comes, goes),
+                        end == Step::Done
+                            || (end_data, end_incoming, end_outgoing) == (data, incoming, outgoing),
                         "a refusal changes nothing"
                     );
                 }

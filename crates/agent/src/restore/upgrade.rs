@@ -14,7 +14,7 @@ use crate::{
     restore::{
         disk_watch::{Purpose, mib},
         markers::{Marker, Stage},
-        stage_restore::isolated,
+        stage_restore::isolated_id,
     },
 };
 use mainstay_drivers::{
@@ -35,21 +35,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A package that was upgraded to a version that cannot serve the data took away what an upgrade
-/// begins with.
-const KEEP_OLD: &str = "the database runs on until it is stopped; unpack the packages of its version into a directory and name that \
+/// The hint if the package was upgraded to a version that cannot serve the data. An upgrade needs
+/// the old version too.
+const OLD_VERSION_HINT: &str = "the database runs on until it is stopped; unpack the packages of its version into a directory and name that \
                         with `up --engine-dir`, then upgrade the cluster";
 
-/// What the new version writes beside a copy of the data.
+/// The space for the new version's own files, besides the copy of the data.
 const OWN_FILES_BYTES: u64 = 128 << 20;
 
 /// The results of the new version's isolated instance.
 struct UpgradeChecks {
     checks: Vec<Check>,
-    proof: Vec<Check>,
+    test_checks: Vec<Check>,
     start_seconds: f64,
-    /// Not a part of the real upgrade.
-    proof_seconds: f64,
+    /// The time of the test's checks, which a real upgrade does not need.
+    test_seconds: f64,
 }
 
 impl Agent {
@@ -61,24 +61,24 @@ impl Agent {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
         // A build and a package sort text with different libraries, and have different extensions.
-        let changes_maker =
+        let changes_origin =
             engine.info().sorts_by_locale && is_pinned(&verb.plan.version) != is_pinned(&version);
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
         let minor = self.plan_minor_upgrade(&verb.plan, &version, &mut warnings).await?;
         let restart_only = minor.is_some()
-            || engine.info().is_data_compatible(&verb.plan.version, &version) && !changes_maker;
+            || engine.info().is_data_compatible(&verb.plan.version, &version) && !changes_origin;
         if !restart_only {
             let upgrades = upgrades(engine.as_ref())?;
             let node = self.node(&verb.plan).await?;
-            let next = self
+            let upgraded = self
                 .node(&NodePlan {
                     version: version.clone(),
                     settings: settings.clone(),
                     ..verb.plan
                 })
                 .await?;
-            self.refuse_without_copy(&node).await?;
-            warnings.extend(upgrades.obstacles(&node, &next).await?);
+            self.require_space_for_copy(&node).await?;
+            warnings.extend(upgrades.obstacles(&node, &upgraded).await?);
         }
         Ok(UpgradePlan { version, restart_only, settings, warnings, minor })
     }
@@ -97,7 +97,7 @@ impl Agent {
             (None, None) => {
                 self.installed_engine(engine, from)
                     .await
-                    .map_err(|e| e.with_hint(KEEP_OLD))?
+                    .map_err(|e| e.with_hint(OLD_VERSION_HINT))?
                     .version
             }
         };
@@ -117,31 +117,33 @@ impl Agent {
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
         let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let _staging_lock =
+            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         drop(self.stopped_root(&verb.plan).await?);
-        if let Some(reply) = self.upgraded_already(&verb, &label)? {
+        if let Some(reply) = self.finished_upgrade(&verb, &label)? {
             return Ok(reply);
         }
-        self.make_room(&verb.plan, &label).await?;
+        self.clear_unfinished(&verb.plan, &label).await?;
         let purpose =
             if verb.restore_test.is_some() { Purpose::Test } else { Purpose::Replacement };
         let work = Box::pin(self.upgrade(&verb, &label, context));
         let outcome = self.watch_disk(&verb.plan.id, purpose, &context.progress, work).await;
         if outcome.is_err()
-            && let Err(e) = self.clear_beside(&verb.plan, &label).await
+            && let Err(e) = self.remove_staged_data(&verb.plan, &label).await
         {
             tracing::warn!(node = %verb.plan.id, "the data of a failed upgrade is still there; the next upgrade deletes it: {e}");
         }
         outcome
     }
 
-    /// The result, if an earlier call has already upgraded the data.
-    fn upgraded_already(&self, verb: &StageUpgrade, label: &Label) -> Result<Option<StagedData>> {
-        let marker = self.markers.get(&verb.plan.id, label)?.filter(|m| m.snapshot == marked(verb));
-        let is_there = self.volumes.verified_root(&verb.plan)?.dir_state(label.as_str())?
+    /// Returns the result if an earlier call has already upgraded the data.
+    fn finished_upgrade(&self, verb: &StageUpgrade, label: &Label) -> Result<Option<StagedData>> {
+        let marker =
+            self.markers.get(&verb.plan.id, label)?.filter(|m| m.snapshot == marker_name(verb));
+        let exists = self.volumes.verified_root(&verb.plan)?.dir_state(label.as_str())?
             == DirectoryState::NonEmpty;
         Ok(match marker.map(|m| m.stage) {
-            Some(Stage::Ready { reply }) if is_there => Some(*reply),
+            Some(Stage::Ready { reply }) if exists => Some(*reply),
             _ => None,
         })
     }
@@ -153,25 +155,25 @@ impl Agent {
         context: &CallContext,
     ) -> Result<StagedData> {
         let started_at = Instant::now();
-        let (old, new) = self.old_and_new(verb, label).await?;
+        let (old, new) = self.old_and_new_nodes(verb, label).await?;
         let upgrades = upgrades(self.engine(&verb.plan.engine)?.as_ref())?;
-        let bytes = self.refuse_without_copy(&old).await?;
+        let bytes = self.require_space_for_copy(&old).await?;
         self.mark_upgrade(verb, label, Stage::Fetching).await?;
         context.progress.start_phase(&format!(
             "upgrading a copy of the data to version {}",
             new.installed.version
         ));
         upgrades.convert(&old, &new, &context.progress).await?;
-        let instance = isolated(&verb.plan.id, label);
-        let ran = self.run_upgraded(&new, &instance, verb, context).await;
+        let instance = isolated_id(&verb.plan.id, label);
+        let outcome = self.run_upgraded(&new, &instance, verb, context).await;
         // The isolated instance always ends here.
         let ended = self.end_isolated(&instance, StopMode::Kill).await;
-        let UpgradeChecks { checks, proof: test_checks, start_seconds, proof_seconds } = ran?;
+        let UpgradeChecks { checks, test_checks, start_seconds, test_seconds } = outcome?;
         ended?;
         let data = self.volumes.verified_root(&verb.plan)?.open(label.as_str())?;
         blocking(move || Ok(rustix::fs::syncfs(&data).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
-        let seconds = started_at.elapsed().as_secs_f64() - proof_seconds;
+        let seconds = started_at.elapsed().as_secs_f64() - test_seconds;
         let reply = StagedData {
             checks,
             facts: BackupMetadata::default(),
@@ -186,8 +188,9 @@ impl Agent {
         Ok(reply)
     }
 
-    /// The data as the old version left it, and the place for the upgraded data.
-    async fn old_and_new(&self, verb: &StageUpgrade, label: &Label) -> Result<(Node, Node)> {
+    /// Returns the node with the data that the old version left, and the node for the upgraded
+    /// data.
+    async fn old_and_new_nodes(&self, verb: &StageUpgrade, label: &Label) -> Result<(Node, Node)> {
         let mut old = self.node(&verb.plan).await?;
         let mut new = self.node(&verb.to).await?;
         if !verb.source.is_empty() {
@@ -200,8 +203,8 @@ impl Agent {
         Ok((old, new))
     }
 
-    /// The size of the node's data. An error if there is no space for a copy.
-    async fn refuse_without_copy(&self, node: &Node) -> Result<u64> {
+    /// Returns the size of the node's data. Fails if there is no space for a copy.
+    async fn require_space_for_copy(&self, node: &Node) -> Result<u64> {
         let data = node.paths.data.clone();
         let bytes = blocking(move || Ok(tree_bytes(&data))).await?;
         let needed = bytes.saturating_add(bytes / 10).saturating_add(OWN_FILES_BYTES);
@@ -209,9 +212,9 @@ impl Agent {
         if free >= needed {
             return Ok(bytes);
         }
-        let place = self.config.data_dir.display();
+        let data_dir = self.config.data_dir.display();
         let message = format!(
-            "an upgrade needs space for a copy of the data, {}, but {place} has only {} free",
+            "an upgrade needs space for a copy of the data, {}, but {data_dir} has only {} free",
             mib(needed),
             mib(free)
         );
@@ -253,15 +256,16 @@ impl Agent {
             upgrades(engine.as_ref())?.finish(node, progress),
         )
         .await?;
-        let proving = Instant::now();
-        let mut proof = match &verb.restore_test {
-            Some(drill) => {
-                self.prove(node, instance, &BackupMetadata::default(), drill, progress).await?
+        let test_started_at = Instant::now();
+        let mut test_checks = match &verb.restore_test {
+            Some(options) => {
+                self.run_test_checks(node, instance, &BackupMetadata::default(), options, progress)
+                    .await?
             }
             None => vec![],
         };
         if verb.restore_test.is_some() {
-            proof.extend(
+            test_checks.extend(
                 with_heartbeat(
                     progress,
                     "trying the new version",
@@ -270,17 +274,17 @@ impl Agent {
                 .await?,
             );
         }
-        let proof_seconds = proving.elapsed().as_secs_f64();
+        let test_seconds = test_started_at.elapsed().as_secs_f64();
         self.stop_cleanly(instance, context).await?;
         if verb.restore_test.is_some() {
-            proof.push(self.read_log(&node.plan.engine, instance).await?);
+            test_checks.push(self.check_log(&node.plan.engine, instance).await?);
         }
-        Ok(UpgradeChecks { checks, proof, start_seconds, proof_seconds })
+        Ok(UpgradeChecks { checks, test_checks, start_seconds, test_seconds })
     }
 
     async fn mark_upgrade(&self, verb: &StageUpgrade, label: &Label, stage: Stage) -> Result<()> {
         let marker = Marker {
-            snapshot: marked(verb),
+            snapshot: marker_name(verb),
             source: verb.plan.cluster.clone(),
             until: None,
             stage,
@@ -289,8 +293,8 @@ impl Agent {
     }
 }
 
-/// What stands in the marker in the place of a snapshot.
-fn marked(verb: &StageUpgrade) -> String {
+/// Returns the text that an upgrade's marker has in place of a snapshot's ID.
+fn marker_name(verb: &StageUpgrade) -> String {
     format!("upgrade to {}", verb.to.version)
 }
 
@@ -302,7 +306,7 @@ fn upgrades(engine: &dyn Engine) -> Result<&dyn Upgrades> {
     engine.capabilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, message))
 }
 
-/// The settings that `version` has too, and a warning for each of the others.
+/// Returns the settings that `version` has too, and a warning for each of the others.
 fn known_settings(
     engine: &dyn Engine,
     plan: &NodePlan,
@@ -310,9 +314,9 @@ fn known_settings(
 ) -> (BTreeMap<String, String>, Vec<String>) {
     let known: BTreeSet<String> = engine.parameters(version).into_iter().map(|p| p.name).collect();
     let is_known = |(name, _): &(String, String)| name == PRELOAD_SETTING || known.contains(name);
-    let (kept, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
+    let (supported, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
         plan.settings.clone().into_iter().partition(is_known);
     let warning = |name: &String| format!("version {version} has no setting {name}; it is removed");
     let warnings = removed.keys().map(warning).collect();
-    (kept, warnings)
+    (supported, warnings)
 }

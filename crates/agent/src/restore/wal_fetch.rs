@@ -26,11 +26,11 @@ use std::{
     time::Duration,
 };
 
-/// The directory that gets the parts, as `0`, `1`, ..., oldest first.
-const FETCHED: &str = "mainstay_log";
+/// The name of the directory that receives the parts, as `0`, `1`, ..., oldest first.
+const FETCH_DIR: &str = "mainstay_log";
 /// Most of a part's time goes into waiting for the storage's replies.
-const PARTS_AT_ONCE: usize = 4;
-const LOOK: Duration = Duration::from_millis(100);
+const CONCURRENT_PARTS: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One download of a restore's WAL.
 struct Download<'a> {
@@ -38,7 +38,7 @@ struct Download<'a> {
     /// A directory below the node's root.
     dir: PathBuf,
     progress: Progress,
-    /// Whether its progress is shown as that of the restore.
+    /// Whether the download's progress is shown as that of the restore.
     is_shown: AtomicBool,
 }
 
@@ -47,7 +47,7 @@ impl<'a> Download<'a> {
         let progress = Progress::default().into_wal_fetch();
         progress.start_phase("fetching the WAL archive");
         progress.set_total(replay.bytes);
-        Download { replay, dir: parent.join(FETCHED), progress, is_shown: AtomicBool::new(false) }
+        Download { replay, dir: parent.join(FETCH_DIR), progress, is_shown: AtomicBool::new(false) }
     }
 
     fn show(&self) {
@@ -58,16 +58,16 @@ impl<'a> Download<'a> {
 impl Agent {
     /// Runs `work`, and meanwhile downloads the WAL for [`Agent::fetch_wal`]. The WAL waits in the
     /// instance's own directory, as engines refuse unknown files when they check a backup.
-    pub(super) async fn with_wal_ahead<T>(
+    pub(super) async fn with_wal_download<T>(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let Some(replay) = beside.verb.replay.as_ref().filter(|replay| !replay.parts.is_empty())
+        let Some(replay) = staged.verb.replay.as_ref().filter(|replay| !replay.parts.is_empty())
         else {
             return work.await;
         };
-        let download = Download::new(replay, &beside.node.paths.run);
+        let download = Download::new(replay, &staged.node.paths.run);
         // A restore that overwrites the data keeps that directory from one attempt to the next.
         let left_over = download.dir.clone();
         blocking(move || match files::remove_dir_all(&left_over) {
@@ -86,96 +86,101 @@ impl Agent {
             result
         };
         let (result, downloaded) =
-            futures::join!(working, Box::pin(self.download_wal(beside, &download)));
+            futures::join!(working, Box::pin(self.download_wal(staged, &download)));
         let value = result?;
         downloaded?;
-        beside.has_wal_ahead.store(true, Ordering::Relaxed);
+        staged.is_wal_fetched.store(true, Ordering::Relaxed);
         Ok(value)
     }
 
     /// Puts the WAL next to the data and tells the engine to replay it.
     pub(super) async fn fetch_wal(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         replay: &WalReplay,
     ) -> Result<()> {
-        let archiver = self.wal_archiver(&beside.verb.plan.engine)?;
-        let paths = &beside.node.paths;
+        let archiver = self.wal_archiver(&staged.verb.plan.engine)?;
+        let paths = &staged.node.paths;
         let download = Download::new(replay, &paths.data);
-        if beside.has_wal_ahead.swap(false, Ordering::Relaxed) {
-            files::rename(paths.run.join(FETCHED), &download.dir)
+        if staged.is_wal_fetched.swap(false, Ordering::Relaxed) {
+            files::rename(paths.run.join(FETCH_DIR), &download.dir)
                 .map_err(|e| Error::from(e).context("moving the downloaded WAL to the data"))?;
         } else {
             download.show();
-            Box::pin(self.download_wal(beside, &download)).await?;
+            Box::pin(self.download_wal(staged, &download)).await?;
         }
-        archiver.prepare_replay(&beside.node, &download.dir, replay.until).await
+        archiver.prepare_replay(&staged.node, &download.dir, replay.until).await
     }
 
-    /// After a failure it waits for the parts that are under way, so that nothing writes to the
-    /// directory while that is deleted.
+    /// Downloads all parts. After a failure it waits for the parts that are under way, so that
+    /// nothing writes to the directory while that is deleted.
     async fn download_wal(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         download: &Download<'_>,
     ) -> Result<()> {
-        let shown = &beside.act.progress;
-        let own = &download.progress;
-        if shown.is_background() {
-            own.set_background();
+        let restore_progress = &staged.context.progress;
+        let download_progress = &download.progress;
+        if restore_progress.is_background() {
+            download_progress.set_background();
         }
         let storage = self.open_repository(&download.replay.repository).await?;
         let mut running = FuturesUnordered::new();
         let mut waiting = 0..download.replay.parts.len();
         let mut failure = None;
         loop {
-            if shown.is_cancelled() {
-                own.cancel();
+            if restore_progress.is_cancelled() {
+                download_progress.cancel();
             }
-            let room = if own.is_cancelled() { 0 } else { PARTS_AT_ONCE - running.len() };
-            for number in waiting.by_ref().take(room) {
-                running.push(self.fetch_part(beside, download, storage.as_ref(), number));
+            let free_slots =
+                if download_progress.is_cancelled() { 0 } else { CONCURRENT_PARTS - running.len() };
+            for number in waiting.by_ref().take(free_slots) {
+                running.push(self.fetch_part(staged, download, storage.as_ref(), number));
             }
             if download.is_shown.load(Ordering::Relaxed) {
-                shown.mirror(&own.sample());
+                restore_progress.mirror(&download_progress.sample());
             }
-            match tokio::time::timeout(LOOK, running.next()).await {
+            match tokio::time::timeout(POLL_INTERVAL, running.next()).await {
                 Ok(None) => break,
                 Ok(Some(Err(e))) => {
                     failure.get_or_insert(e);
-                    own.cancel();
+                    download_progress.cancel();
                 }
                 Ok(Some(Ok(()))) | Err(_) => {}
             }
         }
-        if own.is_cancelled() { Err(failure.unwrap_or_else(cancelled)) } else { Ok(()) }
+        if download_progress.is_cancelled() {
+            Err(failure.unwrap_or_else(cancelled))
+        } else {
+            Ok(())
+        }
     }
 
     async fn fetch_part(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         download: &Download<'_>,
         storage: &dyn Storage,
         number: usize,
     ) -> Result<()> {
         let snapshot = &download.replay.parts[number];
-        let root = self.volumes.verified_root(&beside.verb.plan)?;
-        let below = download
+        let root = self.volumes.verified_root(&staged.verb.plan)?;
+        let part_dir = download
             .dir
             .strip_prefix(root.path())
             .map_err(Error::internal)?
             .join(number.to_string());
-        let place = move |snapshot_path: &Path| {
-            snapshot_path.starts_with(SEGMENTS_DIR).then(|| below.join(snapshot_path))
+        let map_path = move |snapshot_path: &Path| {
+            snapshot_path.starts_with(SEGMENTS_DIR).then(|| part_dir.join(snapshot_path))
         };
-        let sink = Arc::new(DirectorySink::new(root.open(".")?, beside.owner.clone(), place));
-        let got = storage
+        let sink = Arc::new(DirectorySink::new(root.open(".")?, staged.owner.clone(), map_path));
+        let result = storage
             .get(snapshot, Arc::clone(&sink) as Arc<dyn SnapshotSink>, &download.progress)
             .await;
-        if let Some(entry) = sink.refused() {
+        if let Some(entry) = sink.refusal() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
-        got.map_err(|e| {
+        result.map_err(|e| {
             e.context(format!("fetching a part of the WAL archive, snapshot {snapshot}"))
         })
     }

@@ -1,4 +1,4 @@
-//! The client of etcd, with the real one.
+//! Tests the etcd client against a real etcd.
 
 use mainstay_coordination::Etcd;
 use mainstay_model::{

@@ -21,12 +21,12 @@ pub struct Host {
     agent: Option<Arc<Agent>>,
 }
 
-static SOCKETS: AtomicU64 = AtomicU64::new(0);
+static SOCKET_COUNT: AtomicU64 = AtomicU64::new(0);
 
 impl Host {
     pub async fn new() -> Host {
         let mut host = Host::stopped();
-        host.open().await.unwrap();
+        host.start().await.unwrap();
         host
     }
 
@@ -42,7 +42,7 @@ impl Host {
         }
     }
 
-    fn parts(&self) -> AgentConfig {
+    fn config(&self) -> AgentConfig {
         AgentConfig {
             data_dir: self.world.data_dir(),
             engines: self.world.engines(),
@@ -61,17 +61,19 @@ impl Host {
     }
 
     /// Starts an agent on the world's data directory.
-    pub async fn open(&mut self) -> Result<()> {
+    pub async fn start(&mut self) -> Result<()> {
         let process = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .unwrap();
-        let socket =
-            self.world.scratch().join(format!("{}.sock", SOCKETS.fetch_add(1, Ordering::Relaxed)));
-        let parts = self.parts();
+        let socket = self
+            .world
+            .scratch()
+            .join(format!("{}.sock", SOCKET_COUNT.fetch_add(1, Ordering::Relaxed)));
+        let config = self.config();
         let opened = process
-            .spawn(async move { Agent::open(parts).await })
+            .spawn(async move { Agent::open(config).await })
             .await
             .map_err(Error::internal)?;
         self.process = Some(process);
@@ -88,7 +90,7 @@ impl Host {
         Ok(())
     }
 
-    /// kill -9.
+    /// Kills the agent, like `kill -9`.
     pub async fn kill(&mut self) {
         self.agent = None;
         self.client = None;
@@ -107,27 +109,28 @@ impl Host {
     }
 
     /// Performs a verb at generation 1.
-    pub async fn does<V: Verb>(&self, verb: V) -> Result<V::Reply> {
-        self.does_at(1, verb).await
+    pub async fn perform<V: Verb>(&self, verb: V) -> Result<V::Reply> {
+        self.perform_at(1, verb).await
     }
 
-    pub async fn does_at<V: Verb>(&self, generation: i64, verb: V) -> Result<V::Reply> {
+    pub async fn perform_at<V: Verb>(&self, generation: i64, verb: V) -> Result<V::Reply> {
         self.client().perform("op", generation, &verb, |_| {}).await
     }
 
-    pub async fn fails<V: Verb>(&self, verb: V) -> Error {
-        match self.does(verb).await {
+    /// Performs a verb that must fail, and returns its error.
+    pub async fn expect_error<V: Verb>(&self, verb: V) -> Error {
+        match self.perform(verb).await {
             Err(e) => e,
             Ok(_) => panic!("{} succeeded", V::NAME),
         }
     }
 
-    pub fn runs(&self, id: impl std::fmt::Display) -> bool {
+    pub fn is_running(&self, id: impl std::fmt::Display) -> bool {
         self.world.runtime.processes().get(&InstanceId(id.to_string())).is_some_and(|p| p.runs())
     }
 
-    /// Names of instances that are recorded and belong to no served node.
-    pub fn isolated(&self) -> Vec<String> {
+    /// Returns the IDs of the instances that run next to a node's data.
+    pub fn isolated_instances(&self) -> Vec<String> {
         self.world
             .runtime
             .processes()

@@ -1,6 +1,6 @@
-//! Probes, logs, routes and the host's description.
+//! Tests probes, logs, routes and the host's description.
 
-use crate::{host::Host, lifecycle::pair};
+use crate::{host::Host, lifecycle::create_pair};
 use mainstay_agent::GatewayProcesses;
 use mainstay_drivers::runtime::{InstanceId, Runtime};
 use mainstay_model::{ErrorKind, NodeId, cluster::SocketAddress, node::EngineState, route::*};
@@ -10,48 +10,48 @@ use std::{sync::Arc, time::Duration};
 #[tokio::test(flavor = "multi_thread")]
 async fn every_probe_is_answered_in_time() {
     let host = Host::new().await;
-    let (one, two) = pair(&host, "memo").await;
-    let three = host.world.plan("memo", &host.cluster, 3);
-    host.does(BootstrapNode { plan: three.clone() }).await.unwrap();
-    let stranger = host.world.plan("memo", &host.cluster, 4);
-    host.does(StopNode { node: two.id.clone() }).await.unwrap();
+    let (first, second) = create_pair(&host, "memo").await;
+    let third = host.world.plan("memo", &host.cluster, 3);
+    host.perform(BootstrapNode { plan: third.clone() }).await.unwrap();
+    let unknown_node = host.world.plan("memo", &host.cluster, 4);
+    host.perform(StopNode { node: second.id.clone() }).await.unwrap();
     for _ in 0..4 {
-        host.world.runtime.crash(&InstanceId(three.id.to_string()));
+        host.world.runtime.crash(&InstanceId(third.id.to_string()));
     }
     host.world.faults.delay("engine.probe", Duration::from_secs(3600));
-    let begun = std::time::Instant::now();
-    let seen = host
+    let started_at = std::time::Instant::now();
+    let observations = host
         .client()
         .call(&ProbeNodes {
-            plans: vec![one.clone(), two.clone(), three.clone(), stranger.clone()],
+            plans: vec![first.clone(), second.clone(), third.clone(), unknown_node.clone()],
         })
         .await
         .unwrap();
     mainstay_testkit::assert_fast(
         "a probe of a node that hangs",
-        begun.elapsed(),
+        started_at.elapsed(),
         Duration::from_secs(5),
     );
-    let state = |id: &NodeId| seen[id.as_str()].state;
-    assert_eq!(state(&one.id), EngineState::Unknown);
-    assert_eq!(state(&two.id), EngineState::Stopped);
-    assert_eq!(state(&three.id), EngineState::Crashed);
-    assert_eq!(state(&stranger.id), EngineState::Unknown);
-    assert!(seen.values().all(|o| o.detail.is_some()));
+    let state = |id: &NodeId| observations[id.as_str()].state;
+    assert_eq!(state(&first.id), EngineState::Unknown);
+    assert_eq!(state(&second.id), EngineState::Stopped);
+    assert_eq!(state(&third.id), EngineState::Crashed);
+    assert_eq!(state(&unknown_node.id), EngineState::Unknown);
+    assert!(observations.values().all(|o| o.detail.is_some()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_poll_needs_each_version_of_a_plan_once() {
     let host = Host::new().await;
-    let (one, two) = pair(&host, "memo").await;
+    let (first, second) = create_pair(&host, "memo").await;
     let poll = async |version, plans| {
-        let versions = vec![(one.id.clone(), 1), (two.id.clone(), version)];
-        let seen = host.client().call(&PollNodes { versions, plans }).await.unwrap()?;
-        Some([seen[0].state, seen[1].state])
+        let versions = vec![(first.id.clone(), 1), (second.id.clone(), version)];
+        let observations = host.client().call(&PollNodes { versions, plans }).await.unwrap()?;
+        Some([observations[0].state, observations[1].state])
     };
     assert_eq!(poll(1, vec![]).await, None);
-    assert_eq!(poll(1, vec![one.clone(), two.clone()]).await, Some([EngineState::Ready; 2]));
-    host.does(StopNode { node: two.id.clone() }).await.unwrap();
+    assert_eq!(poll(1, vec![first.clone(), second.clone()]).await, Some([EngineState::Ready; 2]));
+    host.perform(StopNode { node: second.id.clone() }).await.unwrap();
     assert_eq!(poll(1, vec![]).await, Some([EngineState::Ready, EngineState::Stopped]));
     assert_eq!(poll(2, vec![]).await, None);
 }
@@ -59,31 +59,31 @@ async fn a_poll_needs_each_version_of_a_plan_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_are_clean_and_usage_is_counted() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "memo").await;
-    let log = host.world.data_dir().join(format!("nodes/{}/log/fake.log", one.id));
+    let (first, _) = create_pair(&host, "memo").await;
+    let log = host.world.data_dir().join(format!("nodes/{}/log/fake.log", first.id));
     std::fs::write(log, "first\n\x1b]52;c;aGk=\x07second\x1b[2J\n").unwrap();
     assert_eq!(
-        host.client().call(&GetNodeLogs { node: one.id.clone(), lines: 1 }).await.unwrap(),
+        host.client().call(&GetNodeLogs { node: first.id.clone(), lines: 1 }).await.unwrap(),
         ["second"]
     );
-    let usage = host.client().call(&GetNodeUsage { node: one.id.clone() }).await.unwrap();
+    let usage = host.client().call(&GetNodeUsage { node: first.id.clone() }).await.unwrap();
     assert!(usage.data_bytes > 0);
     assert!(usage.disk_free_bytes > 0);
     assert!(usage.usage.memory_bytes > 0);
-    let strange = NodeId::new();
+    let unknown_node = NodeId::new();
     let measured = host
         .client()
-        .call(&MeasureNodes { nodes: vec![one.id.clone(), strange], with_traffic: false })
+        .call(&MeasureNodes { nodes: vec![first.id.clone(), unknown_node], with_traffic: false })
         .await
         .unwrap()
         .nodes;
     assert_eq!(
         measured.keys().collect::<Vec<_>>(),
-        [one.id.as_str()],
+        [first.id.as_str()],
         "of one that is not here nothing is said"
     );
-    assert!(measured[one.id.as_str()].host.cpus > 0);
-    assert!(measured[one.id.as_str()].usage.memory_bytes > 0);
+    assert!(measured[first.id.as_str()].host.cpus > 0);
+    assert!(measured[first.id.as_str()].usage.memory_bytes > 0);
     assert_eq!(
         host.client().call(&GetNodeLogs { node: NodeId::new(), lines: 1 }).await.unwrap_err().kind,
         ErrorKind::NotFound
@@ -93,22 +93,24 @@ async fn logs_are_clean_and_usage_is_counted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_host_describes_itself() {
     let host = Host::new().await;
-    let d = host.client().call(&DescribeAgent {}).await.unwrap();
-    let names: Vec<_> = d.engines.iter().map(|e| e.name.as_str()).collect();
+    let description = host.client().call(&DescribeAgent {}).await.unwrap();
+    let names: Vec<_> = description.engines.iter().map(|e| e.name.as_str()).collect();
     assert_eq!(names, ["memo", "ledger"]);
     assert!(
-        d.engines
+        description
+            .engines
             .iter()
             .all(|e| e.available && e.capabilities[..3] == ["failover", "backups", "accounts"])
     );
     assert_eq!(
-        d.engines
+        description
+            .engines
             .iter()
             .map(|e| e.capabilities.iter().any(|c| c == "point_in_time"))
             .collect::<Vec<_>>(),
         [false, true]
     );
-    assert_eq!(d.engine_properties.len(), 2);
+    assert_eq!(description.engine_properties.len(), 2);
     let names = NameAccounts {
         engine: "ledger".into(),
         cluster: mainstay_model::ClusterName::parse("my-shop").unwrap(),
@@ -119,7 +121,7 @@ async fn the_host_describes_itself() {
     );
     let mut plan = host.world.plan("memo", &host.cluster, 1);
     plan.version = "3.14".into();
-    let e = host.fails(BootstrapNode { plan }).await;
+    let e = host.expect_error(BootstrapNode { plan }).await;
     assert_eq!(e.code, "engine_not_installed");
     assert!(e.message.contains("it comes with the testkit"), "{e}");
 }
@@ -147,7 +149,7 @@ async fn routes_are_passed_on() {
         plain_text_refusal: vec![],
     };
     assert_eq!(
-        host.does(SetRoute { route: route.clone(), engine: String::new() })
+        host.perform(SetRoute { route: route.clone(), engine: String::new() })
             .await
             .unwrap()
             .generation,
@@ -157,7 +159,7 @@ async fn routes_are_passed_on() {
     let digest =
         host.client().call(&PollRoutes { digest: None }).await.unwrap().map(|polled| polled.digest);
     assert_eq!(host.client().call(&PollRoutes { digest }).await.unwrap(), None);
-    host.does(SetRoute {
+    host.perform(SetRoute {
         route: ClusterRoute { generation: 4, ..route.clone() },
         engine: String::new(),
     })
@@ -169,11 +171,14 @@ async fn routes_are_passed_on() {
         4
     );
     let e = host
-        .fails(SetRoute { route: ClusterRoute { generation: 2, ..route }, engine: String::new() })
+        .expect_error(SetRoute {
+            route: ClusterRoute { generation: 2, ..route },
+            engine: String::new(),
+        })
         .await;
     assert_eq!(e.code, "stale_generation");
     for _ in 0..2 {
-        host.does(RemoveRoute { cluster: host.cluster.clone() }).await.unwrap();
+        host.perform(RemoveRoute { cluster: host.cluster.clone() }).await.unwrap();
     }
     assert!(host.world.endpoint.routes().is_empty());
 }

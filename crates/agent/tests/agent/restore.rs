@@ -1,6 +1,6 @@
-//! Backups, restores beside the live data, swaps and downloads.
+//! Tests backups, restores beside the live data, swaps and downloads.
 
-use crate::{host::Host, lifecycle::pair};
+use crate::{host::Host, lifecycle::create_pair};
 use futures::StreamExt;
 use mainstay_drivers::{
     engine::NodePlan,
@@ -13,7 +13,7 @@ use mainstay_model::{Error, ErrorKind, Time};
 use mainstay_rpc::verbs::*;
 use std::{collections::BTreeMap, io::Read, path::Path};
 
-pub async fn backed_up(host: &Host, plan: &NodePlan) -> StoredSnapshot {
+pub async fn back_up(host: &Host, plan: &NodePlan) -> StoredSnapshot {
     let repositories = vec![host.world.repository(&plan.cluster)];
     let capture = CaptureBackup {
         provenance: None,
@@ -27,15 +27,15 @@ pub async fn backed_up(host: &Host, plan: &NodePlan) -> StoredSnapshot {
         shards: Default::default(),
         cold: None,
     };
-    stored(host.does(capture).await.unwrap()).unwrap()
+    only_copy(host.perform(capture).await.unwrap()).unwrap()
 }
 
-/// The result of the only copy.
-pub fn stored(mut results: Vec<Result<StoredSnapshot, Error>>) -> Result<StoredSnapshot, Error> {
+/// Returns the result of the only copy of a backup.
+pub fn only_copy(mut results: Vec<Result<StoredSnapshot, Error>>) -> Result<StoredSnapshot, Error> {
     results.pop().expect("one for each repository")
 }
 
-pub fn beside(host: &Host, plan: &NodePlan, stored: &StoredSnapshot) -> StageRestore {
+pub fn stage_restore(host: &Host, plan: &NodePlan, stored: &StoredSnapshot) -> StageRestore {
     let repository = host.world.repository(&host.cluster);
     StageRestore {
         plan: plan.clone(),
@@ -60,13 +60,13 @@ fn swap_back(plan: &NodePlan) -> SwapBack {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_counts_among_what_was_done_last() {
     let mut host = Host::new().await;
-    let (one, _) = pair(&host, "memo").await;
-    let before = host.does(GetAgentRecords {}).await.unwrap().generation;
-    let repositories = vec![host.world.repository(&one.cluster)];
-    let label = host.world.label(&one.cluster);
+    let (first, _) = create_pair(&host, "memo").await;
+    let before = host.perform(GetAgentRecords {}).await.unwrap().generation;
+    let repositories = vec![host.world.repository(&first.cluster)];
+    let label = host.world.label(&first.cluster);
     let capture = CaptureBackup {
         provenance: None,
-        plan: one,
+        plan: first,
         repositories,
         label,
         barrier: None,
@@ -76,114 +76,115 @@ async fn a_backup_counts_among_what_was_done_last() {
         shards: Default::default(),
         cold: None,
     };
-    stored(host.does_at(before + 5, capture).await.unwrap()).unwrap();
+    only_copy(host.perform_at(before + 5, capture).await.unwrap()).unwrap();
     host.kill().await;
-    host.open().await.unwrap();
-    assert_eq!(host.does(GetAgentRecords {}).await.unwrap().generation, before + 5);
+    host.start().await.unwrap();
+    assert_eq!(host.perform(GetAgentRecords {}).await.unwrap().generation, before + 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_in_place_and_its_undo() {
     for name in ["memo", "ledger"] {
         let host = Host::new().await;
-        let (one, _) = pair(&host, name).await;
-        let stored = backed_up(&host, &one).await;
+        let (first, _) = create_pair(&host, name).await;
+        let stored = back_up(&host, &first).await;
         let engine = host.world.engine(name);
-        engine.write(&one.id, "mistake").unwrap();
+        engine.write(&first.id, "mistake").unwrap();
 
-        let first = host.does(beside(&host, &one, &stored)).await.unwrap();
-        assert!(first.checks.iter().all(|c| c.ok));
-        assert!(first.checks.len() == 2);
-        assert_eq!(engine.read(&one.id).unwrap(), ["a", "b", "mistake"], "the live data goes on");
-        assert!(host.isolated().is_empty());
-        let fetched = host.world.faults.visits("storage.get");
+        let staged = host.perform(stage_restore(&host, &first, &stored)).await.unwrap();
+        assert!(staged.checks.iter().all(|c| c.ok));
+        assert!(staged.checks.len() == 2);
+        assert_eq!(engine.read(&first.id).unwrap(), ["a", "b", "mistake"], "the live data goes on");
+        assert!(host.isolated_instances().is_empty());
+        let fetches = host.world.faults.visits("storage.get");
         assert_eq!(
-            host.does(beside(&host, &one, &stored)).await.unwrap(),
-            first,
+            host.perform(stage_restore(&host, &first, &stored)).await.unwrap(),
+            staged,
             "a lost reply is given again"
         );
-        assert_eq!(host.world.faults.visits("storage.get"), fetched);
+        assert_eq!(host.world.faults.visits("storage.get"), fetches);
 
-        assert_eq!(host.fails(swap(&one)).await.code, "node_running");
-        host.does(StopNode { node: one.id.clone() }).await.unwrap();
+        assert_eq!(host.expect_error(swap(&first)).await.code, "node_running");
+        host.perform(StopNode { node: first.id.clone() }).await.unwrap();
         for _ in 0..2 {
-            host.does(swap(&one)).await.unwrap();
+            host.perform(swap(&first)).await.unwrap();
         }
-        host.does(StartNode { plan: one.clone() }).await.unwrap();
-        assert_eq!(engine.read(&one.id).unwrap(), ["a", "b"]);
-        assert!(engine.log_in(&one.id, "app", "users-password").unwrap());
+        host.perform(StartNode { plan: first.clone() }).await.unwrap();
+        assert_eq!(engine.read(&first.id).unwrap(), ["a", "b"]);
+        assert!(engine.log_in(&first.id, "app", "users-password").unwrap());
 
-        host.does(StopNode { node: one.id.clone() }).await.unwrap();
+        host.perform(StopNode { node: first.id.clone() }).await.unwrap();
         for _ in 0..2 {
-            host.does(swap_back(&one)).await.unwrap();
+            host.perform(swap_back(&first)).await.unwrap();
         }
-        host.does(StartNode { plan: one.clone() }).await.unwrap();
-        assert_eq!(engine.read(&one.id).unwrap(), ["a", "b", "mistake"]);
-        let e = host.fails(beside(&host, &one, &stored)).await;
+        host.perform(StartNode { plan: first.clone() }).await.unwrap();
+        assert_eq!(engine.read(&first.id).unwrap(), ["a", "b", "mistake"]);
+        let e = host.expect_error(stage_restore(&host, &first, &stored)).await;
         assert_eq!(
             e.code, "directory_exists",
             "what was put aside is not taken for a half-made restore"
         );
         for _ in 0..2 {
-            host.does(RemoveInactiveData { node: one.id.clone(), label: "new".into() })
+            host.perform(RemoveInactiveData { node: first.id.clone(), label: "new".into() })
                 .await
                 .unwrap();
         }
-        host.does(beside(&host, &one, &stored)).await.unwrap();
+        host.perform(stage_restore(&host, &first, &stored)).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_to_a_new_node() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "ledger").await;
-    let stored = backed_up(&host, &one).await;
+    let (first, _) = create_pair(&host, "ledger").await;
+    let stored = back_up(&host, &first).await;
     let new = NodePlan {
         cluster: mainstay_model::ClusterId::new(),
         ..host.world.plan("ledger", &host.cluster, 9)
     };
-    host.does(PrepareNode { plan: new.clone() }).await.unwrap();
-    assert_eq!(host.fails(StartNode { plan: new.clone() }).await.code, "not_initialised");
-    host.does(beside(&host, &new, &stored)).await.unwrap();
-    host.does(swap(&new)).await.unwrap();
-    host.does(StartNode { plan: new.clone() }).await.unwrap();
+    host.perform(PrepareNode { plan: new.clone() }).await.unwrap();
+    assert_eq!(host.expect_error(StartNode { plan: new.clone() }).await.code, "not_initialised");
+    host.perform(stage_restore(&host, &new, &stored)).await.unwrap();
+    host.perform(swap(&new)).await.unwrap();
+    host.perform(StartNode { plan: new.clone() }).await.unwrap();
     assert_eq!(host.world.ledger.read(&new.id).unwrap(), ["a", "b"]);
-    host.does(StopNode { node: new.id.clone() }).await.unwrap();
-    host.does(swap_back(&new)).await.unwrap();
-    assert_eq!(host.fails(StartNode { plan: new.clone() }).await.code, "not_initialised");
-    host.does(RemoveNode { node: new.id.clone() }).await.unwrap();
+    host.perform(StopNode { node: new.id.clone() }).await.unwrap();
+    host.perform(swap_back(&new)).await.unwrap();
+    assert_eq!(host.expect_error(StartNode { plan: new.clone() }).await.code, "not_initialised");
+    host.perform(RemoveNode { node: new.id.clone() }).await.unwrap();
 }
 
-/// A crash may leave a swap at any of its renames; whichever verb comes then finishes its own way.
+/// A crash may leave a swap after any of its renames. Both the swap and its undo can finish from
+/// there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_swap_that_was_interrupted_goes_either_way() {
     for renames in 0..=2 {
         for back in [false, true] {
             let mut host = Host::new().await;
-            let (one, _) = pair(&host, "memo").await;
-            let stored = backed_up(&host, &one).await;
-            host.world.memo.write(&one.id, "later").unwrap();
-            host.does(beside(&host, &one, &stored)).await.unwrap();
-            host.does(StopNode { node: one.id.clone() }).await.unwrap();
+            let (first, _) = create_pair(&host, "memo").await;
+            let stored = back_up(&host, &first).await;
+            host.world.memo.write(&first.id, "later").unwrap();
+            host.perform(stage_restore(&host, &first, &stored)).await.unwrap();
+            host.perform(StopNode { node: first.id.clone() }).await.unwrap();
             host.kill().await;
-            let root = host.world.data_dir().join("nodes").join(one.id.as_str());
+            let root = host.world.data_dir().join("nodes").join(first.id.as_str());
             for (from, to) in [("data", "old"), ("new", "data")].iter().take(renames) {
                 std::fs::rename(root.join(from), root.join(to)).unwrap();
             }
-            host.open().await.unwrap();
+            host.start().await.unwrap();
             if back {
-                host.does(swap_back(&one)).await.unwrap();
-                host.does(RemoveInactiveData { node: one.id.clone(), label: "new".into() })
+                host.perform(swap_back(&first)).await.unwrap();
+                host.perform(RemoveInactiveData { node: first.id.clone(), label: "new".into() })
                     .await
                     .unwrap();
             } else {
-                host.does(swap(&one)).await.unwrap();
+                host.perform(swap(&first)).await.unwrap();
             }
-            host.does(StartNode { plan: one.clone() }).await.unwrap();
-            let wanted: &[&str] = if back { &["a", "b", "later"] } else { &["a", "b"] };
+            host.perform(StartNode { plan: first.clone() }).await.unwrap();
+            let expected: &[&str] = if back { &["a", "b", "later"] } else { &["a", "b"] };
             assert_eq!(
-                host.world.memo.read(&one.id).unwrap(),
-                wanted,
+                host.world.memo.read(&first.id).unwrap(),
+                expected,
                 "{renames} renames, back {back}"
             );
             assert_eq!(root.join("old").exists(), !back);
@@ -194,56 +195,59 @@ async fn a_swap_that_was_interrupted_goes_either_way() {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_is_put_aside_for_a_new_copy_and_taken_back() {
     let host = Host::new().await;
-    let (one, two) = pair(&host, "memo").await;
-    let (aside, back) = (
-        SwapData { plan: two.clone(), label: String::new(), aside: "old".into() },
-        SwapBack { plan: two.clone(), label: String::new(), aside: "old".into() },
-    );
-    host.does(StopNode { node: two.id.clone() }).await.unwrap();
+    let (first, second) = create_pair(&host, "memo").await;
+    let aside = SwapData { plan: second.clone(), label: String::new(), aside: "old".into() };
+    let back = SwapBack { plan: second.clone(), label: String::new(), aside: "old".into() };
+    host.perform(StopNode { node: second.id.clone() }).await.unwrap();
     for _ in 0..2 {
-        host.does(aside.clone()).await.unwrap();
+        host.perform(aside.clone()).await.unwrap();
     }
-    assert_eq!(host.fails(StartNode { plan: two.clone() }).await.code, "not_initialised");
+    assert_eq!(host.expect_error(StartNode { plan: second.clone() }).await.code, "not_initialised");
     for _ in 0..2 {
-        host.does(back.clone()).await.unwrap();
+        host.perform(back.clone()).await.unwrap();
     }
-    host.does(StartNode { plan: two.clone() }).await.unwrap();
+    host.perform(StartNode { plan: second.clone() }).await.unwrap();
 
-    host.does(StopNode { node: two.id.clone() }).await.unwrap();
-    host.does(aside).await.unwrap();
-    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) })
-        .await
-        .unwrap();
-    assert_eq!(host.world.memo.read(&two.id).unwrap(), ["a", "b"]);
-    host.does(StopNode { node: two.id.clone() }).await.unwrap();
-    host.does(back).await.unwrap();
-    host.does(StartNode { plan: two.clone() }).await.unwrap();
-    assert_eq!(host.world.memo.read(&two.id).unwrap(), ["a", "b"]);
+    host.perform(StopNode { node: second.id.clone() }).await.unwrap();
+    host.perform(aside).await.unwrap();
+    host.perform(JoinNode {
+        from: None,
+        plan: second.clone(),
+        upstream: host.world.upstream(&first),
+    })
+    .await
+    .unwrap();
+    assert_eq!(host.world.memo.read(&second.id).unwrap(), ["a", "b"]);
+    host.perform(StopNode { node: second.id.clone() }).await.unwrap();
+    host.perform(back).await.unwrap();
+    host.perform(StartNode { plan: second.clone() }).await.unwrap();
+    assert_eq!(host.world.memo.read(&second.id).unwrap(), ["a", "b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_data_is_restored_too() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "memo").await;
-    let stored = backed_up(&host, &one).await;
-    host.does(StopNode { node: one.id.clone() }).await.unwrap();
-    std::fs::remove_dir_all(host.world.data_dir().join(format!("nodes/{}/data", one.id))).unwrap();
-    host.does(beside(&host, &one, &stored)).await.unwrap();
-    host.does(swap(&one)).await.unwrap();
-    host.does(StartNode { plan: one.clone() }).await.unwrap();
-    assert_eq!(host.world.memo.read(&one.id).unwrap(), ["a", "b"]);
+    let (first, _) = create_pair(&host, "memo").await;
+    let stored = back_up(&host, &first).await;
+    host.perform(StopNode { node: first.id.clone() }).await.unwrap();
+    std::fs::remove_dir_all(host.world.data_dir().join(format!("nodes/{}/data", first.id)))
+        .unwrap();
+    host.perform(stage_restore(&host, &first, &stored)).await.unwrap();
+    host.perform(swap(&first)).await.unwrap();
+    host.perform(StartNode { plan: first.clone() }).await.unwrap();
+    assert_eq!(host.world.memo.read(&first.id).unwrap(), ["a", "b"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_test_stops_before_the_margin_and_a_recovery_goes_on() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "ledger").await;
-    let stored = backed_up(&host, &one).await;
+    let (first, _) = create_pair(&host, "ledger").await;
+    let stored = back_up(&host, &first).await;
     let before = host.world.snapshot();
     let faults = &host.world.faults;
     let test = || StageRestore {
         restore_test: Some(RestoreTestOptions { assertions: vec![] }),
-        ..beside(&host, &one, &stored)
+        ..stage_restore(&host, &first, &stored)
     };
 
     // The disk fills while the isolated instance runs. Its margin is 2 GiB.
@@ -252,35 +256,35 @@ async fn a_restore_test_stops_before_the_margin_and_a_recovery_goes_on() {
         faults.reached("engine.check").await;
         host.world.runtime.set_disk_free(2 << 30);
     };
-    let both = async { tokio::join!(host.fails(test()), filling).0 };
+    let both = async { tokio::join!(host.expect_error(test()), filling).0 };
     let limit = std::time::Duration::from_secs(15);
     let e = tokio::time::timeout(limit, both).await.expect("the test was not stopped");
     assert_eq!(e.kind, ErrorKind::NoSpace, "{e}");
-    assert!(host.isolated().is_empty());
+    assert!(host.isolated_instances().is_empty());
     assert_eq!(host.world.snapshot(), before);
     faults.clear();
 
-    assert_eq!(host.fails(test()).await.kind, ErrorKind::NoSpace);
-    host.does(beside(&host, &one, &stored)).await.unwrap();
+    assert_eq!(host.expect_error(test()).await.kind, ErrorKind::NoSpace);
+    host.perform(stage_restore(&host, &first, &stored)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "ledger").await;
-    let stored = backed_up(&host, &one).await;
+    let (first, _) = create_pair(&host, "ledger").await;
+    let stored = back_up(&host, &first).await;
     let before = host.world.snapshot();
     let faults = &host.world.faults;
 
     faults.switch("engine.check_finds_loss", true);
-    let e = host.fails(beside(&host, &one, &stored)).await;
+    let e = host.expect_error(stage_restore(&host, &first, &stored)).await;
     assert_eq!(e.kind, ErrorKind::Integrity);
     assert!(e.message.contains("row_counts"), "{e}");
     assert_eq!(host.world.snapshot(), before);
     faults.clear();
 
     host.world.runtime.set_disk_free(10);
-    let e = host.fails(beside(&host, &one, &stored)).await;
+    let e = host.expect_error(stage_restore(&host, &first, &stored)).await;
     assert_eq!(e.kind, ErrorKind::NoSpace);
     assert!(e.message.contains("(10 bytes) free"), "{e}");
     assert_eq!(host.world.snapshot(), before);
@@ -299,32 +303,35 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
         // The first stop makes sure that nothing is left over; the next ends what was started.
         if nth == 0 {
             faults.fail(point, 1, mainstay_model::Error::failed("fault".into(), "a fault"));
-            host.fails(beside(&host, &one, &stored)).await;
+            host.expect_error(stage_restore(&host, &first, &stored)).await;
             assert_eq!(host.world.snapshot(), before, "{point}");
         }
     }
-    let mut wrong = beside(&host, &one, &stored);
+    let mut wrong = stage_restore(&host, &first, &stored);
     wrong.plan = NodePlan { engine: "memo".into(), ..host.world.plan("memo", &host.cluster, 7) };
-    host.does(PrepareNode { plan: wrong.plan.clone() }).await.unwrap();
-    assert_eq!(host.fails(wrong.clone()).await.code, "other_engine");
-    host.does(RemoveNode { node: wrong.plan.id }).await.unwrap();
+    host.perform(PrepareNode { plan: wrong.plan.clone() }).await.unwrap();
+    assert_eq!(host.expect_error(wrong.clone()).await.code, "other_engine");
+    host.perform(RemoveNode { node: wrong.plan.id }).await.unwrap();
 
     host.world.storages.damage(&stored.snapshot);
-    assert_eq!(host.fails(beside(&host, &one, &stored)).await.kind, ErrorKind::Integrity);
+    assert_eq!(
+        host.expect_error(stage_restore(&host, &first, &stored)).await.kind,
+        ErrorKind::Integrity
+    );
     assert_eq!(host.world.snapshot(), before);
     let verify = VerifySnapshot {
         repository: host.world.repository(&host.cluster),
         snapshot: stored.snapshot,
         depth: ScrubDepth::Data,
     };
-    assert_eq!(host.fails(verify).await.kind, ErrorKind::Integrity);
+    assert_eq!(host.expect_error(verify).await.kind, ErrorKind::Integrity);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_smuggled_entry_is_refused_by_name() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "ledger").await;
-    let stored = backed_up(&host, &one).await;
+    let (first, _) = create_pair(&host, "ledger").await;
+    let stored = back_up(&host, &first).await;
     let before = host.world.snapshot();
     let kind = SnapshotEntryKind::File { size: 4 };
     let entry = SnapshotEntry {
@@ -334,7 +341,7 @@ async fn a_smuggled_entry_is_refused_by_name() {
         kind,
     };
     host.world.storages.smuggle(&stored.snapshot, entry, b"evil");
-    let e = host.fails(beside(&host, &one, &stored)).await;
+    let e = host.expect_error(stage_restore(&host, &first, &stored)).await;
     assert_eq!((e.kind, e.code.as_str()), (ErrorKind::Invalid, "unsafe_archive"));
     assert!(e.message.contains("evil"), "{e}");
     assert_eq!(host.world.snapshot(), before);
@@ -343,14 +350,14 @@ async fn a_smuggled_entry_is_refused_by_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_instance_does_not_outlive_its_agent() {
     let mut host = Host::new().await;
-    let (one, _) = pair(&host, "memo").await;
-    let stored = backed_up(&host, &one).await;
+    let (first, _) = create_pair(&host, "memo").await;
+    let stored = back_up(&host, &first).await;
     host.world.faults.hold("engine.check");
     let client = host.client();
-    let verb = beside(&host, &one, &stored);
+    let verb = stage_restore(&host, &first, &stored);
     tokio::spawn(async move { client.perform("op", 1, &verb, |_| {}).await.map(drop) });
     host.world.faults.reached("engine.check").await;
-    assert_eq!(host.isolated().len(), 1);
+    assert_eq!(host.isolated_instances().len(), 1);
     let isolated = host
         .world
         .runtime
@@ -361,25 +368,25 @@ async fn an_isolated_instance_does_not_outlive_its_agent() {
     assert!(isolated.argument("--listen").is_none());
     assert!(isolated.spec.restarts == 0);
     host.kill().await;
-    assert_eq!(host.isolated().len(), 1);
+    assert_eq!(host.isolated_instances().len(), 1);
     host.world.faults.clear();
-    host.open().await.unwrap();
-    assert!(host.isolated().is_empty());
-    assert!(host.runs(&one.id));
-    host.does(StopNode { node: one.id.clone() }).await.unwrap();
-    assert_eq!(host.fails(swap(&one)).await.code, "restore_unfinished");
-    host.does(beside(&host, &one, &stored)).await.unwrap();
-    host.does(swap(&one)).await.unwrap();
+    host.start().await.unwrap();
+    assert!(host.isolated_instances().is_empty());
+    assert!(host.is_running(&first.id));
+    host.perform(StopNode { node: first.id.clone() }).await.unwrap();
+    assert_eq!(host.expect_error(swap(&first)).await.code, "restore_unfinished");
+    host.perform(stage_restore(&host, &first, &stored)).await.unwrap();
+    host.perform(swap(&first)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "ledger").await;
+    let (first, _) = create_pair(&host, "ledger").await;
     let repository = host.world.repository(&host.cluster);
     let capture = CaptureBackup {
         provenance: None,
-        plan: one.clone(),
+        plan: first.clone(),
         repositories: vec![repository.clone()],
         label: host.world.label(&host.cluster),
         barrier: None,
@@ -390,7 +397,7 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
         cold: None,
     };
     host.world.faults.switch("source.fails", true);
-    stored(host.does(capture.clone()).await.unwrap()).unwrap_err();
+    only_copy(host.perform(capture.clone()).await.unwrap()).unwrap_err();
     host.world.faults.switch("source.fails", false);
     assert!(
         host.client()
@@ -401,15 +408,15 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     );
 
     host.world.faults.lose_reply("storage.publish");
-    stored(host.does(capture.clone()).await.unwrap()).unwrap_err();
+    only_copy(host.perform(capture.clone()).await.unwrap()).unwrap_err();
     // The engine may be gone by the time its reply is asked for again.
-    host.does(StopNode { node: one.id.clone() }).await.unwrap();
+    host.perform(StopNode { node: first.id.clone() }).await.unwrap();
     let captures = host.world.faults.visits("engine.capture");
-    let stored = stored(host.does(capture.clone()).await.unwrap()).unwrap();
+    let stored = only_copy(host.perform(capture.clone()).await.unwrap()).unwrap();
     assert_eq!(host.world.faults.visits("engine.capture"), captures);
     assert_eq!(stored.facts.exact["rows"], 2);
     let fresh = CaptureBackup { label: host.world.label(&host.cluster), ..capture };
-    assert_eq!(host.fails(fresh).await.code, "node_not_running");
+    assert_eq!(host.expect_error(fresh).await.code, "node_not_running");
 
     let usage =
         host.client().call(&GetRepositoryUsage { repository: repository.clone() }).await.unwrap();
@@ -438,8 +445,8 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
         snapshots: vec![stored.snapshot],
         prune: true,
     };
-    host.does(delete).await.unwrap();
-    host.does(RemoveRepository { repository: repository.clone() }).await.unwrap();
+    host.perform(delete).await.unwrap();
+    host.perform(RemoveRepository { repository: repository.clone() }).await.unwrap();
     assert_eq!(
         host.client().call(&ListSnapshots { repository }).await.unwrap_err().kind,
         ErrorKind::NotFound
@@ -461,7 +468,7 @@ async fn download(host: &Host, engine: &str, snapshot: &str) -> mainstay_model::
     Ok(all)
 }
 
-fn unpacked(bytes: &[u8]) -> BTreeMap<String, Vec<u8>> {
+fn unpack(bytes: &[u8]) -> BTreeMap<String, Vec<u8>> {
     let mut archive = tar::Archive::new(zstd::Decoder::new(bytes).unwrap());
     let content = |e: std::io::Result<tar::Entry<'_, _>>| {
         let mut entry = e.unwrap();
@@ -476,13 +483,13 @@ fn unpacked(bytes: &[u8]) -> BTreeMap<String, Vec<u8>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     let host = Host::new().await;
-    let (one, _) = pair(&host, "ledger").await;
+    let (first, _) = create_pair(&host, "ledger").await;
     for n in 0..20_000 {
         if n % 4_000 == 0 {
-            host.world.ledger.write(&one.id, &format!("{n}{}", "x".repeat(200_000))).unwrap();
+            host.world.ledger.write(&first.id, &format!("{n}{}", "x".repeat(200_000))).unwrap();
         }
     }
-    let stored = backed_up(&host, &one).await;
+    let stored = back_up(&host, &first).await;
     let long = format!("data/{}/{}", "d".repeat(120), "f".repeat(140));
     let add = |path: &str, kind, bytes: &[u8]| {
         host.world.storages.smuggle(
@@ -494,8 +501,8 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     add(&long, SnapshotEntryKind::File { size: 3 }, b"abc");
     add("data/link", SnapshotEntryKind::Symlink { target: "log".into() }, b"");
     add("data/empty", SnapshotEntryKind::File { size: 0 }, b"");
-    let files = unpacked(&download(&host, "ledger", &stored.snapshot).await.unwrap());
-    let live = host.world.data_dir().join(format!("nodes/{}/data", one.id));
+    let files = unpack(&download(&host, "ledger", &stored.snapshot).await.unwrap());
+    let live = host.world.data_dir().join(format!("nodes/{}/data", first.id));
     assert_eq!(files["log"], std::fs::read(live.join("log")).unwrap());
     assert_eq!(files["mark"], b"7");
     assert_eq!(files[long.strip_prefix("data/").unwrap()], b"abc");
@@ -511,15 +518,15 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     );
 
     let memo = host.world.plan("memo", &host.cluster, 5);
-    host.does(BootstrapNode { plan: memo.clone() }).await.unwrap();
+    host.perform(BootstrapNode { plan: memo.clone() }).await.unwrap();
     host.world.memo.write(&memo.id, "x").unwrap();
-    let stored = backed_up(&host, &memo).await;
+    let stored = back_up(&host, &memo).await;
     assert_eq!(download(&host, "memo", &stored.snapshot).await.unwrap(), b"x\n");
     assert_eq!(download(&host, "memo", "nothing").await.unwrap_err().kind, ErrorKind::NotFound);
     assert!(Path::new(&live).exists());
 }
 
-/// The copy that was just stored counts, whatever becomes of the older ones.
+/// The copy that was just stored is good, even if older ones cannot be deleted.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
     let host = Host::new().await;
@@ -533,7 +540,7 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         for name in ["key", "mainstay.db"] {
             std::fs::write(dir.join(name), name).unwrap();
         }
-        host.does(StoreControlPlane {
+        host.perform(StoreControlPlane {
             repository: repository.clone(),
             label,
             provenance: Default::default(),
@@ -541,15 +548,15 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         })
         .await
     };
-    let held = async || {
+    let snapshot_count = async || {
         host.client().call(&ListSnapshots { repository: repository.clone() }).await.unwrap().len()
     };
     copy(1).await.unwrap();
     let append_only = format!("storage.append_only.{}", repository.storage.name);
     host.world.faults.switch(&append_only, true);
     let stored = copy(1).await.unwrap();
-    assert!(stored.refusal.is_some_and(|why| why.contains("append-only")));
-    assert_eq!(held().await, 2);
+    assert!(stored.refusal.is_some_and(|reason| reason.contains("append-only")));
+    assert_eq!(snapshot_count().await, 2);
     host.world.faults.switch(&append_only, false);
     host.world.faults.fail(
         "storage.delete",
@@ -557,46 +564,47 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         Error::unavailable("away".into(), "it does not answer"),
     );
     assert!(copy(1).await.is_ok());
-    assert_eq!((copy(1).await.unwrap().refusal, held().await), (None, 1));
+    assert_eq!((copy(1).await.unwrap().refusal, snapshot_count().await), (None, 1));
 }
 
-/// What is read from falls behind: reading stops until it has caught up, and ends where it does
-/// not.
+/// If the replica falls behind, reading pauses until it has caught up, and fails if it does not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_gives_way_to_the_replica_it_reads_from() {
     let host = Host::new().await;
-    let (one, two) = pair(&host, "ledger").await;
-    let way =
-        LagLimits { primary: one.clone(), lag_bytes: 0, lag_seconds: 60.0, wait_seconds: 600 };
+    let (first, second) = create_pair(&host, "ledger").await;
+    let limits =
+        LagLimits { primary: first.clone(), lag_bytes: 0, lag_seconds: 60.0, wait_seconds: 600 };
     let capture = CaptureBackup {
         provenance: None,
-        plan: two.clone(),
+        plan: second.clone(),
         repositories: vec![host.world.repository(&host.cluster)],
         label: host.world.label(&host.cluster),
         barrier: None,
         base: None,
-        lag_limits: Some(way.clone()),
+        lag_limits: Some(limits.clone()),
         expected: vec![],
         shards: Default::default(),
         cold: None,
     };
     host.world.faults.switch("engine.replication_stopped", true);
-    host.world.ledger.write(&one.id, "c").unwrap();
-    let given_up =
-        CaptureBackup { lag_limits: Some(LagLimits { wait_seconds: 0, ..way }), ..capture.clone() };
-    let e = host.fails(given_up).await;
+    host.world.ledger.write(&first.id, "c").unwrap();
+    let given_up = CaptureBackup {
+        lag_limits: Some(LagLimits { wait_seconds: 0, ..limits }),
+        ..capture.clone()
+    };
+    let e = host.expect_error(given_up).await;
     assert!(e.code == "source_behind", "{e:?}");
     assert!(e.is_transient(), "{e:?}");
 
-    let said = std::sync::Mutex::new(vec![]);
+    let messages = std::sync::Mutex::new(vec![]);
     let client = host.client();
-    let made = client.perform("op", 1, &capture, |p| {
-        said.lock().unwrap().push(p.sentence.clone());
+    let backup = client.perform("op", 1, &capture, |p| {
+        messages.lock().unwrap().push(p.sentence.clone());
         if p.sentence.starts_with("paused: ") {
             host.world.faults.switch("engine.replication_stopped", false);
         }
     });
-    let stored = stored(made.await.unwrap()).unwrap();
-    assert!(said.lock().unwrap().iter().any(|s| s.starts_with("paused: ")), "{said:?}");
+    let stored = only_copy(backup.await.unwrap()).unwrap();
+    assert!(messages.lock().unwrap().iter().any(|s| s.starts_with("paused: ")), "{messages:?}");
     assert_eq!(stored.facts.exact["rows"], 2, "it was begun before");
 }

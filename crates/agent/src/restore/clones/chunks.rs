@@ -6,17 +6,17 @@ use mainstay_drivers::delta::ChunkChecksum;
 pub(super) struct ChunkComparer<'a> {
     /// The current chunk and those after it.
     chunks: &'a [ChunkChecksum],
-    /// Where the current chunk begins in the file.
+    /// The offset of the current chunk in the file.
     offset: u64,
-    /// How many of its bytes have been taken.
-    taken: usize,
+    /// How many bytes of the current chunk have been read.
+    read_bytes: usize,
     /// The hash of those bytes. `None` if the chunk is not compared.
     hash: Option<Context>,
 }
 
 impl<'a> ChunkComparer<'a> {
     pub fn new(chunks: &'a [ChunkChecksum]) -> Self {
-        ChunkComparer { chunks, offset: 0, taken: 0, hash: Some(Context::new(&SHA256)) }
+        ChunkComparer { chunks, offset: 0, read_bytes: 0, hash: Some(Context::new(&SHA256)) }
     }
 
     /// Takes the next bytes of the file, and returns the offset of the first chunk that differs.
@@ -28,15 +28,16 @@ impl<'a> ChunkComparer<'a> {
     ) -> Option<u64> {
         while !bytes.is_empty() {
             let (chunk, later) = self.chunks.split_first()?;
-            let (own, rest) = bytes.split_at(bytes.len().min(chunk.size as usize - self.taken));
-            if !is_compared(self.offset + self.taken as u64, own) {
+            let (part, rest) =
+                bytes.split_at(bytes.len().min(chunk.size as usize - self.read_bytes));
+            if !is_compared(self.offset + self.read_bytes as u64, part) {
                 self.hash = None;
             }
             if let Some(hash) = &mut self.hash {
-                hash.update(own);
+                hash.update(part);
             }
-            self.taken += own.len();
-            if self.taken < chunk.size as usize {
+            self.read_bytes += part.len();
+            if self.read_bytes < chunk.size as usize {
                 break;
             }
             let hash = self.hash.replace(Context::new(&SHA256));
@@ -45,7 +46,7 @@ impl<'a> ChunkComparer<'a> {
             }
             self.chunks = later;
             self.offset += u64::from(chunk.size);
-            self.taken = 0;
+            self.read_bytes = 0;
             bytes = rest;
         }
         None

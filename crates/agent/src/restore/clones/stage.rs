@@ -13,7 +13,7 @@ use crate::{
         markers::Stage,
         shard_parts::ShardParts,
         sinks::DirectorySink,
-        stage_restore::{StagedRestore, good},
+        stage_restore::{StagedRestore, require_passed},
     },
 };
 use mainstay_drivers::{
@@ -45,7 +45,8 @@ impl Agent {
         let StageClone { restore, source, reference } = verb;
         let plan = &restore.plan;
         if plan.masked {
-            // A damaged page can hide rows from the script, and the kept files are not masked.
+            // A damaged page can hide rows from the script, and the unverified files are not
+            // masked.
             let message = format!(
                 "{} is a masked copy, so it takes only verified data; copy a backup",
                 plan.cluster_name
@@ -53,79 +54,80 @@ impl Agent {
             return Err(Error::conflict(ErrorCode::NotVerified, message));
         }
         let label = Label::parse(&restore.label)?;
-        let kept_label = Label::parse(UNVERIFIED_LABEL)?;
+        let unverified_label = Label::parse(UNVERIFIED_LABEL)?;
         drop(self.lock_node(plan, context, IfUnknown::Refuse).await?);
         let _lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
-        if let Some(reply) = self.restored_already(&restore, &label)? {
+        if let Some(reply) = self.finished_restore(&restore, &label)? {
             return Ok(reply);
         }
-        // What a failed call leaves is deleted here by the next one, or together with the node.
-        self.make_room(plan, &label).await?;
-        self.make_room(plan, &kept_label).await?;
-        let beside = self.beside(&restore, &label, context).await?;
-        let work = Box::pin(self.clone_and_check(&beside, &source, &reference, &kept_label));
+        // The files of a failed call are deleted here by the next call, or together with the node.
+        self.clear_unfinished(plan, &label).await?;
+        self.clear_unfinished(plan, &unverified_label).await?;
+        let staged = self.begin_staging(&restore, &label, context).await?;
+        let work = Box::pin(self.clone_and_check(&staged, &source, &reference, &unverified_label));
         self.watch_disk(&plan.id, Purpose::Additional, &context.progress, work).await
     }
 
     async fn clone_and_check(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         source: &NodePlan,
         reference: &BackupMetadata,
-        kept_label: &Label,
+        unverified_label: &Label,
     ) -> Result<StagedData> {
         let started_at = Instant::now();
-        let plan = &beside.verb.plan;
-        let progress = &beside.act.progress;
-        self.mark(beside, Stage::Fetching).await?;
-        let sink = Arc::new(self.clone_sink(beside)?);
-        let cloned = self.clone_source(beside, source, reference, sink.clone()).await?;
+        let plan = &staged.verb.plan;
+        let progress = &staged.context.progress;
+        self.mark_stage(staged, Stage::Fetching).await?;
+        let sink = Arc::new(self.clone_sink(staged)?);
+        let cloned = self.clone_source(staged, source, reference, sink.clone()).await?;
         let facts = cloned.facts.clone();
         let bytes = cloned.files.iter().map(file_size).sum();
-        self.keep_unverified(beside, kept_label, cloned).await?;
+        self.keep_unverified(staged, unverified_label, cloned).await?;
 
         let clones = self.live_clones(&plan.engine)?;
-        let preparing = clones.prepare_clone(&beside.node, &facts);
-        let mut checks = good(with_heartbeat(progress, "checking the WAL", preparing).await?)?;
-        let parts = ShardParts::of(&facts, None)?;
-        let started = match self.check_running(beside, &parts).await {
-            Err(e) => Err(self.broke_off(&plan.engine, &beside.instance, e).await),
-            ran => ran,
+        let preparing = clones.prepare_clone(&staged.node, &facts);
+        let mut checks =
+            require_passed(with_heartbeat(progress, "checking the WAL", preparing).await?)?;
+        let parts = ShardParts::select(&facts, None)?;
+        let result = match self.check_in_isolation(staged, &parts).await {
+            Err(e) => Err(self.explain_failure(&plan.engine, &staged.instance, e).await),
+            outcome => outcome,
         };
         // The isolated instance always ends here.
-        let ended = self.end_isolated(&beside.instance, StopMode::Kill).await;
-        let ran = started?;
+        let ended = self.end_isolated(&staged.instance, StopMode::Kill).await;
+        let outcome = result?;
         ended?;
-        checks.extend(ran.checks);
+        checks.extend(outcome.checks);
         ensure_checks_passed(&checks)?;
-        clones.finish_clone(&beside.node).await?;
-        // This syncs the whole file system, and so the kept files too.
+        clones.finish_clone(&staged.node).await?;
+        // This syncs the whole file system, and so the unverified files too.
         blocking(move || Ok(sink.sync()?)).await?;
-        self.clear_isolated_files(&plan.id, beside.label).await?;
+        self.clear_isolated_files(&plan.id, staged.label).await?;
         let reply = StagedData {
             checks,
             facts,
             bytes,
             seconds: started_at.elapsed().as_secs_f64(),
-            start_seconds: ran.start_seconds,
-            test_checks: ran.proof,
-            answers: ran.answers,
+            start_seconds: outcome.start_seconds,
+            test_checks: outcome.test_checks,
+            answers: outcome.answers,
             delta: Some(DeltaBytes { kept_bytes: bytes, ..DeltaBytes::default() }),
         };
-        self.mark(beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
+        self.mark_stage(staged, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 
-    /// Creates the directory of `beside`, and returns a sink that lays a backup out in it.
-    fn clone_sink(&self, beside: &StagedRestore<'_>) -> Result<DirectorySink> {
-        let root = self.volumes.verified_root(&beside.verb.plan)?;
-        root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
-        let place = self.placing(&beside.verb.plan)?;
-        Ok(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place))
+    /// Creates the directory of `staged`, and returns a sink that writes a backup into it.
+    fn clone_sink(&self, staged: &StagedRestore<'_>) -> Result<DirectorySink> {
+        let root = self.volumes.verified_root(&staged.verb.plan)?;
+        root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
+        let map_path = self.path_mapper(&staged.verb.plan)?;
+        Ok(DirectorySink::new(root.open(staged.label.as_str())?, staged.owner.clone(), map_path))
     }
 
-    /// Maps a path in a backup to that in a data directory.
-    pub(super) fn placing(
+    /// Returns a function that maps a path in a backup to its path in a data directory.
+    pub(super) fn path_mapper(
         &self,
         plan: &NodePlan,
     ) -> Result<impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static + use<>> {
@@ -135,49 +137,51 @@ impl Agent {
 
     async fn clone_source(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         source: &NodePlan,
         reference: &BackupMetadata,
         sink: Arc<DirectorySink>,
     ) -> Result<ClonedData> {
-        const DOING: &str = "sharing the disk blocks of the source";
+        const ACTION: &str = "sharing the disk blocks of the source";
         self.volumes.require_data(source)?;
         let node = self.node(source).await?;
-        let progress = &beside.act.progress;
-        progress.start_phase(DOING);
+        let progress = &staged.context.progress;
+        progress.start_phase(ACTION);
         let cloning =
             self.live_clones(&source.engine)?.clone_files(&node, reference, sink, progress);
-        let mut cloned = with_heartbeat(progress, DOING, cloning).await?;
+        let mut cloned = with_heartbeat(progress, ACTION, cloning).await?;
         cloned.facts.builds = build_ids(&source.version).into_iter().map(String::from).collect();
         Ok(cloned)
     }
 
-    /// Clones the staged files once more, before a server changes them. They belong to the agent,
-    /// so that no engine can write to them.
+    /// Clones the staged files once more, before a server changes them. The clones belong to the
+    /// agent, so that no engine can write to them.
     async fn keep_unverified(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         label: &Label,
         mut cloned: ClonedData,
     ) -> Result<()> {
-        let kept = StagedRestore {
-            verb: beside.verb,
+        let unverified = StagedRestore {
+            verb: staged.verb,
             label,
-            node: beside.node.clone(),
-            restore: None,
+            node: staged.node.clone(),
+            hooks: None,
             owner: None,
-            instance: beside.instance.clone(),
-            act: beside.act,
-            has_wal_ahead: AtomicBool::new(false),
+            instance: staged.instance.clone(),
+            context: staged.context,
+            is_wal_fetched: AtomicBool::new(false),
         };
-        self.mark(&kept, Stage::Fetching).await?;
-        let sink = self.clone_sink(&kept)?;
-        let place = self.placing(&beside.verb.plan)?;
-        let staged = beside.node.paths.data.clone();
+        self.mark_stage(&unverified, Stage::Fetching).await?;
+        let sink = self.clone_sink(&unverified)?;
+        let map_path = self.path_mapper(&staged.verb.plan)?;
+        let staged_dir = staged.node.paths.data.clone();
         cloned.files.retain(|entry| file_size(entry) > 0);
         let cloned = blocking(move || {
             for entry in &cloned.files {
-                let Some(path) = place(&entry.path).map(|path| staged.join(path)) else { continue };
+                let Some(path) = map_path(&entry.path).map(|path| staged_dir.join(path)) else {
+                    continue;
+                };
                 let file = files::open(&path).map_err(|e| error_at(&path, e))?;
                 if sink.create_file(entry)?.reflink_from(&file)?.is_none() {
                     let message = format!("the disk blocks of {} cannot be shared", path.display());
@@ -187,7 +191,7 @@ impl Agent {
             Ok(cloned)
         })
         .await?;
-        self.mark(&kept, Stage::Unverified { cloned: Box::new(cloned) }).await
+        self.mark_stage(&unverified, Stage::Unverified { cloned: Box::new(cloned) }).await
     }
 }
 

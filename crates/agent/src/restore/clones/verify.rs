@@ -1,5 +1,6 @@
-//! Verifies the files that a copy started from: all pages by their checksums, and what had not been
-//! written since a backup by that backup's hashes, which also find a zeroed or stale page.
+//! Verifies the files that a copy started from. All pages are checked by their checksums. Data that
+//! was not written since a backup is also compared with that backup's hashes, which find a zeroed
+//! or stale page too.
 //!
 //! No lock of the node is held, so the copy can be restarted, refreshed and deleted meanwhile. If
 //! its files are deleted, the verification ends with an error.
@@ -33,12 +34,12 @@ use std::{
 };
 
 const READ_BYTES: u64 = 4 << 20;
-/// The checksums of so many files may wait for their file to be read.
+/// How many files' checksums may wait for their file to be read.
 const LISTS_AHEAD: usize = 64;
 /// Two writes closer together than this may give a file the same time.
-const GRAIN_SECONDS: i64 = 2;
-/// The result names so many damaged files.
-const MAX_NAMED: usize = 5;
+const MTIME_RESOLUTION_SECONDS: i64 = 2;
+/// How many damaged files the result names.
+const MAX_NAMED_FILES: usize = 5;
 
 /// A path in the backup, with the checksums of that file's chunks.
 type ChunkList = (PathBuf, Vec<ChunkChecksum>);
@@ -85,16 +86,16 @@ impl Agent {
         mut cloned: ClonedData,
         progress: &Progress,
     ) -> Result<Verifier> {
-        let place = self.placing(plan)?;
+        let map_path = self.path_mapper(plan)?;
         let files = std::mem::take(&mut cloned.files);
         progress.start_phase("verifying the data that the copy started from");
         progress.set_total(files.iter().map(file_size).sum());
-        let placed =
-            |entry: SnapshotEntry| Some((entry.path.clone(), (place(&entry.path)?, entry)));
+        let with_data_path =
+            |entry: SnapshotEntry| Some((entry.path.clone(), (map_path(&entry.path)?, entry)));
         Ok(Verifier {
             engine: Arc::clone(self.engine(&plan.engine)?),
             root: self.volumes.staging_paths(&plan.id, label).data,
-            unread: files.into_iter().filter_map(placed).collect(),
+            unread: files.into_iter().filter_map(with_data_path).collect(),
             cloned,
             damage: vec![],
             progress: progress.clone(),
@@ -108,11 +109,11 @@ impl Agent {
         reference: &ReferenceBackup,
     ) -> Result<Verifier> {
         let storage = self.open_repository(&reference.repository).await?;
-        let settled = reference.began_at.plus_seconds(-GRAIN_SECONDS);
+        let settled_before = reference.began_at.plus_seconds(-MTIME_RESOLUTION_SECONDS);
         let mut entries = storage.entries(&reference.snapshot).await?;
         entries.retain(|old| {
             verifier.unread.get(&old.path).is_some_and(|(_, new)| {
-                new.kind == old.kind && new.mtime == old.mtime && new.mtime < settled
+                new.kind == old.kind && new.mtime == old.mtime && new.mtime < settled_before
             })
         });
         let unchanged: BTreeSet<PathBuf> = entries.into_iter().map(|entry| entry.path).collect();
@@ -149,7 +150,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Without `chunks`, only the pages are checked.
+    /// Verifies one file. Without `chunks`, only the pages are checked.
     fn verify(
         &mut self,
         snapshot_path: &Path,
@@ -172,8 +173,8 @@ impl Verifier {
     ) -> Result<Option<String>> {
         let clones = self.engine.capabilities().backups.and_then(|backups| backups.live_clones());
         let clones = clones.ok_or_else(|| Error::internal("the engine has no live clones"))?;
-        let full = self.root.join(path);
-        let mut reader = DirectReader::open(&full).map_err(|e| error_at(&full, e))?;
+        let full_path = self.root.join(path);
+        let mut reader = DirectReader::open(&full_path).map_err(|e| error_at(&full_path, e))?;
         let mut comparer = ChunkComparer::new(chunks);
         let is_compared = |start: u64, part: &[u8]| {
             is_unchanged || clones.is_unchanged(&self.cloned, path, start, part)
@@ -187,7 +188,7 @@ impl Verifier {
                 Ok(bytes) if bytes.len() as u64 == end - offset => bytes,
                 // Btrfs reports a wrong checksum of its own as an I/O error.
                 Err(e) if Errno::from_io_error(&e) != Some(Errno::IO) => {
-                    return Err(error_at(&full, e));
+                    return Err(error_at(&full_path, e));
                 }
                 _ => return Ok(Some(format!("cannot be read after byte {offset}"))),
             };
@@ -208,8 +209,8 @@ impl Verifier {
             self.verify(&snapshot_path, &[], false)?;
         }
         let count = self.damage.len();
-        if count > MAX_NAMED {
-            self.damage.truncate(MAX_NAMED);
+        if count > MAX_NAMED_FILES {
+            self.damage.truncate(MAX_NAMED_FILES);
             self.damage.push(format!("{count} files are damaged in all"));
         }
         Ok((count > 0).then(|| self.damage.join(", ")))

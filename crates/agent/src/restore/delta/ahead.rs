@@ -5,7 +5,7 @@ use super::{
     chunk_store::{ChunkStore, Reservation, chunks_in},
     compare::{Comparer, READ_BYTES, check_size},
     comparison::{ComparedFile, Comparison, list_hash},
-    directory::{Files, for_each_list},
+    directory::{LayoutSink, for_each_chunk_list},
     layout::{Layout, PlacedFile},
     stamp::{self, ClockWatch, Stamp},
 };
@@ -43,7 +43,7 @@ impl Agent {
     ) -> Result<Done> {
         let CompareAhead { plan, repository, snapshot, is_replica, prefetch_bytes } = verb;
         drop(self.lock_node(&plan, context, IfUnknown::Refuse).await?);
-        let _beside = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
+        let _staging_lock = self.locks.hold(staging_lock_key(&plan.id), &context.progress).await?;
         self.comparisons.discard(&plan.id);
         let root = self.volumes.verified_root(&plan)?;
         if root.dir_state(DATA)? != DirectoryState::NonEmpty {
@@ -56,35 +56,33 @@ impl Agent {
                 return Ok(Done {});
             }
         };
-        let served = self.node(&plan).await?;
+        let live = self.node(&plan).await?;
         let backups = self.backups(&plan.engine)?;
         let storage = self.open_repository(&repository).await?;
         let entries = storage.entries(&snapshot).await?;
-        let layout = Layout::new(&served.paths.data, entries, |snapshot_path| {
+        let layout = Layout::new(&live.paths.data, entries, |snapshot_path| {
             backups.restored_path(snapshot_path)
         })?;
-        let has_buffered_writes = backups.has_buffered_writes(&served);
+        let has_buffered_writes = backups.has_buffered_writes(&live);
         // The engine's checks end after the stop, in the directory that the files have then.
         let restored = if is_replica {
-            served
+            live
         } else {
             let paths = self.volumes.staging_paths(&plan.id, &Label::parse(OVERWRITE_LABEL)?);
-            Node { paths, exposure: Exposure::Isolated, ..served }
+            Node { paths, exposure: Exposure::Isolated, ..live }
         };
-        let engine = backups.begin_restore(&restored);
-        let comparer = Arc::new(Comparer {
-            layout,
-            engine: engine.clone(),
-            progress: context.progress.clone(),
-        });
+        let hooks = backups.begin_restore(&restored);
+        let comparer =
+            Arc::new(Comparer { layout, hooks: hooks.clone(), progress: context.progress.clone() });
         let clock = ClockWatch::start()?;
         let files =
             compare_and_fetch(&comparer, storage.as_ref(), &snapshot, &chunks, has_buffered_writes)
                 .await?;
-        let files = check_all(&comparer, storage.as_ref(), &snapshot, &chunks, files).await?;
+        let files =
+            check_differing_files(&comparer, storage.as_ref(), &snapshot, &chunks, files).await?;
         let version = plan.version.clone();
         let made_at = Instant::now();
-        let comparison = Comparison { engine, version, is_replica, files, chunks, clock, made_at };
+        let comparison = Comparison { hooks, version, is_replica, files, chunks, clock, made_at };
         self.comparisons.insert(plan.id.clone(), comparison);
         Ok(Done {})
     }
@@ -100,8 +98,8 @@ impl Agent {
     }
 }
 
-/// The result has the files whose later changes would be noticed. It is empty if the storage has no
-/// sums of chunks.
+/// Compares all files, and fetches the chunks that differ. Returns the files whose later changes
+/// would be noticed, or none if the storage has no checksums of chunks.
 async fn compare_and_fetch(
     comparer: &Arc<Comparer>,
     storage: &dyn Storage,
@@ -111,15 +109,15 @@ async fn compare_and_fetch(
 ) -> Result<ComparedFiles> {
     comparer.progress.start_phase("comparing the files with the backup");
     comparer.progress.set_total(comparer.layout.bytes());
-    let own = store.clone();
+    let shared_store = store.clone();
     let work = move |comparer: &Comparer, snapshot_path: &Path, chunks: &[ChunkChecksum]| {
-        compare(comparer, snapshot_path, chunks, &own, has_buffered_writes)
+        compare_file(comparer, snapshot_path, chunks, &shared_store, has_buffered_writes)
     };
-    let found = for_each_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
+    let results = for_each_chunk_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
     let mut files = BTreeMap::new();
     let mut wanted = BTreeMap::new();
     let mut slots: BTreeMap<PathBuf, Range<u64>> = BTreeMap::new();
-    for (snapshot_path, (compared, Reservation { ranges, slot })) in found {
+    for (snapshot_path, (compared, Reservation { ranges, slot })) in results {
         if !ranges.is_empty() {
             wanted.insert(snapshot_path.clone(), ranges);
             slots.insert(snapshot_path.clone(), slot);
@@ -133,15 +131,16 @@ async fn compare_and_fetch(
         let open = move |snapshot_path: &Path| -> io::Result<Box<dyn FileSink>> {
             Ok(Box::new(store.writer(slots.get(snapshot_path).cloned().unwrap_or_default())?))
         };
-        let sink = Arc::new(Files { comparer: comparer.clone(), open });
+        let sink = Arc::new(LayoutSink { comparer: comparer.clone(), open });
         let selection = ContentSelection::Ranges(wanted);
         storage.get_selection(snapshot, selection, sink, &comparer.progress).await?;
     }
     Ok(files)
 }
 
-/// A file that is being written is compared too, as what differs now will differ after the stop.
-fn compare(
+/// Compares one file. A file that is being written is compared too, as what differs now will differ
+/// after the stop.
+fn compare_file(
     comparer: &Comparer,
     snapshot_path: &Path,
     chunks: &[ChunkChecksum],
@@ -174,7 +173,7 @@ fn compare(
 }
 
 /// Lets the engine check the files that differ, so that they need not be read after the stop.
-async fn check_all(
+async fn check_differing_files(
     comparer: &Arc<Comparer>,
     storage: &dyn Storage,
     snapshot: &str,
@@ -200,14 +199,14 @@ async fn check_all(
         let file = comparer.layout.file(snapshot_path)?;
         check_patched(comparer, file, *stamp, &chunks_in(chunks, differing), &store)
     };
-    let checked = for_each_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
+    let checked = for_each_chunk_list(comparer, storage, snapshot, work).await?.unwrap_or_default();
     for (snapshot_path, file) in &mut files {
         file.is_checked |= checked.get(snapshot_path) == Some(&true);
     }
     Ok(files)
 }
 
-/// Lets the engine see the file with the `differing` chunks replaced. The result is false if one of
+/// Lets the engine check the file with the `differing` chunks replaced. Returns `false` if one of
 /// them was not fetched, or if the file has changed.
 fn check_patched(
     comparer: &Comparer,
@@ -218,26 +217,28 @@ fn check_patched(
 ) -> Result<bool> {
     let path = comparer.layout.root.join(&file.path);
     let mut reader = DirectReader::open(&path).ok();
-    let mut engine = comparer.engine_check(file)?;
+    let mut engine_check = comparer.engine_check(file)?;
     let mut differing = differing.iter().peekable();
     let mut offset = 0;
     while offset < file.size {
         let start = offset;
         if let Some((range, chunk)) = differing.next_if(|(range, _)| range.start == start) {
             let Some(bytes) = store.get(chunk) else { return Ok(false) };
-            engine.write(&bytes)?;
+            engine_check.write(&bytes)?;
             offset = range.end;
         } else {
             let equal_until = differing.peek().map_or(file.size, |(range, _)| range.start);
             offset = equal_until.min(start + READ_BYTES as u64);
             // The engine must not see newer pages, which it could take for damage of the backup.
             match reader.as_mut().map(|reader| reader.read(start..offset)) {
-                Some(Ok(bytes)) if Stamp::read(&path) == Some(stamp) => engine.write(bytes)?,
+                Some(Ok(bytes)) if Stamp::read(&path) == Some(stamp) => {
+                    engine_check.write(bytes)?
+                }
                 _ => return Ok(false),
             }
         }
         comparer.advance(offset - start)?;
     }
-    engine.finish()?;
+    engine_check.finish()?;
     Ok(true)
 }

@@ -15,8 +15,8 @@ use std::{
     sync::Arc,
 };
 
-/// The index of so much takes about 100 MB of memory.
-const MOST_BYTES: u64 = 64 << 30;
+/// The limit of the store's size. Its index then takes about 100 MB of memory.
+const MAX_BYTES: u64 = 64 << 30;
 
 pub(super) struct ChunkStore {
     file: File,
@@ -33,16 +33,16 @@ struct Index {
 /// The parts of one file that are to be fetched.
 pub(super) struct Reservation {
     pub ranges: Vec<Range<u64>>,
-    /// Their place in the store, one after the other.
+    /// The place of those parts in the store, one after the other.
     pub slot: Range<u64>,
 }
 
 impl ChunkStore {
-    /// The store is on the disk of `directory`.
+    /// Creates a store on the disk of `directory`.
     pub fn create(directory: impl AsFd, limit_bytes: u64) -> io::Result<ChunkStore> {
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         let file = rustix::fs::openat(directory, c".", flags, Mode::RUSR | Mode::WUSR)?.into();
-        Ok(ChunkStore { file, limit_bytes: limit_bytes.min(MOST_BYTES), index: Mutex::default() })
+        Ok(ChunkStore { file, limit_bytes: limit_bytes.min(MAX_BYTES), index: Mutex::default() })
     }
 
     /// Makes room for the chunks in `ranges`, as far as they are new and fit.
@@ -64,7 +64,7 @@ impl ChunkStore {
         Reservation { ranges: reserved, slot: start..index.end }
     }
 
-    /// Takes the bytes of a reservation.
+    /// Returns the sink for the bytes of a reservation.
     pub fn writer(&self, slot: Range<u64>) -> io::Result<Patch> {
         Ok(Patch {
             file: self.file.try_clone()?,
@@ -74,7 +74,7 @@ impl ChunkStore {
         })
     }
 
-    /// The result is `None` unless the store has the chunk intact.
+    /// Returns the chunk, or `None` unless the store has it intact.
     pub fn get(&self, chunk: &ChunkChecksum) -> Option<Vec<u8>> {
         let offset = *self.index.lock().offsets.get(&chunk.sha256)?;
         let mut bytes = vec![0; chunk.size as usize];
@@ -102,7 +102,7 @@ impl ChunkStore {
     }
 }
 
-/// Those of a file's chunks that lie in the sorted `ranges`, each with its place.
+/// Returns those chunks of a file that lie in the sorted `ranges`, each with its range.
 pub(super) fn chunks_in(
     chunks: &[ChunkChecksum],
     ranges: &[Range<u64>],

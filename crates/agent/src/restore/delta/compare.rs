@@ -12,12 +12,12 @@ use mainstay_drivers::{
 use mainstay_model::{Error, Result};
 use std::{io, ops::Range, sync::Arc};
 
-/// So much is read at once, unless one chunk is larger.
+/// How much is read at once, unless one chunk is larger.
 pub(super) const READ_BYTES: usize = 1 << 20;
 
 pub(super) struct Comparer {
     pub layout: Layout,
-    pub engine: Option<Arc<dyn RestoreHooks>>,
+    pub hooks: Option<Arc<dyn RestoreHooks>>,
     pub progress: Progress,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Scan {
 }
 
 impl Comparer {
-    /// The ranges that differ. If there are none, the engine has seen the whole file.
+    /// Returns the ranges that differ. If there are none, the engine has checked the whole file.
     pub fn differences(
         &self,
         file: &PlacedFile,
@@ -38,20 +38,20 @@ impl Comparer {
         let reader = DirectReader::open(&self.layout.root.join(&file.path))?;
         let scan = self.scan(file, chunks, reader)?;
         if let Some(offset) = scan.unreadable_from {
-            self.layout.edit(file)?.set_len(offset)?;
+            self.layout.open_for_writing(file)?.set_len(offset)?;
         }
         Ok(scan.differing)
     }
 
-    /// It changes nothing, and the engine sees only bytes that are equal to the backup's. So the
-    /// file may be in use.
+    /// Compares a file without changing it. The engine sees only bytes that are equal to the
+    /// backup's, so the file may be in use.
     pub fn scan(
         &self,
         file: &PlacedFile,
         chunks: &[ChunkChecksum],
         mut reader: DirectReader,
     ) -> Result<Scan> {
-        let mut engine = self.engine_check(file)?;
+        let mut engine_check = self.engine_check(file)?;
         let mut differing: Vec<Range<u64>> = vec![];
         let mut offset = 0;
         let largest = chunks.iter().map(|chunk| chunk.size as usize).fold(1, usize::max);
@@ -78,30 +78,31 @@ impl Comparer {
                 offset = end;
             }
             if differing.is_empty() {
-                engine.write(bytes)?;
+                engine_check.write(bytes)?;
             }
         }
         if differing.is_empty() {
-            engine.finish()?;
+            engine_check.finish()?;
         }
         Ok(Scan { differing, unreadable_from: None })
     }
 
-    /// Lets the engine see a file that was changed.
+    /// Lets the engine check a file that was changed.
     pub fn check_changed(&self, file: &PlacedFile) -> Result<()> {
         let mut reader = DirectReader::open(&self.layout.root.join(&file.path))?;
-        let mut engine = self.engine_check(file)?;
+        let mut engine_check = self.engine_check(file)?;
         for offset in (0..file.size).step_by(READ_BYTES) {
             let bytes = reader.read(offset..file.size.min(offset + READ_BYTES as u64))?;
             self.advance(bytes.len() as u64)?;
-            engine.write(bytes)?;
+            engine_check.write(bytes)?;
         }
-        Ok(engine.finish()?)
+        Ok(engine_check.finish()?)
     }
 
+    /// Returns a sink through which the engine checks a file's bytes.
     pub fn engine_check(&self, file: &PlacedFile) -> io::Result<Box<dyn FileSink>> {
-        match &self.engine {
-            Some(engine) => engine.wrap_file(&file.path, Box::new(Discard)),
+        match &self.hooks {
+            Some(hooks) => hooks.wrap_file(&file.path, Box::new(Discard)),
             None => Ok(Box::new(Discard)),
         }
     }
@@ -126,19 +127,19 @@ fn total_size(chunks: &[ChunkChecksum]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// Whether `bytes` has each of the chunks, one after the other.
+/// Returns for each chunk whether it is equal to its part of `bytes`.
 fn equal_chunks(chunks: &[ChunkChecksum], mut bytes: &[u8]) -> Vec<bool> {
     let fills_lanes = chunks.len() == LANES
         && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
-    if fills_lanes && let Some(found) = digests(bytes) {
-        return chunks.iter().zip(found).map(|(chunk, found)| chunk.sha256 == found).collect();
+    if fills_lanes && let Some(hashes) = digests(bytes) {
+        return chunks.iter().zip(hashes).map(|(chunk, hash)| chunk.sha256 == hash).collect();
     }
-    let is_next = |chunk: &ChunkChecksum| {
-        let (own, rest) = bytes.split_at(bytes.len().min(chunk.size as usize));
+    let is_next_equal = |chunk: &ChunkChecksum| {
+        let (part, rest) = bytes.split_at(bytes.len().min(chunk.size as usize));
         bytes = rest;
-        digest(&SHA256, own).as_ref() == chunk.sha256.as_slice()
+        digest(&SHA256, part).as_ref() == chunk.sha256.as_slice()
     };
-    chunks.iter().map(is_next).collect()
+    chunks.iter().map(is_next_equal).collect()
 }
 
 struct Discard;

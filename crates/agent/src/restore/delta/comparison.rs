@@ -1,5 +1,5 @@
-//! What is known of a node's files from a comparison while it served. It is kept only in memory,
-//! and is used once: without it, the restore compares everything after the stop.
+//! Holds the result of comparing a node's files while the node served. The result is kept only in
+//! memory, and is used once. Without it, the restore compares everything after the stop.
 
 use super::{
     chunk_store::ChunkStore,
@@ -16,31 +16,32 @@ use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, ops::Range, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// An abandoned restore does not discard its comparison, whose chunks take disk space.
+/// How long a comparison is kept. An abandoned restore does not discard its comparison, whose
+/// chunks take disk space.
 const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) struct ComparedFile {
-    /// The path is absolute.
+    /// The absolute path of the file.
     pub path: PathBuf,
     pub stamp: Stamp,
     /// The hash of the list of chunks that the file was compared with. A replica is restored from a
     /// newer backup, in which the file may have another list.
     pub list_hash: [u8; 32],
     pub differing: Vec<Range<u64>>,
-    /// Whether the engine has seen the file as it is with the differing chunks replaced.
+    /// Whether the engine has checked the file with the differing chunks replaced.
     pub is_checked: bool,
 }
 
 pub(crate) struct Comparison {
-    /// The engine's checks, which have seen the checked files. They apply only to this version, and
-    /// only to this role.
-    pub engine: Option<Arc<dyn RestoreHooks>>,
+    /// The engine's hooks, which have seen the checked files. They apply only to this version and
+    /// this role.
+    pub hooks: Option<Arc<dyn RestoreHooks>>,
     pub(super) version: String,
     pub(super) is_replica: bool,
-    /// The keys are the paths in the snapshot.
+    /// The compared files, by their paths in the snapshot.
     pub(super) files: BTreeMap<PathBuf, ComparedFile>,
     pub(super) chunks: Arc<ChunkStore>,
-    /// It was started before the first stamp was read.
+    /// The watch on the clock, which was started before the first stamp was read.
     pub(super) clock: ClockWatch,
     pub(super) made_at: Instant,
 }
@@ -68,11 +69,11 @@ pub(crate) struct Comparisons(Arc<Mutex<BTreeMap<NodeId, Comparison>>>);
 impl Comparisons {
     pub(super) fn insert(&self, node: NodeId, comparison: Comparison) {
         self.0.lock().insert(node, comparison);
-        let all = Arc::downgrade(&self.0);
+        let comparisons = Arc::downgrade(&self.0);
         tokio::spawn(async move {
             tokio::time::sleep(LIFETIME).await;
-            if let Some(all) = all.upgrade() {
-                all.lock().retain(|_, comparison| comparison.made_at.elapsed() < LIFETIME);
+            if let Some(comparisons) = comparisons.upgrade() {
+                comparisons.lock().retain(|_, comparison| comparison.made_at.elapsed() < LIFETIME);
             }
         });
     }

@@ -27,18 +27,18 @@ use std::{
     },
 };
 
-/// The lists of so many files may wait to be compared.
+/// How many files' chunk lists may wait to be compared.
 const LISTS_AHEAD: usize = 64;
 
 pub(super) struct Differences {
     comparer: Arc<Comparer>,
-    /// What is still to be fetched. The keys are the paths in the snapshot.
+    /// The ranges that are still to be fetched, by the file's path in the snapshot.
     ranges: BTreeMap<PathBuf, Vec<Range<u64>>>,
-    /// The files that the engine has yet to see.
+    /// The files that the engine has yet to check.
     unchecked: Vec<PathBuf>,
-    /// A storage without the sums of chunks sends everything, and the files are compared while they
-    /// arrive.
-    has_sums: bool,
+    /// Whether the storage has checksums of chunks. If not, it sends everything, and the files are
+    /// compared while they arrive.
+    has_checksums: bool,
     prefetched_bytes: u64,
     compared_ahead_bytes: u64,
 }
@@ -51,7 +51,8 @@ struct FileDifferences {
 }
 
 impl Differences {
-    /// The files in `ahead` are not read again, and its chunks are written to their places.
+    /// Compares all files. The files in `ahead` are not read again, and its prefetched chunks are
+    /// written to their places.
     pub async fn find(
         comparer: Arc<Comparer>,
         storage: &dyn Storage,
@@ -63,42 +64,44 @@ impl Differences {
         let work = move |comparer: &Comparer, snapshot_path: &Path, chunks: &[ChunkChecksum]| {
             compare_file(comparer, snapshot_path, chunks, ahead.as_ref())
         };
-        let compared = for_each_list(&comparer, storage, snapshot, work).await?;
-        let mut all = Differences {
+        let compared = for_each_chunk_list(&comparer, storage, snapshot, work).await?;
+        let mut differences = Differences {
             comparer: comparer.clone(),
             ranges: BTreeMap::new(),
             unchecked: vec![],
-            has_sums: compared.is_some(),
+            has_checksums: compared.is_some(),
             prefetched_bytes: 0,
             compared_ahead_bytes: 0,
         };
         let mut compared = compared.unwrap_or_default();
         for (snapshot_path, file) in &comparer.layout.files {
             // A file differs as a whole unless it was compared.
-            let found = compared.remove(snapshot_path).unwrap_or_else(|| FileDifferences {
-                missing: std::iter::once(0..file.size).collect(),
-                is_checked: false,
-                prefetched_bytes: 0,
-                compared_ahead_bytes: 0,
-            });
-            all.prefetched_bytes += found.prefetched_bytes;
-            all.compared_ahead_bytes += found.compared_ahead_bytes;
-            if !found.is_checked {
-                all.unchecked.push(snapshot_path.clone());
+            let file_differences =
+                compared.remove(snapshot_path).unwrap_or_else(|| FileDifferences {
+                    missing: std::iter::once(0..file.size).collect(),
+                    is_checked: false,
+                    prefetched_bytes: 0,
+                    compared_ahead_bytes: 0,
+                });
+            differences.prefetched_bytes += file_differences.prefetched_bytes;
+            differences.compared_ahead_bytes += file_differences.compared_ahead_bytes;
+            if !file_differences.is_checked {
+                differences.unchecked.push(snapshot_path.clone());
             }
-            if !found.missing.is_empty() {
-                all.ranges.insert(snapshot_path.clone(), found.missing);
+            if !file_differences.missing.is_empty() {
+                differences.ranges.insert(snapshot_path.clone(), file_differences.missing);
             }
         }
-        Ok(all)
+        Ok(differences)
     }
 
-    /// How much is still to be fetched.
+    /// Returns how many bytes are still to be fetched.
     pub fn bytes(&self) -> u64 {
-        self.ranges.values().map(|ranges| length(ranges)).sum()
+        self.ranges.values().map(|ranges| total_length(ranges)).sum()
     }
 
-    /// The caller syncs the directory afterwards.
+    /// Fetches what differs, and lets the engine check the changed files. The caller syncs the
+    /// directory afterwards.
     pub async fn fetch(self, storage: &dyn Storage, snapshot: &str) -> Result<DeltaBytes> {
         let this = Arc::new(self);
         let progress = &this.comparer.progress;
@@ -108,8 +111,8 @@ impl Differences {
             let received = received.clone();
             move |snapshot_path: &Path| this.patch(snapshot_path, received.clone())
         };
-        let sink = Arc::new(Files { comparer: this.comparer.clone(), open });
-        match this.has_sums {
+        let sink = Arc::new(LayoutSink { comparer: this.comparer.clone(), open });
+        match this.has_checksums {
             true if this.ranges.is_empty() => {}
             true => {
                 storage
@@ -153,13 +156,13 @@ impl Differences {
         received: Arc<AtomicU64>,
     ) -> io::Result<Box<dyn FileSink>> {
         let layout = &self.comparer.layout;
-        let file = layout.edit(layout.file(snapshot_path)?)?;
-        if !self.has_sums {
+        let file = layout.open_for_writing(layout.file(snapshot_path)?)?;
+        if !self.has_checksums {
             // After a failed write, the cache has what the disk lacks.
             rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
         }
         let ranges = self.ranges.get(snapshot_path).cloned().unwrap_or_default().into();
-        Ok(Box::new(Patch { file, ranges, skips_equal: !self.has_sums, received }))
+        Ok(Box::new(Patch { file, ranges, skips_equal: !self.has_checksums, received }))
     }
 }
 
@@ -178,28 +181,28 @@ fn compare_file(
         None => comparer.differences(file, chunks)?,
     };
     let is_checked = known.map_or(differing.is_empty(), |known| known.is_checked);
-    let differing_bytes = length(&differing);
+    let differing_bytes = total_length(&differing);
     let missing = match ahead {
         Some(ahead) if differing_bytes > 0 => {
-            ahead.chunks.write_into(&comparer.layout.edit(file)?, chunks, &differing)?
+            ahead.chunks.write_into(&comparer.layout.open_for_writing(file)?, chunks, &differing)?
         }
         _ => differing,
     };
     Ok(FileDifferences {
         is_checked,
-        prefetched_bytes: differing_bytes - length(&missing),
+        prefetched_bytes: differing_bytes - total_length(&missing),
         compared_ahead_bytes: if known.is_some() && is_checked { file.size } else { 0 },
         missing,
     })
 }
 
-fn length(ranges: &[Range<u64>]) -> u64 {
+fn total_length(ranges: &[Range<u64>]) -> u64 {
     ranges.iter().map(|range| range.end - range.start).sum()
 }
 
-/// Calls `work` with the path in the snapshot and the chunks of each file, on several threads. The
-/// result is `None` if the storage has no sums of chunks.
-pub(super) async fn for_each_list<O: Send + 'static>(
+/// Calls `work` with the path in the snapshot and the chunks of each file, on several threads.
+/// Returns `None` if the storage has no checksums of chunks.
+pub(super) async fn for_each_chunk_list<O: Send + 'static>(
     comparer: &Arc<Comparer>,
     storage: &dyn Storage,
     snapshot: &str,
@@ -207,20 +210,20 @@ pub(super) async fn for_each_list<O: Send + 'static>(
 ) -> Result<Option<BTreeMap<PathBuf, O>>> {
     let (sender, lists) = sync_channel(LISTS_AHEAD);
     let open = move |snapshot_path: &Path| -> io::Result<Box<dyn FileSink>> {
-        Ok(Box::new(SumList {
+        Ok(Box::new(ChunkListSink {
             captured: snapshot_path.into(),
             bytes: vec![],
             sender: sender.clone(),
         }))
     };
-    let sink = Arc::new(Files { comparer: comparer.clone(), open });
-    let own = comparer.clone();
+    let sink = Arc::new(LayoutSink { comparer: comparer.clone(), open });
+    let shared_comparer = comparer.clone();
     let working = blocking(move || {
         in_parallel(
             lists.into_iter(),
-            &own.progress,
+            &shared_comparer.progress,
             |(snapshot_path, chunks): (PathBuf, Vec<ChunkChecksum>)| {
-                let result = work(&own, &snapshot_path, &chunks)?;
+                let result = work(&shared_comparer, &snapshot_path, &chunks)?;
                 Ok((snapshot_path, result))
             },
         )
@@ -238,13 +241,13 @@ pub(super) async fn for_each_list<O: Send + 'static>(
     }
 }
 
-/// Takes the files of the layout, whose directories exist already.
-pub(super) struct Files<F> {
+/// A sink that passes each file of the layout to `open`. The directories exist already.
+pub(super) struct LayoutSink<F> {
     pub comparer: Arc<Comparer>,
     pub open: F,
 }
 
-impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink for Files<F> {
+impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink for LayoutSink<F> {
     fn wants(&self, entry: &SnapshotEntry) -> bool {
         self.comparer.layout.files.contains_key(&entry.path)
     }
@@ -259,13 +262,13 @@ impl<F: Fn(&Path) -> io::Result<Box<dyn FileSink>> + Send + Sync> SnapshotSink f
     }
 }
 
-struct SumList {
+struct ChunkListSink {
     captured: PathBuf,
     bytes: Vec<u8>,
     sender: SyncSender<(PathBuf, Vec<ChunkChecksum>)>,
 }
 
-impl FileSink for SumList {
+impl FileSink for ChunkListSink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.bytes.extend_from_slice(bytes);
         Ok(())

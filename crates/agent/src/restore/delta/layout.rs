@@ -1,4 +1,5 @@
-//! Gives a directory exactly the names that a snapshot has. No link is followed or kept.
+//! Gives a directory exactly the files and subdirectories that a snapshot has. No link is followed
+//! or kept.
 
 use super::parallel::in_parallel;
 use crate::{
@@ -21,25 +22,26 @@ use std::{
 };
 
 pub(super) struct PlacedFile {
-    /// The path is relative to the root.
+    /// The path relative to the root.
     pub path: PathBuf,
     pub size: u64,
 }
 
 pub(super) struct Layout {
     pub root: PathBuf,
-    /// The keys are the paths in the snapshot.
+    /// The files, by their paths in the snapshot.
     pub files: BTreeMap<PathBuf, PlacedFile>,
     file_paths: BTreeSet<PathBuf>,
     directories: BTreeSet<PathBuf>,
 }
 
 impl Layout {
-    /// `place` maps a path in the snapshot to one below `root`; `None` skips the entry.
+    /// Plans the layout. `map_path` maps a path in the snapshot to one below `root`, or to `None`
+    /// to skip the entry.
     pub fn new(
         root: &Path,
         entries: Vec<SnapshotEntry>,
-        place: impl Fn(&Path) -> Option<PathBuf>,
+        map_path: impl Fn(&Path) -> Option<PathBuf>,
     ) -> Result<Layout> {
         let mut layout = Layout {
             root: root.into(),
@@ -48,7 +50,7 @@ impl Layout {
             directories: BTreeSet::new(),
         };
         for entry in entries {
-            let Some(path) = place(&entry.path) else { continue };
+            let Some(path) = map_path(&entry.path) else { continue };
             if !path.components().all(|name| matches!(name, Component::Normal(_))) {
                 return Err(unsafe_entry(&path, "is not a path inside the directory"));
             }
@@ -109,9 +111,11 @@ impl Layout {
             let entry = entry?;
             let path = directory.join(entry.file_name());
             match entry.metadata()? {
-                found if found.is_dir() && self.directories.contains(&path) => self.prune(&path)?,
-                found if found.is_dir() => files::remove_dir_all(entry.path())?,
-                found if is_own_file(&found) && self.file_paths.contains(&path) => {}
+                metadata if metadata.is_dir() && self.directories.contains(&path) => {
+                    self.prune(&path)?
+                }
+                metadata if metadata.is_dir() => files::remove_dir_all(entry.path())?,
+                metadata if is_unshared_file(&metadata) && self.file_paths.contains(&path) => {}
                 _ => files::remove_file(entry.path())?,
             }
         }
@@ -124,14 +128,15 @@ impl Layout {
         basis: Option<&Path>,
         owner: Option<&Owner>,
     ) -> io::Result<()> {
-        let file = self.edit(placed)?;
+        let file = self.open_for_writing(placed)?;
         rustix::fs::fchmod(&file, Mode::RUSR | Mode::WUSR)?;
         if let Some((uid, gid)) = owner.map(Owner::ids) {
             rustix::fs::fchown(&file, uid, gid)?;
         }
         let original = basis.and_then(|basis| files::open(basis.join(&placed.path)).ok());
-        let original =
-            original.filter(|original| original.metadata().is_ok_and(|found| is_own_file(&found)));
+        let original = original.filter(|original| {
+            original.metadata().is_ok_and(|metadata| is_unshared_file(&metadata))
+        });
         if let Some(Err(e @ (Errno::NOSPC | Errno::DQUOT))) =
             original.map(|original| rustix::fs::ioctl_ficlone(&file, original))
         {
@@ -140,9 +145,9 @@ impl Layout {
         if file.metadata()?.len() > placed.size { file.set_len(placed.size) } else { Ok(()) }
     }
 
-    pub fn edit(&self, placed: &PlacedFile) -> io::Result<File> {
+    pub fn open_for_writing(&self, placed: &PlacedFile) -> io::Result<File> {
         let file = files::open_or_create(self.root.join(&placed.path))?;
-        if is_own_file(&file.metadata()?) {
+        if is_unshared_file(&file.metadata()?) {
             Ok(file)
         } else {
             Err(io::Error::other("the file was replaced during the restore"))
@@ -150,9 +155,9 @@ impl Layout {
     }
 }
 
-/// A file with a second name may be somebody else's.
-fn is_own_file(found: &Metadata) -> bool {
-    found.is_file() && found.nlink() == 1
+/// Whether this is a plain file without a second hard link, which could belong to somebody else.
+fn is_unshared_file(metadata: &Metadata) -> bool {
+    metadata.is_file() && metadata.nlink() == 1
 }
 
 fn unsafe_entry(path: &Path, reason: &str) -> Error {

@@ -1,4 +1,4 @@
-//! Restores that begin with existing files and fetch only what differs. Each file is judged by its
+//! Delta restores begin with existing files and fetch only what differs. Each file is judged by its
 //! content; its times only tell whether it has to be read a second time.
 
 mod ahead;

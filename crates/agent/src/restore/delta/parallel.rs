@@ -6,31 +6,34 @@ use mainstay_model::Result;
 use parking_lot::Mutex;
 use std::{sync::OnceLock, thread};
 
-const MOST_THREADS: usize = 16;
+const MAX_THREADS: usize = 16;
 
-/// The results are in no order. No item is begun after an error.
+/// Runs `work` on all items, and returns the results in no order. No item is started after an
+/// error.
 pub(super) fn in_parallel<I, O: Send>(
     items: impl Iterator<Item = I> + Send,
     progress: &Progress,
     work: impl Fn(I) -> Result<O> + Sync,
 ) -> Result<Vec<O>> {
-    // One thread of each processor computes while the other one waits for the disk.
+    // Each processor gets two threads, so that one computes while the other waits for the disk.
     let threads =
-        thread::available_parallelism().map_or(2, |count| MOST_THREADS.min(2 * count.get()));
+        thread::available_parallelism().map_or(2, |count| MAX_THREADS.min(2 * count.get()));
     let items = Mutex::new(items);
     let results = Mutex::new(vec![]);
     let failure = OnceLock::new();
     let next = || if failure.get().is_none() { items.lock().next() } else { None };
-    let serve = || {
+    let run_worker = || {
         while let Some(item) = next() {
-            match if progress.is_cancelled() { Err(cancelled()) } else { work(item) } {
-                Ok(result) => results.lock().push(result),
+            let result = if progress.is_cancelled() { Err(cancelled()) } else { work(item) };
+            match result {
+                Ok(output) => results.lock().push(output),
                 Err(e) => drop(failure.set(e)),
             }
         }
     };
     thread::scope(|scope| {
-        (0..threads).try_for_each(|_| thread::Builder::new().spawn_scoped(scope, serve).map(drop))
+        (0..threads)
+            .try_for_each(|_| thread::Builder::new().spawn_scoped(scope, run_worker).map(drop))
     })?;
     failure.into_inner().map_or(Ok(results.into_inner()), Err)
 }

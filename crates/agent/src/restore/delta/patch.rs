@@ -53,6 +53,6 @@ impl FileSink for Patch {
 }
 
 fn has_block(file: &File, block: &[u8], offset: u64) -> bool {
-    let mut found = vec![0; block.len()];
-    file.read_exact_at(&mut found, offset).is_ok() && found == block
+    let mut existing = vec![0; block.len()];
+    file.read_exact_at(&mut existing, offset).is_ok() && existing == block
 }

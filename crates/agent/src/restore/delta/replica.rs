@@ -43,24 +43,21 @@ impl Agent {
         blocking(move || move_data(&root, DATA)).await?;
         let node = self.prepared_node(plan).await?;
         let directory = files::open(&node.paths.data)?;
-        let engine = match &ahead {
-            Some(ahead) => ahead.engine.clone(),
+        let hooks = match &ahead {
+            Some(ahead) => ahead.hooks.clone(),
             None => backups.begin_restore(&node),
         };
         let layout =
             self.arrange(&node, storage.as_ref(), snapshot, None, &context.progress).await?;
-        let comparer = Arc::new(Comparer {
-            layout,
-            engine: engine.clone(),
-            progress: context.progress.clone(),
-        });
+        let comparer =
+            Arc::new(Comparer { layout, hooks: hooks.clone(), progress: context.progress.clone() });
         let differences = Differences::find(comparer, storage.as_ref(), snapshot, ahead).await?;
         let fetching = Box::pin(differences.fetch(storage.as_ref(), snapshot));
         let delta =
             self.watch_disk(&plan.id, Purpose::Overwrite, &context.progress, fetching).await?;
-        let preparing = engine.as_deref().map_or_else(
+        let preparing = hooks.as_deref().map_or_else(
             || backups.prepare_restore(&node, &facts),
-            |engine| engine.prepare_restore(&facts),
+            |hooks| hooks.prepare_restore(&facts),
         );
         ensure_checks_passed(
             &with_heartbeat(&context.progress, "checking the files", preparing).await?,
@@ -82,7 +79,7 @@ impl Agent {
     }
 }
 
-/// A node that is not initialised is never started.
+/// Marks the node's data as incomplete, so that the node is not started.
 fn forget_data(record: &mut Record) {
     record.initialised = false;
     record.fenced = false;

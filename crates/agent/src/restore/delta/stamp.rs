@@ -24,12 +24,12 @@ const BUFFERED_SETTLE_SECONDS: i64 = 2;
 /// A direct write sets the time when it is queued, and a read can overtake it. The disk's scheduler
 /// may hold it for 5 seconds, and a driver may repeat it several times, 30 seconds apart.
 const DIRECT_SETTLE_SECONDS: i64 = 300;
-/// A file that was written within so many seconds will probably be written again.
+/// A file that was written within this many seconds will probably be written again.
 const RECENT_SECONDS: i64 = 300;
 /// A time in the 23rd century, so the timer never expires.
 const NEVER: Timespec = Timespec { tv_sec: 1 << 33, tv_nsec: 0 };
 
-/// What changes with each write to a file.
+/// The metadata that changes with each write to a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stamp {
     Missing,
@@ -37,23 +37,23 @@ pub(super) enum Stamp {
 }
 
 impl Stamp {
-    /// The result is `None` for what a restore would not keep, such as a link.
+    /// Returns `None` for anything that a restore would not keep, such as a link.
     pub fn read(path: &Path) -> Option<Stamp> {
         match files::metadata(path) {
-            Ok(found) if found.is_file() && found.nlink() == 1 => Some(Stamp::File {
-                device: found.dev(),
-                inode: found.ino(),
-                size: found.len(),
-                ctime: found.ctime(),
-                ctime_nsec: found.ctime_nsec(),
+            Ok(metadata) if metadata.is_file() && metadata.nlink() == 1 => Some(Stamp::File {
+                device: metadata.dev(),
+                inode: metadata.ino(),
+                size: metadata.len(),
+                ctime: metadata.ctime(),
+                ctime_nsec: metadata.ctime_nsec(),
             }),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Some(Stamp::Missing),
             _ => None,
         }
     }
 
-    /// The result is `None` unless each write that a read does not see gives the file another
-    /// stamp. `now` is in seconds.
+    /// Returns the file's stamp, but only if every write that a following read misses would change
+    /// it. `now` is in seconds.
     pub fn before_reading(path: &Path, now: i64, has_buffered_writes: bool) -> Option<Stamp> {
         let settle =
             if has_buffered_writes { BUFFERED_SETTLE_SECONDS } else { DIRECT_SETTLE_SECONDS };
@@ -64,7 +64,7 @@ impl Stamp {
     }
 }
 
-/// The seconds of the clock from which files get their times.
+/// Returns the seconds of the clock from which files get their times.
 pub(super) fn now() -> i64 {
     clock_gettime(ClockId::Realtime).tv_sec
 }
@@ -72,16 +72,16 @@ pub(super) fn now() -> i64 {
 /// Whether the file system is ext4, XFS or Btrfs. Others may use another machine's clock, or set no
 /// time for a store to a memory map.
 pub(super) fn has_reliable_times(path: &Path) -> bool {
-    let found = files::open(path).ok().and_then(|file| rustix::fs::fstatfs(file).ok());
-    found.is_some_and(|found| matches!(found.f_type, 0xEF53 | 0x5846_5342 | 0x9123_683E))
+    let metadata = files::open(path).ok().and_then(|file| rustix::fs::fstatfs(file).ok());
+    metadata.is_some_and(|metadata| matches!(metadata.f_type, 0xEF53 | 0x5846_5342 | 0x9123_683E))
 }
 
-/// The size of the files below `directory` that were written lately.
+/// Returns the size of the files below `directory` that were written recently.
 pub(super) fn recently_written_bytes(directory: &Path, now: i64) -> u64 {
     let entries = files::read_dir(directory).into_iter().flatten().flatten();
     let size = |entry: files::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => recently_written_bytes(&entry.path(), now),
-        Ok(found) if now.saturating_sub(found.mtime()) < RECENT_SECONDS => found.len(),
+        Ok(metadata) if metadata.is_dir() => recently_written_bytes(&entry.path(), now),
+        Ok(metadata) if now.saturating_sub(metadata.mtime()) < RECENT_SECONDS => metadata.len(),
         _ => 0,
     };
     entries.map(size).sum()
@@ -103,7 +103,7 @@ impl ClockWatch {
         Ok(ClockWatch(timer))
     }
 
-    /// The kernel reports it only once.
+    /// Whether the clock was set. The kernel reports that only once.
     pub fn was_set(&self) -> bool {
         let mut expirations = [0_u8; 8];
         rustix::io::read(&self.0, &mut expirations[..]) != Err(Errno::AGAIN)
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_write_is_noticed() {
-        // It stores each byte of its input into a map of the file, and echoes it.
+        // This program stores each byte of its input into a map of the file, and echoes it.
         const MAPPER: &str = "
 import mmap, os, sys
 page = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)
@@ -172,8 +172,8 @@ while byte := os.read(0, 1):
         let Some((_dir, path)) = file() else { return };
         let settled = || {
             until("the file's time is in the past", || {
-                let found = fs::metadata(&path).unwrap();
-                clock_gettime(ClockId::RealtimeCoarse).tv_sec > found.ctime()
+                let metadata = fs::metadata(&path).unwrap();
+                clock_gettime(ClockId::RealtimeCoarse).tv_sec > metadata.ctime()
             });
             Stamp::read(&path)
         };
@@ -190,7 +190,7 @@ while byte := os.read(0, 1):
         assert_eq!(DirectReader::open(&path).unwrap().read(0..1).unwrap(), [2]);
         store(3);
         assert_ne!(Stamp::read(&path), before, "a store to a map");
-        // This closes its input.
+        // Waiting closes the program's input.
         mapper.wait().unwrap();
 
         let before = settled();

@@ -1,3 +1,5 @@
+//! Tests how files are laid out, compared and patched.
+
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 use super::{compare::Comparer, layout::Layout, patch::Patch};
@@ -66,7 +68,7 @@ fn only_chunks_that_differ_are_written() {
             fs::write(dir.path().join("file"), before).unwrap();
             let layout = layout(dir.path(), &["file"], wanted.len()).unwrap();
             layout.arrange(None, None, &Progress::default()).unwrap();
-            let comparer = Comparer { layout, engine: None, progress: Progress::default() };
+            let comparer = Comparer { layout, hooks: None, progress: Progress::default() };
             let placed = comparer.layout.file(Path::new("file")).unwrap();
             let ranges = comparer.differences(placed, &sums).unwrap();
             let fetched: Vec<u8> = ranges
@@ -75,7 +77,7 @@ fn only_chunks_that_differ_are_written() {
                 .copied()
                 .collect();
             assert_eq!(fetched.len(), differing, "{ranges:?}");
-            let file = comparer.layout.edit(placed).unwrap();
+            let file = comparer.layout.open_for_writing(placed).unwrap();
             let mut patch = Patch {
                 file,
                 ranges: ranges.into(),

@@ -1,5 +1,5 @@
-//! The delta restore of a node. Files that are being changed never have the name `data`, so nothing
-//! can start from them.
+//! Performs the delta restore of a node. Files that are being changed never have the name `data`,
+//! so nothing can start from them.
 
 use super::{compare::Comparer, directory::Differences, layout::Layout, stamp};
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     restore::{
         markers::Stage,
         sinks::DirectorySink,
-        stage_restore::{FetchedFiles, StagedRestore, Start, isolated},
+        stage_restore::{FetchedFiles, InitialFiles, StagedRestore, isolated_id},
     },
 };
 use mainstay_drivers::{
@@ -37,7 +37,7 @@ use std::{
 };
 
 /// The name of the data directory while its content moves to a new one.
-const MOVING: &str = "moving";
+const MOVING_DIR: &str = "moving";
 
 impl Agent {
     pub(crate) async fn check_delta(
@@ -63,7 +63,7 @@ impl Agent {
         let has_incremental_backups =
             self.engine(&verb.plan.engine)?.capabilities().incremental.is_some();
         blocking(move || {
-            let data_bytes = [DATA, MOVING, OVERWRITE_LABEL]
+            let data_bytes = [DATA, MOVING_DIR, OVERWRITE_LABEL]
                 .iter()
                 .map(|name| tree_bytes(&root.join(name)))
                 .sum();
@@ -93,80 +93,83 @@ impl Agent {
         context: &CallContext,
     ) -> Result<StagedData> {
         let RestoreDelta { restore, basis } = verb;
-        let compares = self.backups(&restore.plan.engine)?.delta_method()
+        let compares_files = self.backups(&restore.plan.engine)?.delta_method()
             == Some(DeltaMethod::Compare)
             && restore.slots.is_none();
         match basis {
-            DeltaBasis::Clone(node) if compares => {
+            DeltaBasis::Clone(node) if compares_files => {
                 self.restore_from(
                     restore,
-                    Start::Clone(self.volumes.node_paths(&node).data),
+                    InitialFiles::Clone(self.volumes.node_paths(&node).data),
                     context,
                 )
                 .await
             }
-            DeltaBasis::Clone(_) => self.restore_from(restore, Start::Empty, context).await,
-            DeltaBasis::Overwrite => self.overwrite(&restore, compares, context).await,
+            DeltaBasis::Clone(_) => self.restore_from(restore, InitialFiles::Empty, context).await,
+            DeltaBasis::Overwrite => self.overwrite(&restore, compares_files, context).await,
         }
     }
 
     async fn overwrite(
         &self,
         verb: &StageRestore,
-        compares: bool,
+        compares_files: bool,
         context: &CallContext,
     ) -> Result<StagedData> {
         let label = Label::parse(&verb.label)?;
-        let held = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let _beside = self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
+        let lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let _staging_lock =
+            self.locks.hold(staging_lock_key(&verb.plan.id), &context.progress).await?;
         let root = self.stopped_root(&verb.plan).await?;
-        self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await?;
+        self.end_isolated(&isolated_id(&verb.plan.id, &label), StopMode::Kill).await?;
         let ahead = self.comparisons.take(&verb.plan, false).await?;
         // The marker comes first: a directory without one would count as complete.
-        self.mark(&self.beside(verb, &label, context).await?, Stage::Fetching).await?;
+        self.mark_stage(&self.begin_staging(verb, &label, context).await?, Stage::Fetching).await?;
         let name = label.clone();
         blocking(move || {
             move_data(&root, name.as_str())?;
-            if compares { Ok(()) } else { root.discard(name.as_str()) }
+            if compares_files { Ok(()) } else { root.discard(name.as_str()) }
         })
         .await?;
-        drop(held);
-        let start = if compares { Start::Existing(ahead) } else { Start::Empty };
-        self.restore(verb, &label, start, context).await
+        drop(lock);
+        let start =
+            if compares_files { InitialFiles::Existing(ahead) } else { InitialFiles::Empty };
+        self.restore_watching_disk(verb, &label, start, context).await
     }
 
     /// Deletes the files of an abandoned delta restore.
     pub(crate) async fn clear_overwritten(&self, plan: &NodePlan) -> Result<()> {
         let label = Label::parse(OVERWRITE_LABEL)?;
         if self.markers.get(&plan.id, &label)?.is_some() {
-            self.clear_beside(plan, &label).await
+            self.remove_staged_data(plan, &label).await
         } else {
             Ok(())
         }
     }
 
-    /// The result is `None` if an ordinary fetch is as good.
+    /// Fetches only what differs from the files of `start`. Returns `None` if an ordinary fetch is
+    /// as good.
     pub(in crate::restore) async fn fetch_delta(
         &self,
-        beside: &StagedRestore<'_>,
+        staged: &StagedRestore<'_>,
         storage: &dyn Storage,
-        start: Start,
+        start: InitialFiles,
     ) -> Result<Option<FetchedFiles>> {
-        let is_clone = matches!(start, Start::Clone(_));
+        let is_clone = matches!(start, InitialFiles::Clone(_));
         let (basis, ahead) = match start {
-            Start::Clone(basis) if !storage.uses_reflinks() => (Some(basis), None),
-            Start::Existing(ahead) => (None, ahead),
-            Start::Clone(_) | Start::Empty => return Ok(None),
+            InitialFiles::Clone(basis) if !storage.uses_reflinks() => (Some(basis), None),
+            InitialFiles::Existing(ahead) => (None, ahead),
+            InitialFiles::Clone(_) | InitialFiles::Empty => return Ok(None),
         };
-        let verb = beside.verb;
-        let progress = beside.act.progress.clone();
-        self.mark(beside, Stage::Fetching).await?;
+        let verb = staged.verb;
+        let progress = staged.context.progress.clone();
+        self.mark_stage(staged, Stage::Fetching).await?;
         let root = self.volumes.verified_root(&verb.plan)?;
-        root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
-        let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, None, |_| None));
-        let layout = self.arrange(&beside.node, storage, &verb.snapshot, basis, &progress).await?;
+        root.ensure_dir(staged.label.as_str(), staged.owner.as_ref())?;
+        let sink = Arc::new(DirectorySink::new(root.open(staged.label.as_str())?, None, |_| None));
+        let layout = self.arrange(&staged.node, storage, &verb.snapshot, basis, &progress).await?;
         let bytes = layout.bytes();
-        let comparer = Arc::new(Comparer { layout, engine: beside.restore.clone(), progress });
+        let comparer = Arc::new(Comparer { layout, hooks: staged.hooks.clone(), progress });
         let differences = Differences::find(comparer, storage, &verb.snapshot, ahead).await?;
         if is_clone {
             self.require_space(
@@ -176,14 +179,14 @@ impl Agent {
             )
             .await?;
         }
-        // The WAL comes no earlier, as only now its space is known to be free: surplus files and
-        // prefetched chunks are gone, and a clone has passed its check.
+        // The WAL is fetched no earlier, as only now its space is known to be free: surplus files
+        // and prefetched chunks are gone, and a clone has passed its check.
         let fetching = Box::pin(differences.fetch(storage, &verb.snapshot));
-        let delta = self.with_wal_ahead(beside, fetching).await?;
+        let delta = self.with_wal_download(staged, fetching).await?;
         Ok(Some(FetchedFiles { sink, bytes, delta: Some(delta) }))
     }
 
-    /// Gives `paths.data` of the node the names that the snapshot has.
+    /// Gives the node's data directory the files and subdirectories that the snapshot has.
     pub(super) async fn arrange(
         &self,
         node: &Node,
@@ -208,29 +211,29 @@ impl Agent {
     }
 }
 
-/// Moves the content of `data` into a new directory `to`, or goes on with that. A rename would not
-/// do: incremental backups recognize a data directory by its inode, and must not take the restored
-/// data for the earlier one.
+/// Moves the content of `data` into a new directory `to`, or continues an interrupted move. A
+/// rename would not do: incremental backups recognize a data directory by its inode, and must not
+/// take the restored data for the earlier data.
 pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
     if root.dir_state(DATA)? == DirectoryState::NonEmpty {
-        root.discard(MOVING)?;
+        root.discard(MOVING_DIR)?;
         if to != DATA {
             root.discard(to)?;
         }
-        root.rename(DATA, MOVING)?;
+        root.rename(DATA, MOVING_DIR)?;
     }
-    if root.dir_state(MOVING)? == DirectoryState::Missing {
+    if root.dir_state(MOVING_DIR)? == DirectoryState::Missing {
         return Ok(());
     }
     root.ensure_dir(to, None)?;
-    for entry in files::read_dir(root.path().join(MOVING))? {
+    for entry in files::read_dir(root.path().join(MOVING_DIR))? {
         let entry = entry?;
         files::rename(entry.path(), root.path().join(to).join(entry.file_name()))?;
     }
-    root.remove_empty(MOVING)
+    root.remove_empty(MOVING_DIR)
 }
 
-/// Tries it with two files that have no names, so nothing is left behind.
+/// Tries a reflink between two unnamed files, so that nothing is left behind.
 fn has_reflinks(directory: &Path) -> bool {
     let create = || {
         rustix::fs::open(
