@@ -1,5 +1,5 @@
-//! Creates, starts, stops, configures and deletes nodes. Each verb locks the node, refuses calls
-//! that are older than the last one, saves the call's generation and plan, and only then acts.
+//! Creates, starts, stops, fences and deletes nodes. Each verb locks the node, refuses calls that
+//! are older than the last one, saves the call's generation and plan, and only then acts.
 
 use crate::{
     agent::{Agent, CallContext},
@@ -16,7 +16,7 @@ use crate::{
 };
 use futures::FutureExt;
 use mainstay_drivers::{
-    engine::{ConfigureOutcome, Exposure, InstalledEngine, Node, NodePlan, ServiceSpec},
+    engine::{Exposure, InstalledEngine, Node, NodePlan, ServiceSpec},
     runtime::{InstanceId, InstanceState, InstanceStatus, StopMode},
 };
 use mainstay_model::{
@@ -24,9 +24,8 @@ use mainstay_model::{
     node::{EngineState, NodeObservation, NodeRole},
 };
 use mainstay_rpc::verbs::{
-    BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, PrepareNode,
-    ReclaimNode, RefuseClients, ReleaseFence, RemoveMember, RemoveNode, ResumeNode, StartNode,
-    StopNode, SwitchOsUser,
+    BootstrapNode, Done, FenceNode, JoinNode, PrepareNode, ReclaimNode, ReleaseFence, RemoveMember,
+    RemoveNode, ResumeNode, StartNode, StopNode, SwitchOsUser,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -402,46 +401,6 @@ impl Agent {
                     .remove_replica(&node, &verb.leaving)
                     .await?
             }
-        }
-        Ok(Done {})
-    }
-
-    /// A stopped node gets its settings at the next start.
-    pub(crate) async fn configure_node(
-        &self,
-        verb: ConfigureNode,
-        context: &CallContext,
-    ) -> Result<ConfigureOutcome> {
-        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        if !self.is_running(&verb.plan.id).await? {
-            return Ok(ConfigureOutcome::Unchanged);
-        }
-        let node = self.initialised_node(&verb.plan).await?;
-        self.configure(self.engine(&verb.plan.engine)?.as_ref(), &node).await
-    }
-
-    pub(crate) async fn ensure_accounts(
-        &self,
-        verb: EnsureAccounts,
-        context: &CallContext,
-    ) -> Result<Done> {
-        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let node = self.initialised_node(&verb.plan).await?;
-        if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
-            accounts.ensure(&node).await?;
-        }
-        Ok(Done {})
-    }
-
-    pub(crate) async fn refuse_clients(
-        &self,
-        verb: RefuseClients,
-        context: &CallContext,
-    ) -> Result<Done> {
-        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
-        let node = self.initialised_node(&verb.plan).await?;
-        if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
-            accounts.refuse_clients(&node).await?;
         }
         Ok(Done {})
     }

@@ -5,6 +5,7 @@
 use crate::{
     agent::{Agent, CallContext},
     node::{
+        lifecycle::IfUnknown,
         membership::StartMode,
         ready::{AwaitedInstance, START_FAILED, is_ready},
         registry::{Record, instance_id},
@@ -18,9 +19,23 @@ use mainstay_model::{
     Result,
     engine::{EngineConfig, RefusedSettings},
 };
-use mainstay_rpc::verbs::{Done, LimitNode};
+use mainstay_rpc::verbs::{ConfigureNode, Done, LimitNode};
 
 impl Agent {
+    /// Applies the plan's settings. A stopped node gets them at its next start.
+    pub(crate) async fn configure_node(
+        &self,
+        verb: ConfigureNode,
+        context: &CallContext,
+    ) -> Result<ConfigureOutcome> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        if !self.is_running(&verb.plan.id).await? {
+            return Ok(ConfigureOutcome::Unchanged);
+        }
+        let node = self.initialised_node(&verb.plan).await?;
+        self.configure(self.engine(&verb.plan.engine)?.as_ref(), &node).await
+    }
+
     pub(crate) async fn limit_node(&self, verb: LimitNode, _: &CallContext) -> Result<Done> {
         self.registry.get(&verb.node)?;
         self.config

@@ -14,8 +14,9 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::{
     ApplyUser, CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, DisconnectUser, Done,
-    DropReplicationSlot, EnableSlotFailover, EnforceUser, ListDatabases, ListReplicationSlots,
-    ListSyncedSlots, NameSecondLogin, SetDatabase, UpdateReplicationRights,
+    DropReplicationSlot, EnableSlotFailover, EnforceUser, EnsureAccounts, ListDatabases,
+    ListReplicationSlots, ListSyncedSlots, NameSecondLogin, RefuseClients, SetDatabase,
+    UpdateReplicationRights,
 };
 
 impl Agent {
@@ -31,6 +32,32 @@ impl Agent {
 
     fn slots(&self, plan: &NodePlan) -> Result<&dyn SlotManager> {
         self.capability(plan, "replication slots", |capabilities| capabilities.slots)
+    }
+
+    pub(crate) async fn ensure_accounts(
+        &self,
+        verb: EnsureAccounts,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
+            accounts.ensure(&node).await?;
+        }
+        Ok(Done {})
+    }
+
+    pub(crate) async fn refuse_clients(
+        &self,
+        verb: RefuseClients,
+        context: &CallContext,
+    ) -> Result<Done> {
+        let _lock = self.lock_node(&verb.plan, context, IfUnknown::Refuse).await?;
+        let node = self.initialised_node(&verb.plan).await?;
+        if let Some(accounts) = self.engine(&verb.plan.engine)?.capabilities().accounts {
+            accounts.refuse_clients(&node).await?;
+        }
+        Ok(Done {})
     }
 
     pub(crate) async fn check_user(
