@@ -8,7 +8,7 @@ use super::{
     data_dir, now,
     runtime::open_runtime,
 };
-use mainstay_agent::{Agent, BorrowedStorages, Gateway, GatewayProcesses};
+use mainstay_agent::{Agent, Gateway, GatewayProcesses, RemoteStorages};
 use mainstay_drivers::{claims::StorageClaims, storage::Storages};
 use mainstay_model::Result;
 use mainstay_storages::claim_guard::ClaimGuard;
@@ -75,7 +75,7 @@ pub(super) async fn serve_agent_with(
     )
     .await?;
     let stop = CancellationToken::new();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().supervise()));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
     let local_storages = mainstay_storages::OpenStorages::new()
         .with_read_only(config.read_only.clone())
@@ -92,7 +92,7 @@ pub(super) async fn serve_agent_with(
             ));
             (guard.clone(), Some(guard))
         }
-        Some(first) => (Arc::new(BorrowedStorages(first.clone())), None),
+        Some(first) => (Arc::new(RemoteStorages(first.clone())), None),
     };
     let agent = Agent::open(mainstay_agent::AgentConfig {
         data_dir: data_dir.into(),
@@ -114,7 +114,7 @@ pub(super) async fn serve_agent_with(
         stall: mainstay_agent::AgentConfig::STALL,
     })
     .await?;
-    first.into_iter().for_each(|first| agent.belongs_to(first));
+    first.into_iter().for_each(|first| agent.set_first_host(first));
     tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().keep_rules_and_limits()));
     if claims.is_none() || !data_dir::is_marked_replaced(data_dir) {
         start_failover(&agent, &stop);
@@ -136,7 +136,8 @@ pub(super) async fn serve_agent_with(
 }
 
 fn start_failover(agent: &Arc<Agent>, stop: &CancellationToken) {
-    let leading = tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
+    let leading =
+        tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().run_failover()));
     // An agent that answers, but takes no part in failover any more, is worse than one that is
     // restarted.
     tokio::spawn(async move {
