@@ -1,18 +1,18 @@
-//! Where a node listens, and Mainstay's own roles there.
+//! The port and socket of a node, and the names of Mainstay's own roles and databases.
 
 use mainstay_drivers::engine::{Exposure, Node};
 
-/// Mainstay's superuser: private socket only.
+/// Mainstay's superuser. It can log in only through the private socket.
 pub(super) const ADMIN: &str = "mainstay";
 
-/// What replicas log in as.
+/// The role with which replicas log in.
 pub(super) const REPLICATION: &str = "mainstay_replication";
 
-/// Databases that are the server's or ours.
+/// Database names that are reserved for PostgreSQL or Mainstay.
 pub(super) const RESERVED_DATABASES: [&str; 4] = ["postgres", "template0", "template1", "mainstay"];
 
-/// The port an isolated instance's socket is named by: never that of a served one, should both
-/// share a directory.
+/// The port number in the name of an isolated instance's socket. It differs from the port of every
+/// served instance, as both may use the same socket directory.
 const ISOLATED_PORT: u16 = 1;
 
 pub(super) fn port(node: &Node) -> u16 {

@@ -8,7 +8,7 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin, admin_in, sql},
+    connect::{Session, connect_admin, connect_admin_to, sql},
     error_classes::is_damage,
     names::Name,
     reader::Reader,
@@ -16,13 +16,14 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::Check;
 
-const NAME: &str = "amcheck";
-/// Findings that are told.
-const TOLD: usize = 4;
+const CHECK_NAME: &str = "amcheck";
+/// The maximum number of findings that a check reports.
+const MAX_FINDINGS: usize = 4;
 
 const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
 
-/// Tables first. With the path that their owner's sessions have, and their own schema behind it.
+/// Lists the tables, and then the B-tree indexes. `path` is the search path of the owner's
+/// sessions, followed by the relation's own schema.
 const RELATIONS: &str = r#"
 SELECT c.oid, textsend(n.nspname::text || '.' || c.relname::text) AS name, c.relkind = 'i' AS is_index, c.relam = 2 AS is_heap,
        textsend(concat_ws(', ', coalesce(nullif((
@@ -37,59 +38,60 @@ SELECT c.oid, textsend(n.nspname::text || '.' || c.relname::text) AS name, c.rel
         OR c.relkind = 'i' AND c.relam = 403 AND i.indisready AND i.indisvalid AND i.indislive)
  ORDER BY is_index, name"#;
 
-/// What an owner keeps with a database or a role may not end or change what is looked at here.
-const FREE: &str = "SELECT set_config(name, CASE vartype WHEN 'bool' THEN 'off' ELSE '0' END, false) FROM pg_settings
+/// Turns off the timeouts and the read-only mode that an owner may have set for a database or role.
+const DISABLE_LIMITS: &str = "SELECT set_config(name, CASE vartype WHEN 'bool' THEN 'off' ELSE '0' END, false) FROM pg_settings
  WHERE name IN ('default_transaction_read_only', 'statement_timeout', 'lock_timeout', 'transaction_timeout', 'idle_session_timeout',
                 'idle_in_transaction_session_timeout')";
 
 #[derive(Default)]
 struct AmcheckReport {
-    whole: usize,
+    intact: usize,
     damaged: Vec<String>,
-    /// What could not be evaluated, and why.
+    /// The relations that could not be checked, each with the reason.
     unknown: Vec<String>,
 }
 
-/// It puts the extension where it is missing: into what is thrown away.
+/// Checks every database. It creates the extension where that is missing, so `node` must be an
+/// instance that is deleted afterwards.
 pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     const AVAILABLE: &str = "SELECT count(*) FROM pg_available_extensions WHERE name = 'amcheck'";
-    let session = admin(node).await?;
+    let session = connect_admin(node).await?;
     let available: i64 =
         session.query_one_scalar(AVAILABLE, &[]).await.map_err(sql("looking for amcheck"))?;
     if available == 0 {
         return Ok(Check::skipped(
-            NAME,
+            CHECK_NAME,
             "amcheck is not installed; it is part of PostgreSQL's contrib modules",
         ));
     }
-    let mut found = AmcheckReport::default();
+    let mut report = AmcheckReport::default();
     for row in session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
         let database = Name::new(row.cell(0)?);
-        if let Some(session) = admin_in(node, &database).await? {
-            look_through(node, &session, &database, &mut found).await?;
+        if let Some(session) = connect_admin_to(node, &database).await? {
+            check_database(node, &session, &database, &mut report).await?;
         }
     }
-    Ok(found.told())
+    Ok(report.to_check())
 }
 
-async fn look_through(
+async fn check_database(
     node: &Node,
     session: &Session,
     database: &Name,
-    found: &mut AmcheckReport,
+    report: &mut AmcheckReport,
 ) -> Result<()> {
     const SCHEMA: &str = "SELECT quote_ident(n.nspname) FROM pg_extension x JOIN pg_namespace n ON n.oid = x.extnamespace WHERE x.extname = 'amcheck'";
-    let doing = format!("preparing to check database {database}");
-    session.batch_execute("SET ROLE NONE").await.map_err(sql(&doing))?;
-    session.query(FREE, &[]).await.map_err(sql(&doing))?;
+    let action = format!("preparing to check database {database}");
+    session.batch_execute("SET ROLE NONE").await.map_err(sql(&action))?;
+    session.query(DISABLE_LIMITS, &[]).await.map_err(sql(&action))?;
     session
         .batch_execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog")
         .await
-        .map_err(sql(&doing))?;
-    let schema: String = session.query_one_scalar(SCHEMA, &[]).await.map_err(sql(&doing))?;
-    const FOLLOW: &str = "SELECT pg_catalog.set_config('search_path', pg_catalog.convert_from($1, pg_catalog.getdatabaseencoding()), false)";
-    let mut path: Vec<u8> = vec![];
-    let mut others = vec![];
+        .map_err(sql(&action))?;
+    let schema: String = session.query_one_scalar(SCHEMA, &[]).await.map_err(sql(&action))?;
+    const SET_SEARCH_PATH: &str = "SELECT pg_catalog.set_config('search_path', pg_catalog.convert_from($1, pg_catalog.getdatabaseencoding()), false)";
+    let mut search_path: Vec<u8> = vec![];
+    let mut non_heap_tables = vec![];
     for row in session
         .query(RELATIONS, &[])
         .await
@@ -98,134 +100,139 @@ async fn look_through(
         let oid: u32 = row.cell("oid")?;
         let name: String = format!("{database}.{}", Name::new(row.cell("name")?));
         if row.cell("is_index")? {
-            if path != row.cell::<&[u8]>("path")? {
-                path = row.cell("path")?;
-                session.query(FOLLOW, &[&path]).await.map_err(sql(&doing))?;
+            if search_path != row.cell::<&[u8]>("path")? {
+                search_path = row.cell("path")?;
+                session.query(SET_SEARCH_PATH, &[&search_path]).await.map_err(sql(&action))?;
             }
-            index(session, &schema, oid, &name, found).await?;
+            check_index(session, &schema, oid, &name, report).await?;
         } else if row.cell("is_heap")? {
-            table(session, &schema, oid, &name, found).await?;
+            check_heap(session, &schema, oid, &name, report).await?;
         } else {
-            others.push((oid, name));
+            non_heap_tables.push((oid, name));
         }
     }
-    if !others.is_empty() {
+    if !non_heap_tables.is_empty() {
         let reader = Reader::open(node, database).await?;
-        for (oid, name) in others {
-            other_table(&reader, oid, &name, found).await?;
+        for (oid, name) in non_heap_tables {
+            read_all_rows(&reader, oid, &name, report).await?;
         }
     }
     Ok(())
 }
 
-async fn table(
+async fn check_heap(
     session: &Session,
     schema: &str,
     oid: u32,
     name: &str,
-    found: &mut AmcheckReport,
+    report: &mut AmcheckReport,
 ) -> Result<()> {
-    let look = format!(
-        "SELECT blkno, msg FROM {schema}.verify_heapam($1::pg_catalog.oid::pg_catalog.regclass) LIMIT {TOLD}"
+    let query = format!(
+        "SELECT blkno, msg FROM {schema}.verify_heapam($1::pg_catalog.oid::pg_catalog.regclass) LIMIT {MAX_FINDINGS}"
     );
-    match session.query(&look, &[&oid]).await {
-        Ok(rows) if rows.is_empty() => found.whole += 1,
+    match session.query(&query, &[&oid]).await {
+        Ok(rows) if rows.is_empty() => report.intact += 1,
         Ok(rows) => {
             for row in rows {
-                found.damaged.push(format!(
+                report.damaged.push(format!(
                     "{name}, block {}: {}",
                     row.cell::<Option<i64>>(0)?.unwrap_or(-1),
                     row.cell::<&str>(1)?
                 ));
             }
         }
-        Err(e) => found.refused(name, e, false)?,
+        Err(e) => report.record_error(name, e, false)?,
     }
     Ok(())
 }
 
-/// A table that an extension stores in its own way, such as a columnar one. `amcheck` knows nothing
-/// of it, so all of it is read.
-async fn other_table(
+/// Reads all rows of a table with another access method, such as a columnar one, which `amcheck`
+/// does not support.
+async fn read_all_rows(
     reader: &Reader,
     oid: u32,
     name: &str,
-    found: &mut AmcheckReport,
+    report: &mut AmcheckReport,
 ) -> Result<()> {
     const READ: &str = "SELECT pg_catalog.query_to_xml(
         pg_catalog.format('SELECT pg_catalog.count(t.*) FROM ONLY %s t', $1::pg_catalog.oid::pg_catalog.regclass), false, false, '') IS NULL";
     match reader.session.query(READ, &[&oid]).await {
-        Ok(_) => found.whole += 1,
-        Err(e) => found.refused(name, e, false)?,
+        Ok(_) => report.intact += 1,
+        Err(e) => report.record_error(name, e, false)?,
     }
     Ok(())
 }
 
-/// Where the rows cannot be compared, for that needs the index's own functions, its structure is
-/// looked at.
-async fn index(
+/// Checks that the index has every row. That calls the index's functions; if they fail, only the
+/// structure of the index is checked.
+async fn check_index(
     session: &Session,
     schema: &str,
     oid: u32,
     name: &str,
-    found: &mut AmcheckReport,
+    report: &mut AmcheckReport,
 ) -> Result<()> {
-    let look = format!(
+    let query = format!(
         "SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2::pg_catalog.bool)"
     );
-    let Err(e) = session.query(&look, &[&oid, &true]).await else {
-        found.whole += 1;
+    let Err(e) = session.query(&query, &[&oid, &true]).await else {
+        report.intact += 1;
         return Ok(());
     };
-    let known = found.damaged.len();
-    found.refused(name, e, true)?;
-    if found.damaged.len() == known
-        && let Err(e) = session.query(&look, &[&oid, &false]).await
+    let damaged_before = report.damaged.len();
+    report.record_error(name, e, true)?;
+    if report.damaged.len() == damaged_before
+        && let Err(e) = session.query(&query, &[&oid, &false]).await
     {
-        found.refused(name, e, false)?;
+        report.record_error(name, e, false)?;
     }
     Ok(())
 }
 
 impl AmcheckReport {
-    /// The end of the connection is an error, and whoever asked looks into the server's log.
-    fn refused(
+    /// Records a failed check as damage or as unknown. A lost connection is returned as an error,
+    /// and the caller then searches the server's log.
+    fn record_error(
         &mut self,
         name: &str,
         e: tokio_postgres::Error,
         calls_functions: bool,
     ) -> Result<()> {
-        let Some(said) = e.as_db_error() else { return Err(sql(&format!("checking {name}"))(e)) };
-        let told = format!("{name}: {}", said.message());
-        if is_damage(said.code().code(), said.message(), calls_functions) {
-            self.damaged.push(told)
+        let Some(db_error) = e.as_db_error() else {
+            return Err(sql(&format!("checking {name}"))(e));
+        };
+        let finding = format!("{name}: {}", db_error.message());
+        if is_damage(db_error.code().code(), db_error.message(), calls_functions) {
+            self.damaged.push(finding)
         } else {
-            self.unknown.push(told)
+            self.unknown.push(finding)
         }
         Ok(())
     }
 
-    fn told(&self) -> Check {
-        let first = |all: &[String]| all.iter().take(TOLD).cloned().collect::<Vec<_>>().join("; ");
+    fn to_check(&self) -> Check {
+        let summary = |findings: &[String]| {
+            findings.iter().take(MAX_FINDINGS).cloned().collect::<Vec<_>>().join("; ")
+        };
         match (self.damaged.as_slice(), self.unknown.as_slice()) {
             ([], []) => Check::new(
-                NAME,
+                CHECK_NAME,
                 true,
                 format!(
                     "amcheck checked all {} tables and indexes of every database and found no damage",
-                    self.whole
+                    self.intact
                 ),
             ),
             ([], unknown) => Check::skipped(
-                NAME,
+                CHECK_NAME,
                 format!(
                     "amcheck checked {} tables and indexes and found no damage; not fully checked: {}",
-                    self.whole,
-                    first(unknown)
+                    self.intact,
+                    summary(unknown)
                 ),
             ),
             (damaged, _) => {
-                Check::new(NAME, false, format!("amcheck found damage: {}", first(damaged)))
+                Check::new(CHECK_NAME, false, format!("amcheck found damage: {}", summary(damaged)))
             }
         }
     }
@@ -238,17 +245,17 @@ mod tests {
     #[test]
     fn what_could_not_be_evaluated_fails_nothing() {
         let unknown = AmcheckReport {
-            whole: 2,
+            intact: 2,
             unknown: vec!["a.b: function f(text) does not exist".into()],
             ..AmcheckReport::default()
         };
-        assert!(!unknown.told().failed());
-        assert!(!unknown.told().ok);
-        assert!(unknown.told().detail.contains("does not exist"));
+        assert!(!unknown.to_check().failed());
+        assert!(!unknown.to_check().ok);
+        assert!(unknown.to_check().detail.contains("does not exist"));
         let damaged =
             AmcheckReport { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
-        assert!(damaged.told().failed());
-        assert!(damaged.told().detail.ends_with("item order invariant violated"));
-        assert!(AmcheckReport::default().told().ok);
+        assert!(damaged.to_check().failed());
+        assert!(damaged.to_check().detail.ends_with("item order invariant violated"));
+        assert!(AmcheckReport::default().to_check().ok);
     }
 }

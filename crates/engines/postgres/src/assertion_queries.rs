@@ -18,9 +18,9 @@ use mainstay_model::Error;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
-/// Rows an answer may have, and characters of one value.
-const ROWS: usize = 1000;
-const VALUE: usize = 4096;
+/// The maximum number of rows in a result. Each value is cut after `MAX_VALUE_CHARS`.
+const MAX_ROWS: usize = 1000;
+const MAX_VALUE_CHARS: usize = 4096;
 
 #[async_trait]
 impl AssertionQueries for Postgres {
@@ -28,30 +28,32 @@ impl AssertionQueries for Postgres {
         "one query (SELECT, WITH or VALUES), run in the database of the cluster"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
-        let session = as_user(node, within).await?;
-        session.query(UNHURRIED, &[]).await.map_err(sql("preparing the query"))?;
+    async fn run_query(&self, node: &Node, query: &str, time_limit: Duration) -> Result<String> {
+        let session = as_user(node, time_limit).await?;
+        session.query(DISABLE_TIMEOUTS, &[]).await.map_err(sql("preparing the query"))?;
         session
             .batch_execute("START TRANSACTION READ ONLY")
             .await
             .map_err(sql("preparing the query"))?;
-        // The server ends it by itself; this is for one that does not even do that.
-        let timeout = within + Duration::from_secs(10);
-        match tokio::time::timeout(timeout, answer(&session, question)).await {
-            Ok(answer) => answer,
+        // The server enforces the statement timeout. This limit is for a server that hangs.
+        let timeout = time_limit + Duration::from_secs(10);
+        match tokio::time::timeout(timeout, query_as_text(&session, query)).await {
+            Ok(result) => result,
             Err(_) => Err(Error::timed_out(format!("no answer within {timeout:?}"))),
         }
     }
 }
 
-/// Time-outs that an owner may keep with a database or role, beside those that the session begins
-/// with.
-const UNHURRIED: &str = "SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings
+/// Turns off the timeouts that an owner may have set for a database or role, and that the session's
+/// startup options do not override.
+const DISABLE_TIMEOUTS: &str =
+    "SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings
  WHERE name IN ('transaction_timeout', 'idle_session_timeout')";
 
-async fn answer(session: &Session, question: &str) -> Result<String> {
-    let alone = question.trim_end().trim_end_matches(';');
-    let prepared = session.prepare(alone).await.map_err(refused)?;
+/// Runs the query, and returns its rows as lines with tabs between the values.
+async fn query_as_text(session: &Session, query: &str) -> Result<String> {
+    let statement = query.trim_end().trim_end_matches(';');
+    let prepared = session.prepare(statement).await.map_err(query_error)?;
     if prepared.columns().is_empty() {
         return Err(Error::invalid("query", "this statement returns no result; use a query"));
     }
@@ -60,25 +62,27 @@ async fn answer(session: &Session, question: &str) -> Result<String> {
     }
     let names: Vec<String> =
         (1..=prepared.columns().len()).map(|n| format!("mainstay_{n}")).collect();
-    let texts: Vec<String> =
-        names.iter().map(|name| format!("pg_catalog.left({name}::text, {VALUE})")).collect();
-    // On lines of their own, so that a comment at the end of the question ends with it.
+    let texts: Vec<String> = names
+        .iter()
+        .map(|name| format!("pg_catalog.left({name}::text, {MAX_VALUE_CHARS})"))
+        .collect();
+    // The query is on lines of its own, so that a trailing `--` comment does not hide the rest.
     let bounded = format!(
-        "SELECT {} FROM (\n{alone}\n) AS mainstay_answer({}) LIMIT {}",
+        "SELECT {} FROM (\n{statement}\n) AS mainstay_answer({}) LIMIT {}",
         texts.join(", "),
         names.join(", "),
-        ROWS + 1
+        MAX_ROWS + 1
     );
-    let rows = session.query(&bounded, &[]).await.map_err(refused)?;
-    if rows.len() > ROWS {
+    let rows = session.query(&bounded, &[]).await.map_err(query_error)?;
+    if rows.len() > MAX_ROWS {
         return Err(Error::invalid(
             "query",
-            format!("the result has more than {ROWS} rows; use count(*) instead"),
+            format!("the result has more than {MAX_ROWS} rows; use count(*) instead"),
         ));
     }
     let line = |row: &tokio_postgres::Row| {
-        let cells =
-            (0..names.len()).map(|at| Ok(row.cell::<Option<&str>>(at)?.unwrap_or_default()));
+        let cells = (0..names.len())
+            .map(|column| Ok(row.cell::<Option<&str>>(column)?.unwrap_or_default()));
         Ok(cells.collect::<Result<Vec<_>>>()?.join("\t"))
     };
     let text = rows.iter().map(line).collect::<Result<Vec<_>>>()?.join("\n");
@@ -91,13 +95,13 @@ async fn answer(session: &Session, question: &str) -> Result<String> {
     Ok(text)
 }
 
-/// What the server says of a question, in its own words.
-fn refused(e: tokio_postgres::Error) -> Error {
+/// Converts the error of a query, and keeps the server's message.
+fn query_error(e: tokio_postgres::Error) -> Error {
     match e.code() {
         Some(&SqlState::QUERY_CANCELED) => Error::timed_out("it took too long and was cancelled"),
         Some(&SqlState::SYNTAX_ERROR) => {
-            let said = e.as_db_error().map(|d| d.message().to_string()).unwrap_or_default();
-            Error::invalid("query", format!("must be a single query: {said}"))
+            let detail = e.as_db_error().map(|db| db.message().to_string()).unwrap_or_default();
+            Error::invalid("query", format!("must be a single query: {detail}"))
         }
         Some(
             &SqlState::UNDEFINED_TABLE
@@ -105,8 +109,7 @@ fn refused(e: tokio_postgres::Error) -> Error {
             | &SqlState::INVALID_SCHEMA_NAME,
         ) => sql("the query failed")(e).with_code(NOT_THERE),
         Some(state)
-            if e.as_db_error()
-                .is_some_and(|said| is_damage(state.code(), said.message(), true)) =>
+            if e.as_db_error().is_some_and(|db| is_damage(state.code(), db.message(), true)) =>
         {
             Error::integrity(sql("the query found damage")(e).message)
         }

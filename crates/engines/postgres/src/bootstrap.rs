@@ -5,7 +5,7 @@
 use crate::{
     access::ADMIN,
     accounts, edition, icu,
-    tools::{SHORT, Tool},
+    tools::{SHORT_TIMEOUT, Tool},
 };
 use mainstay_drivers::{Result, engine::Node, files};
 use mainstay_engine_support::{arg, private_file, publish, remove_dir, remove_file, sibling};
@@ -13,40 +13,40 @@ use mainstay_model::locale;
 use std::path::Path;
 
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
-    if is_complete(&node.paths.data) {
+    if is_initialized(&node.paths.data) {
         return Ok(());
     }
-    let fresh = sibling(&node.paths.data, ".new");
-    remove_dir(&fresh).await?;
-    let password = node.paths.run.join("initdb.password");
-    let made = initdb(node, &fresh, &password).await;
-    remove_file(&password).await?;
-    made?;
-    if let Some(edition) = edition::of(node) {
-        edition.put_into_template(node, &fresh).await?;
+    let new_data = sibling(&node.paths.data, ".new");
+    remove_dir(&new_data).await?;
+    let password_file = node.paths.run.join("initdb.password");
+    let initialized = initdb(node, &new_data, &password_file).await;
+    remove_file(&password_file).await?;
+    initialized?;
+    if let Some(edition) = edition::for_node(node) {
+        edition.install_in_template(node, &new_data).await?;
     }
-    create_accounts(node, &fresh).await?;
-    publish(&fresh, &node.paths.data).await
+    create_accounts(node, &new_data).await?;
+    publish(&new_data, &node.paths.data).await
 }
 
-pub(super) fn is_complete(data: &Path) -> bool {
+pub(super) fn is_initialized(data: &Path) -> bool {
     files::is_file(data.join("PG_VERSION"))
 }
 
-pub(super) async fn initdb(node: &Node, fresh: &Path, password: &Path) -> Result<()> {
+pub(super) async fn initdb(node: &Node, new_data: &Path, password_file: &Path) -> Result<()> {
     node.put_dir(&node.paths.run).await?;
     let secret =
-        private_file(password.to_owned(), format!("{}\n", node.plan.accounts.admin.reveal()));
+        private_file(password_file.to_owned(), format!("{}\n", node.plan.accounts.admin.reveal()));
     node.put_files(vec![secret]).await?;
-    let mut args: Vec<String> = vec!["-D".into(), arg(fresh), "-U".into(), ADMIN.into()];
+    let mut args: Vec<String> = vec!["-D".into(), arg(new_data), "-U".into(), ADMIN.into()];
     args.extend(
         ["--no-sync", "--data-checksums", "--no-instructions", "--auth=scram-sha-256"]
             .map(String::from),
     );
-    args.push(format!("--pwfile={}", arg(password)));
-    args.extend(order(node)?);
-    // The C library's own order changes with the host, and an index sorted by one host's rules is
-    // corrupt under another's.
+    args.push(format!("--pwfile={}", arg(password_file)));
+    args.extend(collation_args(node)?);
+    // The C library's collation differs between hosts, and an index that was built with one host's
+    // rules is corrupt under another's.
     args.extend(
         ["--encoding=UTF8", "--lc-collate=C", "--lc-ctype=C.UTF-8", "--lc-messages=C"]
             .map(String::from),
@@ -55,47 +55,54 @@ pub(super) async fn initdb(node: &Node, fresh: &Path, password: &Path) -> Result
         ["--lc-monetary=C", "--lc-numeric=C", "--lc-time=C", "--text-search-config=simple"]
             .map(String::from),
     );
-    Tool { name: "initdb", args, env: vec![], stdin: vec![], timeout: SHORT }.succeed(node).await?;
+    Tool { name: "initdb", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT }
+        .run_checked(node)
+        .await?;
     Ok(())
 }
 
-/// Order of text in all databases, templates among them. ICU's root order suits every language, and
-/// PostgreSQL notes the version it was made with and warns where another host has another one.
-/// Without ICU, text is sorted by bytes.
-fn order(node: &Node) -> Result<Vec<String>> {
+/// Returns the `initdb` arguments for the collation of all databases, including the templates. The
+/// default is ICU's root locale, which suits every language. PostgreSQL records its version and
+/// warns if another host has a different one. Without ICU, text is sorted by bytes.
+fn collation_args(node: &Node) -> Result<Vec<String>> {
     let lacks_icu = icu::is_missing(node);
     let default = if lacks_icu { locale::C_LOCALE } else { "und" };
     match node.plan.locale.as_deref().unwrap_or(default) {
         locale::C_LOCALE => Ok(vec![]),
-        language if lacks_icu => Err(icu::refusal(
+        language if lacks_icu => Err(icu::missing_error(
             node,
             &format!(
                 "which the locale {language} needs; leave the locale out, or {}",
-                icu::OTHER_SERVERS
+                icu::SERVERS_WITH_ICU
             ),
         )),
         language => Ok(vec!["--locale-provider=icu".into(), format!("--icu-locale={language}")]),
     }
 }
 
-/// Accounts and database are made here already, by a server without clients and without fsync: the
-/// hundreds of files of a database then become durable with the rest, and the first checkpoint,
-/// which the first replica waits for, has nothing left to write. Only a head start: what does not
-/// succeed here is done by the account keeper after the start.
-async fn create_accounts(node: &Node, fresh: &Path) -> Result<()> {
-    let statements = accounts::first_statements(node).await?;
-    // One line is one statement in this mode.
+/// Creates the roles and the database in single-user mode, without fsync. The database's hundreds
+/// of files then become durable with the rest of the directory, and the first checkpoint, which the
+/// first replica waits for, has nothing left to write. This only saves time: after the start,
+/// `AccountManager::ensure` creates whatever is missing.
+async fn create_accounts(node: &Node, new_data: &Path) -> Result<()> {
+    let statements = accounts::initial_statements(node).await?;
+    // In single-user mode, each line is one statement.
     let stdin = statements
         .into_iter()
-        .filter(|s| !s.contains('\n'))
-        .fold(String::new(), |all, s| all + &s + "\n");
-    let args = ["--single", "-F", "-c", "log_checkpoints=off", "-D", &arg(fresh), "postgres"]
+        .filter(|statement| !statement.contains('\n'))
+        .fold(String::new(), |script, statement| script + &statement + "\n");
+    let args = ["--single", "-F", "-c", "log_checkpoints=off", "-D", &arg(new_data), "postgres"]
         .map(String::from)
         .into();
-    let out =
-        Tool { name: "postgres", args, env: vec![], stdin: stdin.into_bytes(), timeout: SHORT }
-            .run(node)
-            .await?;
+    let out = Tool {
+        name: "postgres",
+        args,
+        env: vec![],
+        stdin: stdin.into_bytes(),
+        timeout: SHORT_TIMEOUT,
+    }
+    .run(node)
+    .await?;
     if out.status != 0 {
         tracing::warn!(node = %node.plan.name, status = out.status, "accounts were not created ahead of the first start");
     }

@@ -4,7 +4,10 @@
 use crate::{
     Postgres,
     cells::Cells,
-    connect::{admin, admin_named, as_user_in, databases, ident, literal, own_database, sql},
+    connect::{
+        as_user_in, cluster_database, connect_admin, connect_admin_by_name, ident, list_databases,
+        literal, sql,
+    },
     workload::TABLE_BYTES,
 };
 use async_trait::async_trait;
@@ -23,26 +26,26 @@ use tokio_postgres::{Row, error::SqlState};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-const NAME: &str = "format('%I.%I', n.nspname, c.relname)";
-const TABLES: &str = "FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+const QUALIFIED_NAME: &str = "format('%I.%I', n.nspname, c.relname)";
+const FROM_USER_TABLES: &str = "FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE c.relkind IN ('r', 'p', 'm', 'v') AND n.nspname <> 'information_schema' AND n.nspname !~ '^(pg_|_timescaledb_|timescaledb_)'";
 
-fn database<'a>(node: &'a Node, request: &'a PageRequest) -> &'a str {
-    request.database.as_deref().unwrap_or(own_database(node))
+fn requested_database<'a>(node: &'a Node, request: &'a PageRequest) -> &'a str {
+    request.database.as_deref().unwrap_or(cluster_database(node))
 }
 
 #[async_trait]
 impl DataBrowser for Postgres {
     async fn list_items(&self, node: &Node, request: &PageRequest) -> Result<DataItems> {
-        let database = database(node, request);
+        let database = requested_database(node, request);
         let offset = request.offset()?;
-        let page = format!(
-            "SELECT {NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES} {TABLES}
+        let query = format!(
+            "SELECT {QUALIFIED_NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES} {FROM_USER_TABLES}
                 AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0 ORDER BY n.nspname, c.relname LIMIT {ITEMS_PER_PAGE} + 1 OFFSET {offset}"
         );
-        let rows = admin_named(node, database)
+        let rows = connect_admin_by_name(node, database)
             .await?
-            .query(&page, &[&request.name])
+            .query(&query, &[&request.name])
             .await
             .map_err(sql("listing the tables"))?;
         let item = |row: &Row| {
@@ -57,8 +60,8 @@ impl DataBrowser for Postgres {
             })
         };
         let mut items = rows.iter().map(item).collect::<Result<_>>()?;
-        let all = databases(&admin(node).await?).await?;
-        let databases = all
+        let all_databases = list_databases(&connect_admin(node).await?).await?;
+        let databases = all_databases
             .iter()
             .filter_map(|(_, name)| name.as_str())
             .filter(|name| *name != "postgres")
@@ -73,15 +76,16 @@ impl DataBrowser for Postgres {
     }
 
     async fn read_rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
-        let database = database(node, request);
+        let database = requested_database(node, request);
         let offset = request.offset()?;
-        let doing = "reading the table";
-        let catalogue = admin_named(node, database).await?;
-        let find = format!(
-            "SELECT c.oid, {NAME} {TABLES} AND $1::text IN ({NAME}, n.nspname || '.' || c.relname, c.relname::text)
-              ORDER BY {NAME} = $1 DESC, n.nspname = 'public' DESC LIMIT 1"
+        let action = "reading the table";
+        let catalogue = connect_admin_by_name(node, database).await?;
+        let find_table = format!(
+            "SELECT c.oid, {QUALIFIED_NAME} {FROM_USER_TABLES} AND $1::text IN ({QUALIFIED_NAME}, n.nspname || '.' || c.relname, c.relname::text)
+              ORDER BY {QUALIFIED_NAME} = $1 DESC, n.nspname = 'public' DESC LIMIT 1"
         );
-        let table = catalogue.query_opt(&find, &[&request.name]).await.map_err(sql(doing))?;
+        let table =
+            catalogue.query_opt(&find_table, &[&request.name]).await.map_err(sql(action))?;
         let searched = format!("searched database {}", mainstay_model::error::sanitize(database));
         let table =
             table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
@@ -91,23 +95,23 @@ SELECT attname::text, atttypid = 'bytea'::regtype,
        (SELECT typcategory IN ('N', 'B', 'D', 'T', 'I') FROM pg_type WHERE oid = atttypid)
   FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
         let columns =
-            catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(doing))?;
-        let columns = columns.iter().map(PageColumn::read).collect::<Result<Vec<_>>>()?;
+            catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(action))?;
+        let columns = columns.iter().map(PageColumn::from_row).collect::<Result<Vec<_>>>()?;
         let chars = max_value_chars(columns.len());
-        let page = select(table.cell(1)?, &columns, &request.selection, chars, offset)?;
-        let found = as_user_in(node, database, TIMEOUT)
+        let query = page_query(table.cell(1)?, &columns, &request.selection, chars, offset)?;
+        let result = as_user_in(node, database, TIMEOUT)
             .await?
-            .query(&page, &[])
+            .query(&query, &[])
             .await
-            .map_err(|e| explain(e, &request.selection))?;
+            .map_err(|e| page_error(e, &request.selection))?;
         let values = |row: &Row| {
             (0..row.len())
-                .map(|at| {
-                    Ok(row.cell::<Option<&str>>(at)?.map(|value| truncate_chars(value, chars)))
+                .map(|index| {
+                    Ok(row.cell::<Option<&str>>(index)?.map(|value| truncate_chars(value, chars)))
                 })
                 .collect()
         };
-        let mut rows = found.iter().map(values).collect::<Result<_>>()?;
+        let mut rows = result.iter().map(values).collect::<Result<_>>()?;
         let next_cursor = truncate_page(&mut rows, offset, ROWS_PER_PAGE);
         Ok(DataRows {
             columns: columns.into_iter().map(|column| column.name).collect(),
@@ -121,22 +125,23 @@ SELECT attname::text, atttypid = 'bytea'::regtype,
 struct PageColumn {
     name: String,
     is_bytes: bool,
-    place_in_key: Option<i32>,
-    /// Whether it has numbers, booleans, times or addresses, none of which can be empty.
+    position_in_key: Option<i32>,
+    /// Whether the column has numbers, booleans, times or addresses, none of which can be empty.
     is_never_empty: bool,
 }
 
 impl PageColumn {
-    fn read(row: &Row) -> Result<Self> {
+    fn from_row(row: &Row) -> Result<Self> {
         Ok(PageColumn {
             name: row.cell(0)?,
             is_bytes: row.cell(1)?,
-            place_in_key: row.cell(2)?,
+            position_in_key: row.cell(2)?,
             is_never_empty: row.cell(3)?,
         })
     }
 
-    fn beginning(&self, chars: usize) -> String {
+    /// Returns an expression for the first `chars` characters of the value.
+    fn prefix_expression(&self, chars: usize) -> String {
         let name = self.quoted();
         match self.is_bytes {
             true => format!("pg_catalog.substr({name}, 1, {chars})::text"),
@@ -162,7 +167,7 @@ impl SqlColumn for PageColumn {
         Ok(format!("{} {} {}", self.quoted(), operator.as_sql(), literal(value)))
     }
 
-    /// The column's own collation may be one that cannot search for parts.
+    /// Uses the default collation, as the column's own may not support substring searches.
     fn contains(&self, part: &str) -> String {
         format!(
             "pg_catalog.strpos(pg_catalog.lower({}::text COLLATE \"default\"), pg_catalog.lower({})) > 0",
@@ -172,8 +177,8 @@ impl SqlColumn for PageColumn {
     }
 }
 
-/// The outer query converts only the rows of the page to text.
-fn select(
+/// Builds the query for one page. The outer query converts only the rows of that page to text.
+fn page_query(
     table: &str,
     columns: &[PageColumn],
     selection: &RowSelection,
@@ -181,11 +186,11 @@ fn select(
     offset: u64,
 ) -> Result<String> {
     let values = Vec::from_iter(
-        columns.iter().map(|column| format!("{} COLLATE \"C\"", column.beginning(chars))),
+        columns.iter().map(|column| format!("{} COLLATE \"C\"", column.prefix_expression(chars))),
     )
     .join(", ");
-    let mut key = Vec::from_iter(columns.iter().filter(|column| column.place_in_key.is_some()));
-    key.sort_by_key(|column| column.place_in_key);
+    let mut key = Vec::from_iter(columns.iter().filter(|column| column.position_in_key.is_some()));
+    key.sort_by_key(|column| column.position_in_key);
     let key = Vec::from_iter(key.into_iter().map(PageColumn::quoted));
     let clauses = clauses(selection, columns, &key, &format!("ARRAY[{values}]"))?;
     Ok(format!(
@@ -193,9 +198,9 @@ fn select(
     ))
 }
 
-/// An error that points into the statement is about the selection. One that the code of a view
-/// raises has no position.
-fn explain(e: tokio_postgres::Error, selection: &RowSelection) -> Error {
+/// Converts the error of a page's query. An error with a position in the statement is caused by the
+/// filter or the sort order. One that the code of a view raises has no position.
+fn page_error(e: tokio_postgres::Error, selection: &RowSelection) -> Error {
     const DATA_EXCEPTION: &str = "22";
     if e.code() == Some(&SqlState::QUERY_CANCELED) {
         return too_slow();
@@ -206,9 +211,9 @@ fn explain(e: tokio_postgres::Error, selection: &RowSelection) -> Error {
         }
         Some(db) if *db.code() == SqlState::UNDEFINED_FUNCTION => {
             let field = if selection.filter.is_empty() { "sort" } else { "filter" };
-            let sentence =
+            let message =
                 format!("PostgreSQL cannot sort or compare values of this type ({})", db.message());
-            Error::invalid(field, sentence)
+            Error::invalid(field, message)
                 .with_hint("choose another column, or filter with \"contains\"")
         }
         _ => sql("reading the table")(e),

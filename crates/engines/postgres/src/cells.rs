@@ -1,5 +1,5 @@
-//! Values of a reply. The client's own `Row::get` panics where a server sends NULL or another type
-//! than expected.
+//! Reads the values of a result row. `tokio_postgres`' own `Row::get` panics if the server sends
+//! NULL or an unexpected type.
 
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
@@ -9,7 +9,7 @@ use tokio_postgres::{Row, row::RowIndex, types::FromSql};
 pub(crate) trait Cells {
     fn cell<'a, T: FromSql<'a>>(&'a self, column: impl RowIndex + Display) -> Result<T>;
 
-    /// A `bigint` that is unknown where it is NULL or negative.
+    /// Reads a `bigint`. Returns `None` if it is NULL or negative.
     fn count(&self, column: usize) -> Result<Option<u64>> {
         Ok(self.cell::<Option<i64>>(column)?.and_then(|n| u64::try_from(n).ok()))
     }
@@ -27,7 +27,7 @@ impl Cells for Row {
     }
 }
 
-/// The first value of each row.
+/// Collects the first value of each row.
 pub(crate) fn first_column<'a, T: FromSql<'a>, C: FromIterator<T>>(rows: &'a [Row]) -> Result<C> {
     rows.iter().map(|row| row.cell(0)).collect()
 }

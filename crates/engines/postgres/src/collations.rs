@@ -1,10 +1,12 @@
-//! The order of text comes from ICU or the C library of the host. If that changes, an index of text
-//! misses rows, and a unique one accepts duplicates. PostgreSQL records the version of the rules
-//! for each database and each named collation.
+//! Detects changed collations, and rebuilds the indexes that use them.
+//!
+//! The sort order of text comes from ICU or the host's C library. If it changes, a text index
+//! misses rows, and a unique one accepts duplicates. PostgreSQL records the collation version for
+//! each database and each named collation.
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin, admin_in, sql},
+    connect::{Session, connect_admin, connect_admin_to, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
@@ -16,9 +18,9 @@ use mainstay_model::{
 use std::collections::BTreeSet;
 use tokio_postgres::error::SqlState;
 
-/// The collations of the session's database whose version has changed; 100 is the default one. Of
-/// the many named ones only those that an index uses are asked about.
-const CHANGED: &str = "
+/// Defines `changed`: the collations of the session's database whose version has changed. OID 100
+/// is the default collation. Of the many named ones, only those that an index uses are checked.
+const WITH_CHANGED: &str = "
 WITH used AS MATERIALIZED (
     SELECT c.oid, c.collname::text AS name, c.collversion AS recorded FROM pg_collation c WHERE c.collversion IS NOT NULL AND c.oid <> 100
        AND c.oid IN (SELECT unnest(indcollation) FROM pg_index
@@ -30,9 +32,9 @@ WITH used AS MATERIALIZED (
      WHERE recorded <> actual
 )";
 
-/// Expressions and conditions may compare text although the keys are none. $1 includes all named
-/// collations but those of bytes.
-const AFFECTED: &str = "
+/// Lists the indexes to rebuild. Expressions and predicates may compare text even if no key is
+/// text. If `$1` is true, all named collations but `C` and `POSIX` count as changed.
+const AFFECTED_INDEXES: &str = "
 SELECT c.oid, textsend(c.oid::regclass::text) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
  WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND i.indisready
    AND (EXISTS (SELECT FROM unnest(i.indcollation) o WHERE o IN (SELECT oid FROM changed) OR $1 AND o NOT IN (0, 100, 950, 951))
@@ -51,13 +53,14 @@ DO $$ DECLARE name text; BEGIN
     END IF;
 END $$";
 
-/// Everybody who uses a table waits behind a `REINDEX` that waits for it. An isolated instance has
-/// a limit of temporary files that is too low for large indexes.
-const LIMITS: &str = "SET lock_timeout = '3s'; SET temp_file_limit = -1";
+/// The lock timeout is short, because every user of a table queues behind a waiting `REINDEX`. The
+/// `temp_file_limit` of an isolated instance is too low for large indexes.
+const REINDEX_SETTINGS: &str = "SET lock_timeout = '3s'; SET temp_file_limit = -1";
 const LOCK_ATTEMPTS: u32 = 10;
-/// How many indexes an error names.
-const NAMED: usize = 5;
+/// The maximum number of indexes that an error names.
+const MAX_NAMED_INDEXES: usize = 5;
 
+/// Selects the indexes that are rebuilt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Changed,
@@ -66,18 +69,24 @@ pub(super) enum Scope {
     AfterUpgrade,
 }
 
-/// Templates too: a database that is created takes its order from one.
-pub(super) async fn databases(node: &Node) -> Result<Vec<Name>> {
-    const ALL: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
-    let rows = admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
+/// Lists the databases including the templates, from which new databases take their collation.
+pub(super) async fn databases_and_templates(node: &Node) -> Result<Vec<Name>> {
+    const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1";
+    let rows = connect_admin(node)
+        .await?
+        .query(DATABASES, &[])
+        .await
+        .map_err(sql("listing the databases"))?;
     rows.iter().map(|row| Ok(Name::new(row.cell(0)?))).collect()
 }
 
-pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
-    let mut all = BTreeSet::new();
-    for database in databases(node).await? {
-        let Some(session) = admin_in(node, &database).await? else { continue };
-        let versions = format!("{CHANGED} SELECT textsend(name), recorded, actual FROM changed");
+/// Describes each collation whose version has changed, in all databases.
+pub(super) async fn describe_changes(node: &Node) -> Result<Vec<String>> {
+    let mut changes = BTreeSet::new();
+    for database in databases_and_templates(node).await? {
+        let Some(session) = connect_admin_to(node, &database).await? else { continue };
+        let versions =
+            format!("{WITH_CHANGED} SELECT textsend(name), recorded, actual FROM changed");
         for row in session
             .query(&versions, &[])
             .await
@@ -86,19 +95,19 @@ pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
             let name = sanitize(&Name::new(row.cell(0)?).to_string());
             let recorded: &str = row.cell(1)?;
             let actual: &str = row.cell(2)?;
-            all.insert(format!(
+            changes.insert(format!(
                 "collation {name} was version {} and is {}",
                 sanitize(recorded),
                 sanitize(actual)
             ));
         }
     }
-    Ok(all.into_iter().collect())
+    Ok(changes.into_iter().collect())
 }
 
-/// A warning for restored data that was sorted by other rules.
-pub(super) async fn check(node: &Node) -> Result<Option<Check>> {
-    let changed = changed(node).await?;
+/// Returns a warning if the restored data was sorted with other collation versions.
+pub(super) async fn check_restored(node: &Node) -> Result<Option<Check>> {
+    let changed = describe_changes(node).await?;
     let warning = || {
         format!(
             "this host sorts text by other rules than the backup's indexes were built with ({}), so queries may miss rows; run \
@@ -110,15 +119,18 @@ pub(super) async fn check(node: &Node) -> Result<Option<Check>> {
     Ok((!changed.is_empty()).then(|| Check::skipped(COLLATIONS_CHECK, warning())))
 }
 
-/// Returns how many indexes were rebuilt. One that fails does not stop the others, but its database
-/// keeps the old version.
+/// Rebuilds the affected indexes, and returns their number. An index that fails does not stop the
+/// others, but its database keeps the old collation version.
 pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> Result<u64> {
     let mut rebuilt = 0;
     let mut failures = vec![];
-    for database in databases(node).await? {
-        let Some(session) = admin_in(node, &database).await? else { continue };
-        session.batch_execute(LIMITS).await.map_err(sql("preparing to rebuild indexes"))?;
-        let affected = format!("{CHANGED} {AFFECTED}");
+    for database in databases_and_templates(node).await? {
+        let Some(session) = connect_admin_to(node, &database).await? else { continue };
+        session
+            .batch_execute(REINDEX_SETTINGS)
+            .await
+            .map_err(sql("preparing to rebuild indexes"))?;
+        let affected = format!("{WITH_CHANGED} {AFFECTED_INDEXES}");
         let failed_before = failures.len();
         for row in session
             .query(&affected, &[&(scope == Scope::AfterUpgrade)])
@@ -137,9 +149,9 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
                 sanitize(&database.to_string())
             );
             progress.start_phase(&format!("rebuilding {name}"));
-            match rebuild(&session, row.cell(0)?).await? {
+            match rebuild_index(&session, row.cell(0)?).await? {
                 None => rebuilt += 1,
-                Some(why) => failures.push(format!("{name}: {why}")),
+                Some(reason) => failures.push(format!("{name}: {reason}")),
             }
         }
         if failures.len() == failed_before {
@@ -153,15 +165,15 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
         return Ok(rebuilt);
     }
     let count = failures.len();
-    let named = failures[..failures.len().min(NAMED)].join(". ");
+    let named = failures[..failures.len().min(MAX_NAMED_INDEXES)].join(". ");
     Err(Error::failed(
         ErrorCode::ReindexFailed,
         format!("{count} of the indexes could not be rebuilt; correct that and try again. {named}"),
     ))
 }
 
-/// Why the index could not be rebuilt, if so.
-async fn rebuild(session: &Session, index: u32) -> Result<Option<String>> {
+/// Rebuilds one index. Returns the reason if the server refuses.
+async fn rebuild_index(session: &Session, index: u32) -> Result<Option<String>> {
     let statement = format!(
         "DO $$ BEGIN IF EXISTS (SELECT FROM pg_class WHERE oid = {index}) THEN EXECUTE format('REINDEX INDEX %s', {index}::regclass); \
          END IF; END $$"
@@ -170,7 +182,7 @@ async fn rebuild(session: &Session, index: u32) -> Result<Option<String>> {
         let Err(e) = session.batch_execute(&statement).await else { return Ok(None) };
         match e.as_db_error() {
             None => return Err(sql("rebuilding an index")(e)),
-            Some(refused) => match *refused.code() {
+            Some(db_error) => match *db_error.code() {
                 SqlState::LOCK_NOT_AVAILABLE | SqlState::T_R_DEADLOCK_DETECTED => {
                     tokio::time::sleep(std::time::Duration::from_secs(1)).await
                 }
@@ -178,7 +190,7 @@ async fn rebuild(session: &Session, index: u32) -> Result<Option<String>> {
                     return Ok(Some(format!(
                         "{} Delete the duplicate rows; to find them without the index, SET enable_indexscan = off, enable_indexonlyscan \
                          = off and enable_bitmapscan = off",
-                        refused
+                        db_error
                             .detail()
                             .unwrap_or("It has duplicates.")
                             .chars()
@@ -186,7 +198,7 @@ async fn rebuild(session: &Session, index: u32) -> Result<Option<String>> {
                             .collect::<String>()
                     )));
                 }
-                _ => return Ok(Some(refused.message().into())),
+                _ => return Ok(Some(db_error.message().into())),
             },
         }
     }

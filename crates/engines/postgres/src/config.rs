@@ -8,9 +8,9 @@
 use crate::{
     access::{REPLICATION, port, socket},
     edition,
-    extensions::preloaded,
+    extensions::preload_libraries,
     grants, parameters, slot_sync,
-    standby_limits::{PREPARED, SENDERS, wal_senders},
+    standby_limits::{PREPARED_SETTING, WAL_SENDERS_SETTING, wal_senders},
     trusted,
 };
 use mainstay_drivers::{
@@ -28,33 +28,34 @@ use std::{
     time::Duration,
 };
 
-/// The first version that keeps summaries of its log.
+/// The first version with WAL summaries.
 const SUMMARIES_SINCE: u32 = 17;
 
-/// The first version in which a role that is no superuser may have connections kept for it.
+/// The first version that can reserve connections for a role that is not a superuser.
 pub(super) const RESERVED_SINCE: u32 = 16;
 
 const INCLUDE: &str = "include_if_exists";
 
-/// Names of the files of one exposure, so that a check beside a served node overwrites nothing.
-struct Files {
+/// The paths of the configuration files. An isolated instance has its own, so that it overwrites
+/// none of the served node's.
+struct ConfigPaths {
     main: PathBuf,
-    access: PathBuf,
-    idents: PathBuf,
+    hba: PathBuf,
+    ident: PathBuf,
 }
 
-impl Files {
-    fn of(node: &Node) -> Files {
+impl ConfigPaths {
+    fn for_node(node: &Node) -> ConfigPaths {
         let stem = match node.exposure {
             Exposure::Served => "postgresql",
             Exposure::Isolated => "isolated",
         };
         let file = |kind: &str| node.paths.run.join(format!("{stem}{kind}.conf"));
-        Files { main: file(""), access: file(".hba"), idents: file(".ident") }
+        ConfigPaths { main: file(""), hba: file(".hba"), ident: file(".ident") }
     }
 }
 
-/// Where a replica finds the replication password: never in the data directory, which is backed up.
+/// The file with the replication password. It is outside the data directory, which is backed up.
 pub(super) fn pass_file(node: &Node) -> PathBuf {
     node.paths.run.join("replication.pgpass")
 }
@@ -66,26 +67,26 @@ pub(super) fn pass_file_spec(node: &Node) -> FileSpec {
 }
 
 pub(super) fn service(node: &Node) -> ServiceSpec {
-    let files = Files::of(node);
+    let paths = ConfigPaths::for_node(node);
     let mut args = vec![
         "-D".into(),
-        text(&node.paths.data),
+        path_text(&node.paths.data),
         "-c".into(),
-        format!("config_file={}", text(&files.main)),
+        format!("config_file={}", path_text(&paths.main)),
     ];
-    if slot_sync::syncs(node) {
-        args.extend(["-c".into(), format!("{}=on", slot_sync::SYNC)]);
+    if slot_sync::is_enabled(node) {
+        args.extend(["-c".into(), format!("{}=on", slot_sync::SYNC_SETTING)]);
     }
-    let served = node.exposure == Exposure::Served;
-    let log = if served { "postgresql.log" } else { "isolated.log" };
+    let is_served = node.exposure == Exposure::Served;
+    let log = if is_served { "postgresql.log" } else { "isolated.log" };
     ServiceSpec {
         files: config_files(node),
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
-            // Fast shutdown: sessions are cut, replicas receive the last checkpoint.
+            // This is a fast shutdown: sessions end, and replicas receive the last checkpoint.
             stop_signal: Signal::Int,
-            restarts: if served { 5 } else { 0 },
+            restarts: if is_served { 5 } else { 0 },
             lock_files: vec![
                 node.paths.data.join("postmaster.pid"),
                 socket(node).with_added_extension("lock"),
@@ -97,48 +98,52 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
 }
 
 pub(super) fn config_files(node: &Node) -> Vec<FileSpec> {
-    let files = Files::of(node);
-    let mut all = vec![
-        private_file(files.main.clone(), main_file(node, &files)),
-        access_spec(node, true),
-        private_file(files.idents, String::new()),
+    let paths = ConfigPaths::for_node(node);
+    let mut specs = vec![
+        private_file(paths.main.clone(), main_file_content(node, &paths)),
+        hba_file(node, true),
+        private_file(paths.ident, String::new()),
     ];
     if node.exposure == Exposure::Served {
-        all.push(pass_file_spec(node));
+        specs.push(pass_file_spec(node));
     }
-    all
+    specs
 }
 
-/// Removes what [`config_files`] wrote for an isolated instance.
+/// Returns the files that [`config_files`] writes for an isolated instance.
 pub(super) fn isolated_files(node: &Node) -> Vec<PathBuf> {
-    let files = Files::of(&Node { exposure: Exposure::Isolated, ..node.clone() });
-    vec![files.main, files.access, files.idents]
+    let paths = ConfigPaths::for_node(&Node { exposure: Exposure::Isolated, ..node.clone() });
+    vec![paths.main, paths.hba, paths.ident]
 }
 
-fn main_file(node: &Node, files: &Files) -> String {
-    let mut lines = common_lines(node, files);
-    lines.extend(edition::of(node).into_iter().flat_map(|edition| edition.settings(node.exposure)));
+fn main_file_content(node: &Node, paths: &ConfigPaths) -> String {
+    let mut lines = common_lines(node, paths);
+    lines.extend(
+        edition::for_node(node).into_iter().flat_map(|edition| edition.settings(node.exposure)),
+    );
     match node.exposure {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines(node)),
     }
     let head =
         "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
-    appended(head.to_string(), &lines)
+    append_lines(head.to_string(), &lines)
 }
 
-fn appended(start: String, lines: &[Line]) -> String {
-    lines.iter().fold(start, |all, (name, value)| format!("{all}{name} = {}\n", quoted(value)))
+fn append_lines(start: String, lines: &[Line]) -> String {
+    lines
+        .iter()
+        .fold(start, |content, (name, value)| format!("{content}{name} = {}\n", quote_value(value)))
 }
 
 type Line = (&'static str, String);
 
-fn common_lines(node: &Node, files: &Files) -> Vec<Line> {
+fn common_lines(node: &Node, paths: &ConfigPaths) -> Vec<Line> {
     let mut lines = vec![
-        ("hba_file", text(&files.access)),
-        ("ident_file", text(&files.idents)),
+        ("hba_file", path_text(&paths.hba)),
+        ("ident_file", path_text(&paths.ident)),
         ("port", port(node).to_string()),
-        ("unix_socket_directories", text(&node.paths.sockets)),
+        ("unix_socket_directories", path_text(&node.paths.sockets)),
         ("unix_socket_permissions", "0700".into()),
         ("cluster_name", node.plan.name.clone()),
         ("password_encryption", "scram-sha-256".into()),
@@ -151,7 +156,7 @@ fn common_lines(node: &Node, files: &Files) -> Vec<Line> {
         ("timezone", "UTC".into()),
         ("lc_messages", "C".into()),
     ];
-    // A sandbox cannot allow new files in a directory that has Mainstay's own.
+    // The sandbox cannot allow new files in `/dev/shm` if Mainstay's own files are there.
     if node.isolation.sandbox.is_some() && node.paths.root.starts_with("/dev/shm") {
         lines.push(("dynamic_shared_memory_type", "sysv".into()));
     }
@@ -162,15 +167,14 @@ fn served_lines(node: &Node) -> Vec<Line> {
     let mut lines: Vec<Line> = vec![
         ("listen_addresses", node.plan.address.to_string()),
         ("hot_standby", "on".into()),
-        // A former primary may be rewound without checksums too.
+        // With this, `pg_rewind` works without data checksums too.
         ("wal_log_hints", "on".into()),
-        (SENDERS, wal_senders(node)),
+        (WAL_SENDERS_SETTING, wal_senders(node)),
         ("max_replication_slots", wal_senders(node)),
         ("wal_sender_timeout", "20s".into()),
         ("wal_receiver_timeout", "20s".into()),
         ("wal_receiver_status_interval", "1s".into()),
-        // How soon a replica looks again for its primary, and so how long it stands after a
-        // hand-over.
+        // A replica retries its connection this often, which limits its delay after a switchover.
         ("wal_retrieve_retry_interval", "200ms".into()),
         ("tcp_keepalives_idle", "30".into()),
         ("tcp_keepalives_interval", "5".into()),
@@ -179,104 +183,110 @@ fn served_lines(node: &Node) -> Vec<Line> {
     let major = version_key(&node.installed.version).first().copied().unwrap_or_default();
     lines.extend(reserved_lines(&node.plan.settings, major));
     if major >= SUMMARIES_SINCE {
-        // So that a backup can ask which blocks changed since the one before.
+        // Incremental backups read the changed blocks from these summaries.
         lines.push(("summarize_wal", "on".into()));
     }
-    lines.extend(parameters::lines(&node.plan));
-    lines.push((PRELOAD_SETTING, preloaded(node)));
+    lines.extend(parameters::config_lines(&node.plan));
+    lines.push((PRELOAD_SETTING, preload_libraries(node)));
     lines.extend(disk_limit_lines(node));
-    // Last, where `with_trusted_extensions` puts it.
+    // This line comes last, where `with_trusted_extensions` also appends it.
     lines.extend(trusted::setting(node));
     lines
 }
 
-/// The main file with the place of trusted extensions, if it was written before they were there.
+/// Returns the main file with the path of the trusted extensions appended, or `None` if it needs no
+/// change.
 pub(super) async fn with_trusted_extensions(node: &Node) -> Result<Option<FileSpec>> {
     let Some(setting) = trusted::setting(node) else { return Ok(None) };
-    let path = Files::of(node).main;
-    let written = unblocked::read_to_string(&path).await?;
-    let is_set = written.lines().any(|line| line.starts_with(setting.0));
-    Ok((!is_set).then(|| private_file(path, appended(written, &[setting]))))
+    let path = ConfigPaths::for_node(node).main;
+    let content = unblocked::read_to_string(&path).await?;
+    let is_set = content.lines().any(|line| line.starts_with(setting.0));
+    Ok((!is_set).then(|| private_file(path, append_lines(content, &[setting]))))
 }
 
-/// Has the limits that follow the disk.
+/// The file with the limits that depend on the free disk space.
 pub(super) fn disk_limits_file(node: &Node) -> PathBuf {
     node.paths.run.join("disk-limits.conf")
 }
 
-/// The last value of a parameter counts, so chosen values are repeated after that file.
+/// Includes the file with the disk limits. The last value of a parameter wins, so the values that
+/// the user has chosen are repeated after it.
 fn disk_limit_lines(node: &Node) -> Vec<Line> {
     let is_chosen_limit = |name: &str| {
         node.plan.settings.contains_key(name)
-            && parameters::ALWAYS.iter().any(|(limit, _)| *limit == name)
+            && parameters::DISK_DEFAULTS.iter().any(|(limit, _)| *limit == name)
     };
-    let mut lines = vec![(INCLUDE, text(&disk_limits_file(node)))];
+    let mut lines = vec![(INCLUDE, path_text(&disk_limits_file(node)))];
     lines.extend(
-        parameters::lines(&node.plan).into_iter().filter(|(name, _)| is_chosen_limit(name)),
+        parameters::config_lines(&node.plan).into_iter().filter(|(name, _)| is_chosen_limit(name)),
     );
     lines
 }
 
-/// The main file with the limits that follow the disk, if an earlier version of Mainstay has
-/// written it without them.
+/// Returns the main file with the disk limits included, if an earlier version of Mainstay wrote it
+/// without them.
 pub(super) async fn with_disk_limits(node: &Node) -> Result<Option<FileSpec>> {
-    let path = Files::of(node).main;
-    let written = unblocked::read_to_string(&path).await?;
-    if written.lines().any(|line| line.starts_with(INCLUDE)) {
+    let path = ConfigPaths::for_node(node).main;
+    let content = unblocked::read_to_string(&path).await?;
+    if content.lines().any(|line| line.starts_with(INCLUDE)) {
         return Ok(None);
     }
-    Ok(Some(private_file(path, appended(written, &disk_limit_lines(node)))))
+    Ok(Some(private_file(path, append_lines(content, &disk_limit_lines(node)))))
 }
 
-/// Connections that an application cannot take, however many it opens: a cluster whose clients hold
-/// all others is still looked after and backed up. They are within `max_connections`, which
-/// replicas have to match.
+/// Reserves connections, so that Mainstay can manage and back up a cluster whose clients use all
+/// others. They count towards `max_connections`, which must match on replicas.
 fn reserved_lines(settings: &BTreeMap<String, String>, major: u32) -> Vec<Line> {
-    let most: u32 = settings.get("max_connections").and_then(|n| n.parse().ok()).unwrap_or(100);
-    let mut lines = vec![("superuser_reserved_connections", (most / 5).clamp(3, 8).to_string())];
+    let max_connections: u32 =
+        settings.get("max_connections").and_then(|n| n.parse().ok()).unwrap_or(100);
+    let mut lines =
+        vec![("superuser_reserved_connections", (max_connections / 5).clamp(3, 8).to_string())];
     if major >= RESERVED_SINCE {
-        // For the replication role, which is no superuser, where a replica looks at its primary's
-        // slots.
+        // These are for the replication role, which is no superuser. Replicas use it to manage
+        // their slots on the primary.
         lines.push(("reserved_connections", "2".into()));
     }
     lines
 }
 
-/// Nobody can reach it, nothing leaves it, and nothing runs in it by itself. Limits are small, so
-/// read-only sessions during recovery are off: those would demand the source's limits.
+/// The settings of an isolated instance: it has no network, sends no WAL, and starts no background
+/// work. `hot_standby` is off, because it would require limits as high as the source's.
 fn isolated_lines(node: &Node) -> Vec<Line> {
     vec![
-        // What was prepared when the backup was made comes back, and must find room.
-        (PREPARED, node.plan.settings.get(PREPARED).cloned().unwrap_or_else(|| "0".into())),
+        // Recovery restores the prepared transactions of the backup, which need free slots.
+        (
+            PREPARED_SETTING,
+            node.plan.settings.get(PREPARED_SETTING).cloned().unwrap_or_else(|| "0".into()),
+        ),
         ("listen_addresses", String::new()),
         ("hot_standby", "off".into()),
         ("archive_mode", "off".into()),
-        // With this and recovery.signal the server ends recovery at the end of the backup's own log
-        // and opens a new timeline; without a new one it would reuse log names of the source.
+        // With this and `recovery.signal`, recovery ends with the backup's own WAL and starts a new
+        // timeline. Without a new timeline, the server would reuse the source's WAL file names.
         ("restore_command", "/bin/false".into()),
         ("recovery_target_timeline", "current".into()),
-        // Makes the restored files durable with one call instead of one fsync each.
+        // This makes the restored files durable with one call, instead of one fsync each.
         ("recovery_init_sync_method", "syncfs".into()),
         ("primary_conninfo", String::new()),
         ("primary_slot_name", String::new()),
         ("synchronous_standby_names", String::new()),
         ("max_wal_senders", "0".into()),
         ("max_logical_replication_workers", "0".into()),
-        (PRELOAD_SETTING, edition::of(node).map_or("", |edition| edition.extension).into()),
+        (PRELOAD_SETTING, edition::for_node(node).map_or("", |edition| edition.extension).into()),
         ("session_preload_libraries", String::new()),
         ("autovacuum", "off".into()),
         ("max_connections", "20".into()),
         ("shared_buffers", "32MB".into()),
-        // What is asked of it must not fill the disk that everybody lives on.
+        // A query must not fill the disk that the other clusters use.
         ("temp_file_limit", "1GB".into()),
-        // Replaying a busy backup with few checkpoints is faster; there is nothing to recover
-        // twice.
+        // Replay is faster with few checkpoints, and this instance never needs crash recovery.
         ("max_wal_size", "8GB".into()),
     ]
 }
 
-/// Who may come in how. Nothing on TCP is trusted; the administrator is not let in there at all.
-pub(super) fn access_spec(node: &Node, clients: bool) -> FileSpec {
+/// Returns `pg_hba.conf`. Every TCP connection needs a password, and the administrator cannot use
+/// TCP at all.
+pub(super) fn hba_file(node: &Node, admits_clients: bool) -> FileSpec {
     let rules = match node.exposure {
         Exposure::Isolated => "local all mainstay trust\nlocal all all scram-sha-256\n",
         Exposure::Served => {
@@ -288,36 +298,36 @@ pub(super) fn access_spec(node: &Node, clients: bool) -> FileSpec {
              host replication all all reject\n"
         }
     };
-    let others = match clients && node.exposure == Exposure::Served {
+    let client_rules = match admits_clients && node.exposure == Exposure::Served {
         true => grants::access_rules(node) + "host all all all scram-sha-256\n",
         false => String::new(),
     };
-    private_file(Files::of(node).access, format!("{rules}{others}"))
+    private_file(ConfigPaths::for_node(node).hba, format!("{rules}{client_rules}"))
 }
 
-fn text(path: &Path) -> String {
+fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// A value in PostgreSQL's configuration language: quotes doubled, backslashes and line ends
-/// escaped.
-pub(super) fn quoted(value: &str) -> String {
+/// Quotes a value for a configuration file: doubles quotes, and escapes backslashes and line ends.
+pub(super) fn quote_value(value: &str) -> String {
     let escaped =
         value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n").replace('\r', "\\r");
     format!("'{escaped}'")
 }
 
-/// The slot of the WAL archive, and the name with which its receiver connects.
+/// The replication slot of the WAL archive, and the `application_name` of `pg_receivewal`.
 pub(super) const ARCHIVE_SLOT: &str = "mainstay_log";
 
-/// The slot a node holds on its primary. Node names are lower-case letters, digits and dashes.
+/// Returns the name of a node's replication slot on its primary. Node names have only lower-case
+/// letters, digits and dashes.
 pub(super) fn slot_name(node_name: &str) -> String {
     node_name.replace('-', "_")
 }
 
-/// Settings in `postgresql.auto.conf` that say whom to follow, where to stop and where to archive:
-/// never inherited from another node or another life.
-const INHERITED: [&str; 17] = [
+/// The settings in `postgresql.auto.conf` that name the upstream, the recovery target and the
+/// archive. A node must not inherit them from another node or from its own earlier role.
+const NOT_INHERITED: [&str; 17] = [
     "primary_conninfo",
     "primary_slot_name",
     "synchronous_standby_names",
@@ -337,45 +347,46 @@ const INHERITED: [&str; 17] = [
     "recovery_target_timeline",
 ];
 
-/// `postgresql.auto.conf` without what must not be inherited.
-pub(super) fn cleaned(auto_conf: &str) -> String {
+/// Returns `postgresql.auto.conf` without the settings in [`NOT_INHERITED`].
+pub(super) fn without_inherited(auto_conf: &str) -> String {
     let name =
         |line: &str| line.split(['=', ' ', '\t']).next().unwrap_or_default().to_ascii_lowercase();
     auto_conf
         .lines()
-        .filter(|line| !INHERITED.contains(&name(line.trim()).as_str()))
+        .filter(|line| !NOT_INHERITED.contains(&name(line.trim()).as_str()))
         .map(|l| format!("{l}\n"))
         .collect()
 }
 
-/// `postgresql.auto.conf` of a replica of `upstream`.
-pub(super) fn following(auto_conf: &str, node: &Node, upstream: &ClusterPeer) -> String {
-    let link = conninfo(node, upstream.address, upstream.port);
+/// Returns `postgresql.auto.conf` for a replica of `upstream`.
+pub(super) fn replica_auto_conf(auto_conf: &str, node: &Node, upstream: &ClusterPeer) -> String {
+    let connection = conninfo(node, upstream.address, upstream.port);
     let slot = slot_name(&node.plan.name);
     format!(
         "{}primary_conninfo = {}\nprimary_slot_name = {}\n",
-        cleaned(auto_conf),
-        quoted(&link),
-        quoted(&slot)
+        without_inherited(auto_conf),
+        quote_value(&connection),
+        quote_value(&slot)
     )
 }
 
+/// Returns the connection string with which the node connects to another node for replication.
 pub(super) fn conninfo(node: &Node, address: IpAddr, port: u16) -> String {
-    let value = |v: &str| format!("'{}'", v.replace('\\', "\\\\").replace('\'', "\\'"));
+    let quote = |value: &str| format!("'{}'", value.replace('\\', "\\\\").replace('\'', "\\'"));
     format!(
         "host={} port={port} user={REPLICATION} application_name={} passfile={} dbname=postgres connect_timeout=5 gssencmode=disable",
-        value(&address.to_string()),
-        value(&node.plan.name),
-        value(&text(&pass_file(node))),
+        quote(&address.to_string()),
+        quote(&node.plan.name),
+        quote(&path_text(&pass_file(node))),
     )
 }
 
-pub(super) fn auto_conf(data: &Path) -> PathBuf {
+pub(super) fn auto_conf_path(data: &Path) -> PathBuf {
     data.join("postgresql.auto.conf")
 }
 
 pub(super) async fn read_auto_conf(data: &Path) -> Result<String> {
-    match unblocked::read_to_string(auto_conf(data)).await {
+    match unblocked::read_to_string(auto_conf_path(data)).await {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
         other => Ok(other?),
     }
@@ -387,20 +398,22 @@ mod tests {
 
     #[test]
     fn values_cannot_leave_their_quotes() {
-        assert_eq!(quoted("it's \\ here\nport = 1"), "'it''s \\\\ here\\nport = 1'");
+        assert_eq!(quote_value("it's \\ here\nport = 1"), "'it''s \\\\ here\\nport = 1'");
     }
 
     #[test]
     fn what_must_not_be_inherited_is_taken_out() {
         let text = "# c\nprimary_conninfo = 'host=x'\nwork_mem = '4MB'\nPrimary_Slot_Name='a'\nrestore_command 'cp x'\n";
-        assert_eq!(cleaned(text), "# c\nwork_mem = '4MB'\n");
+        assert_eq!(without_inherited(text), "# c\nwork_mem = '4MB'\n");
     }
 
     #[test]
     fn some_connections_are_not_the_applications() {
-        let reserved = |most: &str, major| {
-            let lines =
-                reserved_lines(&[("max_connections".to_string(), most.to_string())].into(), major);
+        let reserved = |max_connections: &str, major| {
+            let lines = reserved_lines(
+                &[("max_connections".to_string(), max_connections.to_string())].into(),
+                major,
+            );
             lines.into_iter().map(|(_, n)| n.parse::<u32>().unwrap()).collect::<Vec<_>>()
         };
         assert_eq!(

@@ -12,37 +12,42 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Exposure, Node},
     files::{self, unblocked},
     runtime::InstanceState,
+    wait::Wait,
 };
 use mainstay_engine_support::served_instance;
 use mainstay_model::{Error, ErrorCode, Secret};
 use std::{ops::Deref, time::Duration};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::task::JoinHandle;
 use tokio_postgres::{
     Client, Config, NoTls,
     error::SqlState,
     types::{WasNull, WrongType},
 };
 
-/// A connected client. Dropping it says good-bye, and the server lets go of everything the session
-/// holds: a running base backup, temporary slots. One that is still busy is cut off.
+/// A connected client. Dropping it closes the connection, and the server then releases what the
+/// session holds, such as a running base backup or temporary slots. A connection that is still busy
+/// is aborted.
 pub struct Session {
     client: Client,
-    pump: Option<JoinHandle<()>>,
+    connection_task: Option<JoinHandle<()>>,
 }
 
-/// What a server may take to hear of a good-bye. A connection that is cut before leaves two lines
-/// in its log.
-const GOOD_BYE: Duration = Duration::from_millis(200);
+/// How long a connection may take to close cleanly. An aborted one leaves two lines in the server's
+/// log.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Session {
-    /// How a connection ended is told to whoever waits for an answer on it.
+    /// The connection's result is dropped, as each pending query reports the error itself.
     fn new(
         client: Client,
         connection: impl Future<Output = std::result::Result<(), tokio_postgres::Error>>
         + Send
         + 'static,
     ) -> Session {
-        Session { client, pump: Some(tokio::spawn(async move { drop(connection.await) })) }
+        Session {
+            client,
+            connection_task: Some(tokio::spawn(async move { drop(connection.await) })),
+        }
     }
 }
 
@@ -55,39 +60,46 @@ impl Deref for Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let Some(mut pump) = self.pump.take() else { return };
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return pump.abort() };
-        // The client is gone by the time this runs, and with nothing left to ask the connection
-        // ends by itself.
+        let Some(mut connection_task) = self.connection_task.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return connection_task.abort();
+        };
+        // By the time this task runs, the client is dropped. The connection then closes by itself,
+        // unless a query is pending.
         runtime.spawn(async move {
-            if tokio::time::timeout(GOOD_BYE, &mut pump).await.is_err() {
-                pump.abort();
+            if tokio::time::timeout(CLOSE_TIMEOUT, &mut connection_task).await.is_err() {
+                connection_task.abort();
             }
         });
     }
 }
 
-/// The administrator on the node's own socket.
-pub(super) async fn admin(node: &Node) -> Result<Session> {
-    try_admin(node).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
+/// Connects as the administrator to the database `postgres`, through the private socket.
+pub(super) async fn connect_admin(node: &Node) -> Result<Session> {
+    try_connect_admin(node)
+        .await
+        .map_err(|e| connect_error(&format!("node {}", node.plan.name), &e))
 }
 
-/// The administrator with what the server itself has for a session, to be asked for that.
-pub(super) async fn as_configured(node: &Node) -> Result<Session> {
+/// Connects as the administrator without startup options, so that the session shows the server's
+/// own settings.
+pub(super) async fn connect_without_options(node: &Node) -> Result<Session> {
     wait_for_start(node).await;
     let mut config = admin_config(node, "postgres");
-    open(config.options("")).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
+    open(config.options(""))
+        .await
+        .map_err(|e| connect_error(&format!("node {}", node.plan.name), &e))
 }
 
-/// The administrator in a database that a person named.
-pub(super) async fn admin_named(node: &Node, database: &str) -> Result<Session> {
+/// Connects as the administrator to a database that a user has named. Fails if it does not exist.
+pub(super) async fn connect_admin_by_name(node: &Node, database: &str) -> Result<Session> {
     open(&admin_config(node, database)).await.map_err(|e| match e.code() {
         Some(&SqlState::INVALID_CATALOG_NAME) => Error::not_found("database", database),
-        _ => reading(&format!("node {}", node.plan.name), &e),
+        _ => connect_error(&format!("node {}", node.plan.name), &e),
     })
 }
 
-async fn enter(
+async fn try_connect_admin_to(
     node: &Node,
     database: &Name,
 ) -> std::result::Result<Session, tokio_postgres::Error> {
@@ -95,7 +107,8 @@ async fn enter(
     open_in(node, database, admin_config(node, "postgres")).await
 }
 
-/// Another role than the administrator. Only the socket of an isolated instance lets it in.
+/// Connects as another role than the administrator. Only the socket of an isolated instance allows
+/// that.
 pub(super) async fn log_in_on_socket(
     node: &Node,
     database: &Name,
@@ -106,28 +119,29 @@ pub(super) async fn log_in_on_socket(
     config
         .user(role)
         .password(password.reveal())
-        .options(session_options::tool(&node.installed.version));
+        .options(session_options::for_tools(&node.installed.version));
     open_in(node, database, config)
         .await
-        .map_err(|e| reading(&format!("node {}", node.plan.name), &e))
+        .map_err(|e| connect_error(&format!("node {}", node.plan.name), &e))
 }
 
-/// For what has to be the first statement of a session.
-pub(super) async fn first_in(
+/// Runs a statement that must be the first of its session.
+pub(super) async fn run_as_first_statement(
     node: &Node,
     database: &Name,
     statement: &str,
 ) -> std::result::Result<(), tokio_postgres::Error> {
-    enter(node, database).await?.batch_execute(statement).await
+    try_connect_admin_to(node, database).await?.batch_execute(statement).await
 }
 
-/// The administrator in one of the node's databases, or `None` where it was dropped meanwhile. Text
-/// comes out as the database has it, which need not be UTF-8: names are asked for as bytes.
-pub(super) async fn admin_in(node: &Node, database: &Name) -> Result<Option<Session>> {
-    let session = match enter(node, database).await {
+/// Connects as the administrator to a database. Returns `None` if it was dropped meanwhile. The
+/// session returns text in the database's encoding, which need not be UTF-8, so callers read names
+/// as bytes.
+pub(super) async fn connect_admin_to(node: &Node, database: &Name) -> Result<Option<Session>> {
+    let session = match try_connect_admin_to(node, database).await {
         Ok(session) => session,
         Err(e) if e.code() == Some(&SqlState::INVALID_CATALOG_NAME) => return Ok(None),
-        Err(e) => return Err(reading(&format!("node {}", node.plan.name), &e)),
+        Err(e) => return Err(connect_error(&format!("node {}", node.plan.name), &e)),
     };
     session
         .batch_execute("SET client_encoding = 'SQL_ASCII'")
@@ -136,6 +150,7 @@ pub(super) async fn admin_in(node: &Node, database: &Name) -> Result<Option<Sess
     Ok(Some(session))
 }
 
+/// Connects to a database whose name need not be valid UTF-8.
 async fn open_in(
     node: &Node,
     database: &Name,
@@ -144,42 +159,44 @@ async fn open_in(
     if let Some(name) = database.as_str() {
         return open(config.dbname(name)).await;
     }
-    config.dbname(database.stand_in());
+    config.dbname(database.placeholder());
     match tokio::net::UnixStream::connect(socket(node)).await {
         Ok(stream) => {
             let (client, connection) =
                 config.connect_raw(RawNameStream::new(stream, database.clone()), NoTls).await?;
             Ok(Session::new(client, connection))
         }
-        // The ordinary way says in its own words what is wrong.
+        // A normal connection attempt fails too, and returns the error in the client's own type.
         Err(_) => open(&config).await,
     }
 }
 
-/// The cluster's user in the cluster's database, able to write nothing. On a served node over the
-/// network as any client of it, for the private socket is the administrator's; on an isolated one
-/// there is only that socket.
-pub(super) async fn as_user(node: &Node, within: Duration) -> Result<Session> {
-    as_user_in(node, own_database(node), within).await
+/// Connects read-only as the cluster's user to the cluster's database. A served node is reached
+/// over the network, as its private socket admits only the administrator. An isolated instance has
+/// only that socket.
+pub(super) async fn as_user(node: &Node, timeout: Duration) -> Result<Session> {
+    as_user_in(node, cluster_database(node), timeout).await
 }
 
-pub(super) fn own_database(node: &Node) -> &str {
+/// The cluster's own database, which is created with the cluster.
+pub(super) fn cluster_database(node: &Node) -> &str {
     let user = &node.plan.accounts.user;
     user.database.as_deref().unwrap_or(&user.user)
 }
 
-pub(super) async fn as_user_in(node: &Node, database: &str, within: Duration) -> Result<Session> {
+pub(super) async fn as_user_in(node: &Node, database: &str, timeout: Duration) -> Result<Session> {
     let limits = format!(
         "-c default_transaction_read_only=on -c statement_timeout={} -c lock_timeout=5000 -c client_min_messages=warning \
          -c idle_in_transaction_session_timeout=60000",
-        within.as_millis()
+        timeout.as_millis()
     );
     log_in_as_user(node, database, &limits).await
 }
 
-/// The same, able to change what it owns. Statements from which policies would hide rows fail.
+/// Connects as the cluster's user, with write access. A statement fails if row-level security would
+/// hide rows from it.
 pub async fn as_owner(node: &Node) -> Result<Session> {
-    as_owner_in(node, own_database(node)).await
+    as_owner_in(node, cluster_database(node)).await
 }
 
 pub(super) async fn as_owner_in(node: &Node, database: &str) -> Result<Session> {
@@ -205,41 +222,45 @@ async fn log_in_as_user(node: &Node, database: &str, options: &str) -> Result<Se
         .application_name("mainstay assertions");
     config.dbname(database).connect_timeout(Duration::from_secs(5));
     config.options(options);
-    open(&config).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
+    open(&config).await.map_err(|e| connect_error(&format!("node {}", node.plan.name), &e))
 }
 
-pub(super) async fn try_admin(node: &Node) -> std::result::Result<Session, tokio_postgres::Error> {
+/// Like [`connect_admin`], but returns the client's own error, so that callers can check its
+/// SQLSTATE.
+pub(super) async fn try_connect_admin(
+    node: &Node,
+) -> std::result::Result<Session, tokio_postgres::Error> {
     wait_for_start(node).await;
     open(&admin_config(node, "postgres")).await
 }
 
-/// What a server that takes no logins yet says of itself in its lock file. Each login that comes
-/// too early leaves a line `FATAL` in its log, where people look for what is wrong.
-pub(super) async fn takes_no_logins(node: &Node) -> bool {
-    let lock = unblocked::read_to_string(node.paths.data.join("postmaster.pid")).await;
-    let starts = match lock {
-        // The line comes last, a moment after the server listens. One that was killed left the file
-        // as it was.
-        Ok(said) => said.lines().nth(7).is_none_or(|status| status.trim() == "starting"),
+/// Whether the server is running but accepts no logins yet, according to `postmaster.pid`. Each
+/// login that comes too early would leave a misleading `FATAL` line in the server's log.
+pub(super) async fn is_starting(node: &Node) -> bool {
+    let pid_file = unblocked::read_to_string(node.paths.data.join("postmaster.pid")).await;
+    let reports_starting = match pid_file {
+        // The server writes the status line last, shortly after it begins to listen. A killed
+        // server leaves the file unchanged.
+        Ok(content) => content.lines().nth(7).is_none_or(|status| status.trim() == "starting"),
         Err(_) => files::is_file(node.paths.data.join("PG_VERSION")),
     };
-    starts
-        && matches!(node.runtime.inspect(&served_instance(node)).await, Ok(i) if matches!(i.state, InstanceState::Running))
+    reports_starting
+        && matches!(node.runtime.inspect(&served_instance(node)).await, Ok(instance) if matches!(instance.state, InstanceState::Running))
 }
 
-/// A moment, not the whole start: who replays much log is asked anyway, and says why it refuses.
+/// Waits up to one second for a starting server. After that, as in a long recovery, the caller
+/// connects anyway and gets the server's reason for refusing.
 async fn wait_for_start(node: &Node) {
-    let deadline = Instant::now() + Duration::from_secs(1);
-    while node.exposure == Exposure::Served
-        && Instant::now() < deadline
-        && takes_no_logins(node).await
-    {
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    let mut wait = Wait::new(Duration::from_secs(1), Duration::from_millis(20));
+    while node.exposure == Exposure::Served && is_starting(node).await {
+        if !wait.tick().await {
+            break;
+        }
     }
 }
 
-/// The replication role on a peer. It may look at slots, and nothing of the user's.
-pub(super) async fn peer(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
+/// Connects to another node as the replication role, which can manage slots but not read user data.
+pub(super) async fn connect_peer(node: &Node, upstream: &ClusterPeer) -> Result<Session> {
     let mut config = Config::new();
     config
         .host(upstream.address.to_string())
@@ -247,90 +268,91 @@ pub(super) async fn peer(node: &Node, upstream: &ClusterPeer) -> Result<Session>
         .user(REPLICATION)
         .dbname("postgres");
     config.password(node.plan.accounts.replication.reveal()).application_name(&node.plan.name);
-    config.options(session_options::replication(&node.installed.version));
+    config.options(session_options::for_replication(&node.installed.version));
     config.connect_timeout(Duration::from_secs(5));
-    open(&config).await.map_err(|e| reading(&format!("node {}", upstream.name), &e))
+    open(&config).await.map_err(|e| connect_error(&format!("node {}", upstream.name), &e))
 }
 
 fn admin_config(node: &Node, database: &str) -> Config {
     let mut config = Config::new();
     config.host_path(&node.paths.sockets).port(port(node)).user(ADMIN).dbname(database);
     config.password(node.plan.accounts.admin.reveal()).application_name("mainstay");
-    config.options(session_options::administrator(&node.installed.version));
+    config.options(session_options::for_admin(&node.installed.version));
     config.connect_timeout(Duration::from_secs(2));
     config
 }
 
-/// Where no connection is free one of our own may be on its way out.
+/// Retries briefly if no connection is free, as one of Mainstay's own may be closing.
 async fn open(config: &Config) -> std::result::Result<Session, tokio_postgres::Error> {
-    let mut tries = 0;
+    let mut retries = 0;
     loop {
         match config.connect(NoTls).await {
             Ok((client, connection)) => return Ok(Session::new(client, connection)),
-            Err(e) if e.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) && tries < 5 => {
-                tokio::time::sleep(GOOD_BYE / 2).await
+            Err(e) if e.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) && retries < 5 => {
+                tokio::time::sleep(CLOSE_TIMEOUT / 2).await
             }
             Err(e) => return Err(e),
         }
-        tries += 1;
+        retries += 1;
     }
 }
 
-/// What a failed connect means to a caller.
-fn reading(whom: &str, e: &tokio_postgres::Error) -> Error {
-    let said = words(e);
+/// Converts the error of a connection attempt. `server` names the node in the message.
+fn connect_error(server: &str, e: &tokio_postgres::Error) -> Error {
+    let detail = error_text(e);
     match e.code() {
         Some(&SqlState::CANNOT_CONNECT_NOW) => Error::unavailable(
             ErrorCode::EngineStarting,
-            format!("{whom} is still starting: {said}"),
+            format!("{server} is still starting: {detail}"),
         ),
         Some(&SqlState::INVALID_PASSWORD | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => {
             Error::failed(
                 ErrorCode::EngineLogin,
                 format!(
-                    "{whom} rejected Mainstay's login: {said}; restart the node to repair its accounts"
+                    "{server} rejected Mainstay's login: {detail}; restart the node to repair its accounts"
                 ),
             )
         }
         Some(&SqlState::TOO_MANY_CONNECTIONS) => {
-            let way_out = "close connections in the application, or raise max_connections and restart the cluster";
+            let hint = "close connections in the application, or raise max_connections and restart the cluster";
             Error::unavailable(
                 ErrorCode::ConnectionsFull,
                 format!(
-                    "{whom} has no free connections; the clients use all of them ({said}); {way_out}"
+                    "{server} has no free connections; the clients use all of them ({detail}); {hint}"
                 ),
             )
         }
         _ => Error::unavailable(
             ErrorCode::EngineUnreachable,
-            format!("{whom} does not answer: {said}"),
+            format!("{server} does not answer: {detail}"),
         ),
     }
 }
 
-/// A statement that failed. The server's words carry no values of ours.
-pub fn sql(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
+/// Returns a converter for the error of a statement, with `action` as the start of the message. The
+/// server's messages have none of the values that Mainstay sent.
+pub fn sql(action: &str) -> impl Fn(tokio_postgres::Error) -> Error {
     move |e| match e.as_db_error() {
-        Some(_) => Error::failed(ErrorCode::EngineRefused, format!("{doing}: {}", words(&e))),
+        Some(_) => Error::failed(ErrorCode::EngineRefused, format!("{action}: {}", error_text(&e))),
         None if is_unexpected(&e) => Error::failed(
             ErrorCode::EngineRefused,
-            format!("{doing}: PostgreSQL sent an unexpected reply: {}", words(&e)),
+            format!("{action}: PostgreSQL sent an unexpected reply: {}", error_text(&e)),
         ),
         None => Error::unavailable(
             ErrorCode::EngineLost,
-            format!("{doing}: lost the connection to PostgreSQL: {}", words(&e)),
+            format!("{action}: lost the connection to PostgreSQL: {}", error_text(&e)),
         ),
     }
 }
 
-/// A value that is NULL or of another type than expected. The connection is intact, and trying
-/// again changes nothing.
+/// Whether a value was NULL or of an unexpected type. The connection is intact, and a retry would
+/// not help.
 fn is_unexpected(e: &tokio_postgres::Error) -> bool {
     std::error::Error::source(e)
         .is_some_and(|source| source.is::<WasNull>() || source.is::<WrongType>())
 }
 
-fn words(e: &tokio_postgres::Error) -> String {
+fn error_text(e: &tokio_postgres::Error) -> String {
     use std::error::Error as _;
     match (e.as_db_error(), e.source()) {
         (Some(db), _) => db.message().to_string(),
@@ -339,19 +361,20 @@ fn words(e: &tokio_postgres::Error) -> String {
     }
 }
 
-/// An SQL identifier in quotes.
+/// Quotes an SQL identifier.
 pub(super) fn ident(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// An SQL string constant that means the same whatever `standard_conforming_strings` says.
+/// Quotes an SQL string constant, so that it has the same meaning with any value of
+/// `standard_conforming_strings`.
 pub(super) fn literal(text: &str) -> String {
     let quoted = format!("'{}'", text.replace('\'', "''"));
     if text.contains('\\') { format!(" E{}", quoted.replace('\\', "\\\\")) } else { quoted }
 }
 
-/// Every database that holds data of users, in the order of their names.
-pub(super) async fn databases(session: &Session) -> Result<Vec<(u32, Name)>> {
+/// Lists the OID and name of each database that can have user data, sorted by name.
+pub(super) async fn list_databases(session: &Session) -> Result<Vec<(u32, Name)>> {
     const DATABASES: &str = "SELECT oid, textsend(datname::text) FROM pg_database
                               WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY datname";
     let rows = session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))?;

@@ -2,9 +2,9 @@
 
 use crate::{
     connect::Session,
-    extensions::preloaded,
-    monitoring::TRACK,
-    parameters::{PostgresSetting, wanted},
+    extensions::preload_libraries,
+    monitoring::TRACK_SETTING,
+    parameters::{PostgresSetting, planned_settings},
     slot_sync, standby_limits,
 };
 use mainstay_drivers::engine::Node;
@@ -19,27 +19,34 @@ const SETTINGS: &str = "
 SELECT name, setting, coalesce(unit, '') AS unit, boot_val, source = 'configuration file' AS from_file
   FROM pg_settings WHERE name = ANY($1)";
 
-/// Every listed parameter as it is now, with its unit.
-pub(super) async fn settings(
+/// Returns the current value of each parameter that users can set, with its unit.
+pub(super) async fn read_all(
     session: &Session,
     node: &Node,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let wanted = wanted(&node.plan);
-    let rows = ask(session, &wanted).await?;
-    let shown = |w: &PostgresSetting| match rows.get(w.name) {
-        Some(now) => Some((w.name.to_string(), in_words(&w.kind, now))),
-        // Its library is not loaded.
-        None => (w.name == TRACK).then(|| (TRACK.into(), w.default.into())),
+    let wanted = planned_settings(&node.plan);
+    let rows = query_settings(session, &wanted).await?;
+    let name_and_value = |setting: &PostgresSetting| match rows.get(setting.name) {
+        Some(current) => Some((setting.name.to_string(), display_value(&setting.kind, current))),
+        // The server lacks this setting if `pg_stat_statements` is not loaded.
+        None => {
+            (setting.name == TRACK_SETTING).then(|| (TRACK_SETTING.into(), setting.default.into()))
+        }
     };
-    Ok(wanted.iter().filter_map(shown).collect())
+    Ok(wanted.iter().filter_map(name_and_value).collect())
 }
 
-/// Asked by value, not by `pending_restart`: the server keeps that mark for a setting that was
-/// taken back before the restart, and a replica may hold a limit up that is wanted lower.
-pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<PendingSetting>, Error> {
-    let mut wanted: Vec<_> = wanted(&node.plan).into_iter().filter(|w| w.needs_restart).collect();
+/// Lists the settings that need a restart. It compares values instead of reading `pending_restart`:
+/// the server keeps that flag for a change that was reverted before the restart, and a replica may
+/// run with a higher limit than the configured one.
+pub(super) async fn pending_restart(
+    session: &Session,
+    node: &Node,
+) -> Result<Vec<PendingSetting>, Error> {
+    let mut wanted: Vec<_> =
+        planned_settings(&node.plan).into_iter().filter(|setting| setting.needs_restart).collect();
     let libraries = ParameterKind::OneOf { values: vec![] };
-    let loaded = Some(preloaded(node));
+    let loaded = Some(preload_libraries(node));
     wanted.push(PostgresSetting {
         name: PRELOAD_SETTING,
         kind: libraries,
@@ -47,70 +54,77 @@ pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<Pendin
         value: loaded,
         default: "",
     });
-    if slot_sync::syncs(node) {
+    if slot_sync::is_enabled(node) {
         wanted.push(PostgresSetting {
-            name: slot_sync::SYNC,
+            name: slot_sync::SYNC_SETTING,
             kind: ParameterKind::Boolean,
             needs_restart: true,
             value: Some("on".into()),
             default: "off",
         });
     }
-    let rows = ask(session, &wanted).await?;
-    Ok(wanted.iter().filter_map(|w| wait_of(w, rows.get(w.name)?)).collect())
+    let rows = query_settings(session, &wanted).await?;
+    Ok(wanted
+        .iter()
+        .filter_map(|setting| pending_change(setting, rows.get(setting.name)?))
+        .collect())
 }
 
-async fn ask(
+async fn query_settings(
     session: &Session,
     wanted: &[PostgresSetting],
 ) -> Result<BTreeMap<String, ReportedSetting>, Error> {
-    let names: Vec<&str> = wanted.iter().map(|w| w.name).collect();
+    let names: Vec<&str> = wanted.iter().map(|setting| setting.name).collect();
     session
         .query(SETTINGS, &[&names])
         .await?
         .iter()
-        .map(|row| Ok((row.try_get("name")?, ReportedSetting::of(row)?)))
+        .map(|row| Ok((row.try_get("name")?, ReportedSetting::from_row(row)?)))
         .collect()
 }
 
+/// A row of `pg_settings`.
 struct ReportedSetting {
     setting: String,
-    /// `kB`, `8kB`, `s`; empty where there is none.
+    /// The unit, such as `kB`, `8kB` or `s`. Empty if the setting has none.
     unit: String,
-    boot: Option<String>,
-    from_file: bool,
+    boot_value: Option<String>,
+    is_from_file: bool,
 }
 
 impl ReportedSetting {
-    fn of(row: &Row) -> Result<ReportedSetting, Error> {
+    fn from_row(row: &Row) -> Result<ReportedSetting, Error> {
         Ok(ReportedSetting {
             setting: row.try_get("setting")?,
             unit: row.try_get("unit")?,
-            boot: row.try_get("boot_val")?,
-            from_file: row.try_get("from_file")?,
+            boot_value: row.try_get("boot_val")?,
+            is_from_file: row.try_get("from_file")?,
         })
     }
 }
 
-fn wait_of(w: &PostgresSetting, now: &ReportedSetting) -> Option<PendingSetting> {
-    let waits = match &w.value {
-        Some(value) => !is_same(&w.kind, value, now),
-        // Chosen once and taken back.
-        None => now.from_file && now.boot.as_deref() != Some(now.setting.as_str()),
+/// Returns the pending change of a setting, or `None` if its wanted value is in force.
+fn pending_change(wanted: &PostgresSetting, current: &ReportedSetting) -> Option<PendingSetting> {
+    let is_pending = match &wanted.value {
+        Some(value) => !is_same(&wanted.kind, value, current),
+        // A setting without a configured value is pending if the server still uses an earlier one.
+        None => {
+            current.is_from_file && current.boot_value.as_deref() != Some(current.setting.as_str())
+        }
     };
-    let value = w.value.clone().unwrap_or_else(|| w.default.into());
-    let lower = || value.parse::<i64>().ok() < now.setting.parse::<i64>().ok();
-    waits.then(|| PendingSetting {
-        name: w.name.into(),
-        in_force: in_words(&w.kind, now),
-        primary_first: standby_limits::is_one(w.name) && lower(),
-        replicas_first: standby_limits::is_one(w.name) && !lower(),
+    let value = wanted.value.clone().unwrap_or_else(|| wanted.default.into());
+    let is_lowered = || value.parse::<i64>().ok() < current.setting.parse::<i64>().ok();
+    is_pending.then(|| PendingSetting {
+        name: wanted.name.into(),
+        in_force: display_value(&wanted.kind, current),
+        primary_first: standby_limits::is_limit(wanted.name) && is_lowered(),
+        replicas_first: standby_limits::is_limit(wanted.name) && !is_lowered(),
         value: or_none(&value),
     })
 }
 
-/// Bytes or milliseconds in one of the server's units.
-fn one(kind: &ParameterKind, unit: &str) -> Option<u64> {
+/// Returns the bytes or milliseconds in one `unit` of `pg_settings`.
+fn unit_size(kind: &ParameterKind, unit: &str) -> Option<u64> {
     let unit = if unit.starts_with(|c: char| c.is_ascii_digit()) {
         unit.to_string()
     } else {
@@ -123,34 +137,36 @@ fn one(kind: &ParameterKind, unit: &str) -> Option<u64> {
     }
 }
 
-/// The server rounds to its own unit.
-fn is_same(kind: &ParameterKind, wanted: &str, now: &ReportedSetting) -> bool {
+/// Whether the server has the wanted value, which it rounds to its own unit.
+fn is_same(kind: &ParameterKind, wanted: &str, current: &ReportedSetting) -> bool {
     let amount = match kind {
         ParameterKind::Size { .. } => parse_size(wanted),
         ParameterKind::Duration { .. } => parse_duration(wanted),
         ParameterKind::Decimal { .. } => {
-            return wanted.parse::<f64>().ok() == now.setting.parse::<f64>().ok();
+            return wanted.parse::<f64>().ok() == current.setting.parse::<f64>().ok();
         }
-        _ => return wanted == now.setting,
+        _ => return wanted == current.setting,
     };
-    let rounded = amount.zip(one(kind, &now.unit)).map(|(amount, one)| (amount + one / 2) / one);
-    rounded.is_some() && rounded == now.setting.parse().ok()
+    let rounded =
+        amount.zip(unit_size(kind, &current.unit)).map(|(amount, unit)| (amount + unit / 2) / unit);
+    rounded.is_some() && rounded == current.setting.parse().ok()
 }
 
 fn or_none(text: &str) -> String {
     if text.is_empty() { "none".into() } else { text.into() }
 }
 
-fn in_words(kind: &ParameterKind, now: &ReportedSetting) -> String {
-    let amount = || now.setting.parse::<u64>().ok()?.checked_mul(one(kind, &now.unit)?);
-    let written = match kind {
+fn display_value(kind: &ParameterKind, current: &ReportedSetting) -> String {
+    let amount =
+        || current.setting.parse::<u64>().ok()?.checked_mul(unit_size(kind, &current.unit)?);
+    let formatted = match kind {
         ParameterKind::Size { .. } => amount().map(format_size),
         ParameterKind::Duration { .. } => amount().map(format_duration),
         // From version 18 on, `log_connections` is a list that also takes `on` and `off`.
-        ParameterKind::Boolean => now.setting.is_empty().then(|| "off".into()),
+        ParameterKind::Boolean => current.setting.is_empty().then(|| "off".into()),
         _ => None,
     };
-    written.unwrap_or_else(|| or_none(&now.setting))
+    formatted.unwrap_or_else(|| or_none(&current.setting))
 }
 
 #[cfg(test)]
@@ -161,8 +177,8 @@ mod tests {
         ReportedSetting {
             setting: setting.into(),
             unit: unit.into(),
-            boot: Some("100".into()),
-            from_file,
+            boot_value: Some("100".into()),
+            is_from_file: from_file,
         }
     }
 
@@ -183,26 +199,30 @@ mod tests {
         assert!(is_same(&memory, "128MB", &reported("16384", "8kB", true)));
         assert!(is_same(&memory, "134217729B", &reported("16384", "8kB", true)));
         assert!(!is_same(&memory, "64MB", &reported("16384", "8kB", true)));
-        assert_eq!(in_words(&memory, &reported("16384", "8kB", true)), "128MB");
+        assert_eq!(display_value(&memory, &reported("16384", "8kB", true)), "128MB");
         let time = ParameterKind::Duration { min: 0, max: u64::MAX };
         assert!(is_same(&time, "5min", &reported("300", "s", true)));
-        assert_eq!(in_words(&time, &reported("300", "s", true)), "5min");
+        assert_eq!(display_value(&time, &reported("300", "s", true)), "5min");
     }
 
     #[test]
     fn a_lowered_limit_goes_to_the_primary_first() {
-        let lowered = wait_of(&limit(Some("50")), &reported("100", "", false)).unwrap();
+        let lowered = pending_change(&limit(Some("50")), &reported("100", "", false)).unwrap();
         assert!(lowered.primary_first);
         assert!(lowered.in_force == "100");
-        assert!(!wait_of(&limit(Some("200")), &reported("100", "", false)).unwrap().primary_first);
-        assert_eq!(wait_of(&limit(Some("100")), &reported("100", "", true)), None);
+        assert!(
+            !pending_change(&limit(Some("200")), &reported("100", "", false))
+                .unwrap()
+                .primary_first
+        );
+        assert_eq!(pending_change(&limit(Some("100")), &reported("100", "", true)), None);
     }
 
     #[test]
     fn what_was_taken_back_waits_only_while_it_is_in_force() {
-        let back = wait_of(&limit(None), &reported("300", "", true)).unwrap();
+        let back = pending_change(&limit(None), &reported("300", "", true)).unwrap();
         assert_eq!((back.value.as_str(), back.primary_first), ("100", true));
-        assert_eq!(wait_of(&limit(None), &reported("100", "", true)), None);
-        assert_eq!(wait_of(&limit(None), &reported("100", "", false)), None);
+        assert_eq!(pending_change(&limit(None), &reported("100", "", true)), None);
+        assert_eq!(pending_change(&limit(None), &reported("100", "", false)), None);
     }
 }

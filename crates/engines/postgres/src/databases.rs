@@ -1,11 +1,11 @@
-//! Databases besides the cluster's own.
+//! Lists, creates and deletes the databases of a cluster.
 
 use crate::{
     Postgres,
     access::RESERVED_DATABASES,
     accounts::create_database,
     cells::Cells,
-    connect::{admin, ident, sql},
+    connect::{connect_admin, ident, sql},
     names::{self, Name},
     user_logins,
 };
@@ -18,10 +18,14 @@ use tokio_postgres::error::SqlState;
 #[async_trait]
 impl DatabaseManager for Postgres {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
-        const ALL: &str = "SELECT textsend(datname::text), pg_database_size(oid) FROM pg_database
+        const DATABASES: &str =
+            "SELECT textsend(datname::text), pg_database_size(oid) FROM pg_database
                             WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY datname";
-        let rows =
-            admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
+        let rows = connect_admin(node)
+            .await?
+            .query(DATABASES, &[])
+            .await
+            .map_err(sql("listing the databases"))?;
         let database = |row: &tokio_postgres::Row| {
             let name = Name::new(row.cell(0)?).to_string();
             let default = node.plan.accounts.user.database.as_ref() == Some(&name);
@@ -39,18 +43,18 @@ impl DatabaseManager for Postgres {
     }
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         match session.batch_execute(&create_database(name, &node.plan.accounts.user.user)).await {
             Err(e) if e.code() == Some(&SqlState::DUPLICATE_DATABASE) => {}
             created => created.map_err(sql(&format!("creating database {}", sanitize(name))))?,
         }
-        // They had a database of this name before.
+        // Users may still be assigned to an earlier database of this name, and need their grants.
         for account in node
             .plan
             .accounts
             .users
             .iter()
-            .filter(|account| account.user.databases.iter().any(|own| own == name))
+            .filter(|account| account.user.databases.iter().any(|database| database == name))
         {
             user_logins::ensure(&session, node, account).await?;
         }
@@ -59,7 +63,7 @@ impl DatabaseManager for Postgres {
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         let drop = format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(name));
-        admin(node)
+        connect_admin(node)
             .await?
             .batch_execute(&drop)
             .await

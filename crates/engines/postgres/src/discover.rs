@@ -1,7 +1,7 @@
-//! Which PostgreSQL versions this machine has: packages in Debian's layout, also where somebody
-//! unpacked them, and builds.
+//! Finds the PostgreSQL versions on this machine: packages in Debian's layout, whether installed or
+//! only unpacked, and Mainstay's builds.
 
-use crate::edition::{is_build, library};
+use crate::edition::{is_build, library_path};
 use mainstay_drivers::{
     engine::InstalledEngine,
     runtime::{Runtime, ToolCommand},
@@ -16,7 +16,8 @@ use std::{
 
 const OLDEST_MAJOR: u32 = 15;
 
-/// Only those that have the extension, if any.
+/// Lists the installed versions, newest first. With an `extension`, it lists only those that have
+/// it.
 pub(super) async fn discover(
     runtime: &dyn Runtime,
     extra: &[PathBuf],
@@ -27,9 +28,9 @@ pub(super) async fn discover(
         let env = package_environment(root);
         for bin_dir in bin_dirs(root)
             .into_iter()
-            .filter(|dir| extension.is_none_or(|name| host_files::is_file(library(dir, name))))
+            .filter(|dir| extension.is_none_or(|name| host_files::is_file(library_path(dir, name))))
         {
-            let Some(version) = version_of(runtime, &bin_dir, &env).await else { continue };
+            let Some(version) = read_version(runtime, &bin_dir, &env).await else { continue };
             found.push(InstalledEngine {
                 version,
                 bin_dir,
@@ -38,11 +39,13 @@ pub(super) async fn discover(
             });
         }
     }
-    found.retain(|i| version_key(&i.version).first().is_some_and(|major| *major >= OLDEST_MAJOR));
+    found.retain(|installed| {
+        version_key(&installed.version).first().is_some_and(|major| *major >= OLDEST_MAJOR)
+    });
     newest_first(found)
 }
 
-/// Whether the machine has the programs of a version that is new enough, without asking them.
+/// Whether the machine has a supported version, judging by directory names alone.
 pub fn is_installed(extra: &[PathBuf]) -> bool {
     let major = |bin_dir: &Path| bin_dir.parent()?.file_name()?.to_str()?.parse::<u32>().ok();
     roots(extra).flat_map(bin_dirs).any(|dir| is_build(&dir) || major(&dir) >= Some(OLDEST_MAJOR))
@@ -53,7 +56,7 @@ fn bin_dirs(root: &Path) -> Vec<PathBuf> {
         .into_iter()
         .flatten()
         .flatten()
-        .map(|e| e.path().join("bin"));
+        .map(|entry| entry.path().join("bin"));
     let build = Some(root.join("usr/bin")).filter(|dir| is_build(dir));
     let mut dirs: Vec<_> =
         packages.chain(build).filter(|bin| host_files::is_file(bin.join("postgres"))).collect();
@@ -61,21 +64,21 @@ fn bin_dirs(root: &Path) -> Vec<PathBuf> {
     dirs
 }
 
-/// Asks the server itself: a folder's name is only somebody's intention.
-async fn version_of(
+/// Runs `postgres --version`, as the name of the directory may be wrong.
+async fn read_version(
     runtime: &dyn Runtime,
     bin_dir: &Path,
     env: &BTreeMap<String, String>,
 ) -> Option<String> {
-    let exec = ToolCommand {
+    let command = ToolCommand {
         env: env.clone(),
         ..ToolCommand::new(bin_dir.join("postgres"), ["--version"])
     };
-    let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
+    let out = runtime.exec(command).await.ok().filter(|out| out.status == 0)?;
     parse_version(&String::from_utf8_lossy(&out.stdout))
 }
 
-/// `postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)` -> `15.18`
+/// Extracts `15.18` from `postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)`.
 fn parse_version(text: &str) -> Option<String> {
     let word = text.split("(PostgreSQL)").nth(1)?.split_whitespace().next()?;
     word.starts_with(|c: char| c.is_ascii_digit()).then(|| word.to_string())

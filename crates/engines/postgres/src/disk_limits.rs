@@ -6,9 +6,9 @@ use crate::{
     Postgres,
     cells::first_column,
     config::{disk_limits_file, with_disk_limits},
-    configure::{differs, reload},
-    connect::{Session, admin, sql},
-    parameters::ALWAYS,
+    configure::{differs_on_disk, reload},
+    connect::{Session, connect_admin, sql},
+    parameters::DISK_DEFAULTS,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -26,10 +26,12 @@ use std::path::PathBuf;
 
 const SLOT_LIMIT: &str = "max_slot_wal_keep_size";
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// With less, a slot could be lost although its reader keeps up.
-const LEAST_FOR_SLOTS: u64 = 4 * SEGMENT_BYTES;
-/// The directory of temporary files, and how their names begin. The ID of the process follows.
-const TEMPORARY: &str = "pgsql_tmp";
+/// The lowest `max_slot_wal_keep_size`. With less, a slot could be lost although its consumer keeps
+/// up.
+const MIN_SLOT_LIMIT: u64 = 4 * SEGMENT_BYTES;
+/// The name of the directory of temporary files. Each file's name begins with it too, followed by
+/// the process ID.
+const TEMP_PREFIX: &str = "pgsql_tmp";
 
 #[async_trait]
 impl DiskLimits for Postgres {
@@ -38,7 +40,7 @@ impl DiskLimits for Postgres {
     }
 
     fn temporary_bytes(&self, paths: &NodePaths) -> u64 {
-        size_of_entries(&temporary_dir(paths), TEMPORARY)
+        size_of_entries(&temporary_dir(paths), TEMP_PREFIX)
     }
 
     async fn apply_limits(
@@ -46,17 +48,19 @@ impl DiskLimits for Postgres {
         node: &Node,
         request: &LimitRequest<'_>,
     ) -> Result<Option<String>> {
-        const BEYOND: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'lost' OR safe_wal_size < 0 ORDER BY 1";
-        let for_slots = round_down_to_step(request.space.max_size(self.wal_bytes(&node.paths)))
-            .max(LEAST_FOR_SLOTS);
-        let lowered =
-            lowered_limits(for_slots, request.space.temporary_files_limit(request.temporary_bytes));
-        let content = lowered.iter().fold(String::new(), |all, (name, bytes)| {
-            format!("{all}{name} = '{}'\n", format_size(*bytes))
+        const SLOTS_BEYOND_LIMIT: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'lost' OR safe_wal_size < 0 ORDER BY 1";
+        let slot_limit = round_down_to_step(request.space.max_size(self.wal_bytes(&node.paths)))
+            .max(MIN_SLOT_LIMIT);
+        let lowered = lowered_limits(
+            slot_limit,
+            request.space.temporary_files_limit(request.temporary_bytes),
+        );
+        let content = lowered.iter().fold(String::new(), |lines, (name, bytes)| {
+            format!("{lines}{name} = '{}'\n", format_size(*bytes))
         });
         let mut changed = Vec::from_iter(with_disk_limits(node).await?);
-        changed.extend(Some(private_file(disk_limits_file(node), content)).filter(differs));
-        let session = admin(node).await?;
+        changed.extend(Some(private_file(disk_limits_file(node), content)).filter(differs_on_disk));
+        let session = connect_admin(node).await?;
         if !changed.is_empty() {
             node.put_files(changed).await?;
             reload(&session).await?;
@@ -65,17 +69,19 @@ impl DiskLimits for Postgres {
         if lowered.iter().any(|(name, _)| *name == SLOT_LIMIT)
             && !node.plan.settings.contains_key(SLOT_LIMIT)
         {
-            let rows =
-                session.query(BEYOND, &[]).await.map_err(sql("reading the replication slots"))?;
+            let rows = session
+                .query(SLOTS_BEYOND_LIMIT, &[])
+                .await
+                .map_err(sql("reading the replication slots"))?;
             slots = first_column(&rows)?;
         }
         if request.goal == CleanupLevel::DeleteSpare {
             refuse_to_lose_slots(&session, node).await?;
         }
         // Only a checkpoint deletes WAL. Without space for its own WAL it would stop the server.
-        let is_wanted = request.goal == CleanupLevel::DeleteSpare
+        let needs_checkpoint = request.goal == CleanupLevel::DeleteSpare
             || request.goal == CleanupLevel::Emergency && !slots.is_empty();
-        if is_wanted && request.space.free_bytes >= SEGMENT_BYTES {
+        if needs_checkpoint && request.space.free_bytes >= SEGMENT_BYTES {
             session.batch_execute("CHECKPOINT").await.map_err(sql("making a checkpoint"))?;
         }
         Ok((!slots.is_empty()).then(|| {
@@ -95,22 +101,23 @@ impl DiskLimits for Postgres {
         let dir = temporary_dir(&node.paths);
         let mut writers: Vec<i32> = files::read_dir(&dir)?
             .flatten()
-            .filter_map(|file| writer(file.file_name().to_str()?))
+            .filter_map(|file| writer_pid(file.file_name().to_str()?))
             .collect();
         writers.sort_unstable();
         writers.dedup();
         let Some(pid) = writers
             .into_iter()
-            .max_by_key(|pid| size_of_entries(&dir, &format!("{TEMPORARY}{pid}.")))
+            .max_by_key(|pid| size_of_entries(&dir, &format!("{TEMP_PREFIX}{pid}.")))
         else {
             return Ok(false);
         };
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         Ok(session.query_opt(CANCEL, &[&pid]).await.map_err(sql("cancelling a query"))?.is_some())
     }
 }
 
-/// A slot beyond its limit can be saved until the next checkpoint.
+/// Fails if a checkpoint would invalidate a slot. Until the next checkpoint, a slot beyond its
+/// limit can still be saved.
 async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
     // Version 17 can still call such a slot `reserved`.
     const AT_RISK: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' OR safe_wal_size < 0 ORDER BY 1";
@@ -119,31 +126,31 @@ async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
     if slots.is_empty() {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "freeing the WAL of {} would lose these replication slots, which hold back more than {SLOT_LIMIT}: {}. Start their consumers, \
          raise that setting, or delete them",
         node.plan.name,
         slots.join(", ")
     );
-    Err(Error::conflict(ErrorCode::TooMuchRetained, sentence))
+    Err(Error::conflict(ErrorCode::TooMuchRetained, message))
 }
 
 fn temporary_dir(paths: &NodePaths) -> PathBuf {
-    paths.data.join("base").join(TEMPORARY)
+    paths.data.join("base").join(TEMP_PREFIX)
 }
 
-/// The process that has created the temporary file with this name.
-fn writer(name: &str) -> Option<i32> {
-    name.strip_prefix(TEMPORARY)?.split('.').next()?.parse().ok()
+/// Returns the ID of the process that created the temporary file with this name.
+fn writer_pid(name: &str) -> Option<i32> {
+    name.strip_prefix(TEMP_PREFIX)?.split('.').next()?.parse().ok()
 }
 
-/// The limits that are below their defaults, in bytes.
-fn lowered_limits(for_slots: u64, for_temporary_files: u64) -> Vec<(&'static str, u64)> {
+/// Returns the limits that are below their defaults, in bytes.
+fn lowered_limits(slot_limit: u64, temp_file_limit: u64) -> Vec<(&'static str, u64)> {
     let lowered = |(name, default): (&'static str, &str)| {
-        let bytes = if name == SLOT_LIMIT { for_slots } else { for_temporary_files };
+        let bytes = if name == SLOT_LIMIT { slot_limit } else { temp_file_limit };
         (bytes < parse_size(default)?).then_some((name, bytes))
     };
-    ALWAYS.into_iter().filter_map(lowered).collect()
+    DISK_DEFAULTS.into_iter().filter_map(lowered).collect()
 }
 
 #[cfg(test)]
@@ -163,7 +170,7 @@ mod tests {
     #[test]
     fn a_temporary_file_names_its_process() {
         assert_eq!(
-            ["pgsql_tmp2261.0", "pgsql_tmp77.3.fileset", "other"].map(writer),
+            ["pgsql_tmp2261.0", "pgsql_tmp77.3.fileset", "other"].map(writer_pid),
             [Some(2261), Some(77), None]
         );
     }

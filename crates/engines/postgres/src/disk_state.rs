@@ -2,9 +2,9 @@
 //! from the last checkpoint.
 
 use crate::{
-    salvage_wal::readable,
-    tools::{control_file, parse_lsn, position},
-    wal_names::{HISTORY, segment_name},
+    salvage_wal::end_of_valid_wal,
+    tools::{parse_lsn, read_control_data, wal_position},
+    wal_names::{HISTORY_SUFFIX, segment_name},
 };
 use mainstay_drivers::{
     Result,
@@ -15,19 +15,19 @@ use mainstay_drivers::{
 use mainstay_model::{Error, node::NodeRole};
 use std::{os::unix::fs::FileExt, path::PathBuf};
 
-const PAGE: u64 = 8192;
-const PAGE_HEADER: u64 = 24;
-/// Of the first page of a segment.
-const LONG_PAGE_HEADER: u64 = 40;
+const PAGE_BYTES: u64 = 8192;
+const PAGE_HEADER_BYTES: u64 = 24;
+/// The size of the header of a segment's first page.
+const LONG_PAGE_HEADER_BYTES: u64 = 40;
 
 /// The newest timeline in `pg_wal`.
 struct Wal {
     dir: PathBuf,
-    system: String,
+    system_id: String,
     segment_bytes: u64,
     timeline: u32,
-    /// Where a recovery begins, or joins this timeline.
-    start: u64,
+    /// The LSN at which recovery begins, or at which it reaches this timeline.
+    start_lsn: u64,
     starts_at_checkpoint: bool,
 }
 
@@ -35,25 +35,27 @@ pub(super) async fn read(node: &Node) -> Result<NodeDiskState> {
     let is_replica = files::is_file(node.paths.data.join("standby.signal"));
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
     let dir = node.paths.data.join("pg_wal");
-    let wal = Wal::find(dir, &control_file(node).await?)
+    let wal = Wal::find(dir, &read_control_data(node).await?)
         .ok_or_else(|| Error::integrity("the control file is not readable"))?;
     if !is_replica && wal.lacks_checkpoint() {
         return Ok(NodeDiskState { role, data: DataOnDisk::Nothing });
     }
-    // `pg_waldump` would wait for a segment that is not there.
+    // `pg_waldump` would wait for a missing segment.
     let limit = wal.end_of_segments();
-    let end = if limit > wal.start {
-        readable(node, &wal.dir, wal.timeline, wal.segment_bytes, wal.start, limit).await?
+    let end = if limit > wal.start_lsn {
+        end_of_valid_wal(node, &wal.dir, wal.timeline, wal.segment_bytes, wal.start_lsn, limit)
+            .await?
     } else {
-        wal.start
+        wal.start_lsn
     };
-    let former_histories =
-        (1..wal.timeline).map(|timeline| position(&wal.system, timeline, 0).history).collect();
+    let former_histories = (1..wal.timeline)
+        .map(|timeline| wal_position(&wal.system_id, timeline, 0).history)
+        .collect();
     let slack = wal.end_of_record(end).map_or(0, |next| next - end - 1);
     Ok(NodeDiskState {
         role,
         data: DataOnDisk::Wal(WalEnd {
-            position: position(&wal.system, wal.timeline, end),
+            position: wal_position(&wal.system_id, wal.timeline, end),
             slack,
             former_histories,
         }),
@@ -70,28 +72,29 @@ impl Wal {
         };
         let mut wal = Wal {
             dir,
-            system: value("Database system identifier")?.into(),
+            system_id: value("Database system identifier")?.into(),
             segment_bytes: value("Bytes per WAL segment")?
                 .parse()
                 .ok()
-                .filter(|bytes| *bytes >= PAGE)?,
+                .filter(|bytes| *bytes >= PAGE_BYTES)?,
             timeline: value("Latest checkpoint's TimeLineID")?.parse().ok()?,
-            start: parse_lsn(value("Latest checkpoint's REDO location")?)?,
+            start_lsn: parse_lsn(value("Latest checkpoint's REDO location")?)?,
             starts_at_checkpoint: true,
         };
-        // The control file learns of a promotion only with the next checkpoint.
+        // After a promotion, the control file gets the new timeline only with the next checkpoint.
         let names = files::read_dir(&wal.dir)
             .into_iter()
             .flatten()
             .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok());
         let newest = names
-            .filter_map(|name| u32::from_str_radix(name.strip_suffix(HISTORY)?, 16).ok())
+            .filter_map(|name| u32::from_str_radix(name.strip_suffix(HISTORY_SUFFIX)?, 16).ok())
             .max();
         if let Some(newest) = newest.filter(|newest| *newest > wal.timeline) {
             let history =
-                files::read_to_string(wal.dir.join(format!("{newest:08X}{HISTORY}"))).ok()?;
-            wal.start =
+                files::read_to_string(wal.dir.join(format!("{newest:08X}{HISTORY_SUFFIX}")))
+                    .ok()?;
+            wal.start_lsn =
                 history.lines().rev().find_map(|line| parse_lsn(line.split('\t').nth(1)?))?;
             wal.timeline = newest;
             wal.starts_at_checkpoint = false;
@@ -99,59 +102,63 @@ impl Wal {
         Some(wal)
     }
 
-    fn bytes<const N: usize>(&self, at: u64) -> Option<[u8; N]> {
-        let name = segment_name(self.timeline, at / self.segment_bytes, self.segment_bytes);
+    fn read_at<const N: usize>(&self, lsn: u64) -> Option<[u8; N]> {
+        let name = segment_name(self.timeline, lsn / self.segment_bytes, self.segment_bytes);
         let mut bytes = [0; N];
         files::open(self.dir.join(name))
             .ok()?
-            .read_exact_at(&mut bytes, at % self.segment_bytes)
+            .read_exact_at(&mut bytes, lsn % self.segment_bytes)
             .ok()?;
         Some(bytes)
     }
 
-    /// A segment that waits to be used again has pages of earlier places.
-    fn is_written(&self, page: u64) -> bool {
-        self.bytes(page + 8).map(u64::from_ne_bytes) == Some(page)
+    /// Whether the page's header has this LSN as its address. A recycled segment has older
+    /// addresses.
+    fn is_page_written(&self, page: u64) -> bool {
+        self.read_at(page + 8).map(u64::from_ne_bytes) == Some(page)
     }
 
-    /// The server does not start without the first record after its last checkpoint began.
+    /// Whether the record at the last checkpoint's REDO location is missing. The server cannot
+    /// start without it.
     fn lacks_checkpoint(&self) -> bool {
-        self.starts_at_checkpoint && self.bytes(self.content_from(self.start)) == Some([0; 4])
+        self.starts_at_checkpoint
+            && self.read_at(self.skip_page_header(self.start_lsn)) == Some([0; 4])
     }
 
+    /// Returns the LSN at which the unbroken sequence of written segments ends.
     fn end_of_segments(&self) -> u64 {
-        let mut segment = self.start - self.start % self.segment_bytes;
-        while self.is_written(segment) {
+        let mut segment = self.start_lsn - self.start_lsn % self.segment_bytes;
+        while self.is_page_written(segment) {
             segment += self.segment_bytes;
         }
         segment
     }
 
-    /// Skips the header if a page begins there.
-    fn content_from(&self, at: u64) -> u64 {
-        match at {
-            _ if at.is_multiple_of(self.segment_bytes) => at + LONG_PAGE_HEADER,
-            _ if at.is_multiple_of(PAGE) => at + PAGE_HEADER,
-            _ => at,
+    /// Returns the LSN after the page header if a page begins at `lsn`, and otherwise `lsn`.
+    fn skip_page_header(&self, lsn: u64) -> u64 {
+        match lsn {
+            _ if lsn.is_multiple_of(self.segment_bytes) => lsn + LONG_PAGE_HEADER_BYTES,
+            _ if lsn.is_multiple_of(PAGE_BYTES) => lsn + PAGE_HEADER_BYTES,
+            _ => lsn,
         }
     }
 
-    /// Where the record would end that begins after `end`. A replica may have the first pages of a
-    /// record that a crash left unfinished.
+    /// Returns the LSN at which the record that begins at `end` would end. A replica may have the
+    /// first pages of a record that a crash left unfinished.
     fn end_of_record(&self, end: u64) -> Option<u64> {
-        let mut at = self.content_from(end);
-        let mut left = u64::from(u32::from_ne_bytes(self.bytes(at)?));
-        let room = |at: u64| PAGE - at % PAGE;
-        let links_back =
-            room(at) < 16 || (self.start..end).contains(&u64::from_ne_bytes(self.bytes(at + 8)?));
-        if left == 0 || !links_back || !self.is_written(at - at % PAGE) {
+        let mut lsn = self.skip_page_header(end);
+        let mut remaining = u64::from(u32::from_ne_bytes(self.read_at(lsn)?));
+        let space_in_page = |lsn: u64| PAGE_BYTES - lsn % PAGE_BYTES;
+        let has_valid_prev_link = space_in_page(lsn) < 16
+            || (self.start_lsn..end).contains(&u64::from_ne_bytes(self.read_at(lsn + 8)?));
+        if remaining == 0 || !has_valid_prev_link || !self.is_page_written(lsn - lsn % PAGE_BYTES) {
             return None;
         }
-        while left > room(at) {
-            left -= room(at);
-            at = self.content_from(at + room(at));
+        while remaining > space_in_page(lsn) {
+            remaining -= space_in_page(lsn);
+            lsn = self.skip_page_header(lsn + space_in_page(lsn));
         }
-        Some(at + left)
+        Some(lsn + remaining)
     }
 }
 
@@ -165,11 +172,11 @@ mod tests {
     const CONTROL: &str = "Database system identifier: 7\nLatest checkpoint's REDO location: 0/200028\n\
                            Latest checkpoint's TimeLineID: 1\nBytes per WAL segment: 1048576\n";
 
-    /// A segment whose first page was written for that place.
-    fn segment(dir: &Path, number: u64, place: u64) -> File {
+    /// Creates a segment whose first page has this address in its header.
+    fn segment(dir: &Path, number: u64, address: u64) -> File {
         let file = File::create(dir.join(format!("00000001000000000000000{number}"))).unwrap();
         file.set_len(SEGMENT).unwrap();
-        file.write_all_at(&place.to_ne_bytes(), 8).unwrap();
+        file.write_all_at(&address.to_ne_bytes(), 8).unwrap();
         file
     }
 
@@ -178,8 +185,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let end = || Wal::find(dir.path().into(), CONTROL).unwrap().end_of_segments() / SEGMENT;
         assert_eq!(end(), 2);
-        for (number, place) in [(2, 2), (3, 3), (4, 1), (5, 5)] {
-            segment(dir.path(), number, place * SEGMENT);
+        for (number, address) in [(2, 2), (3, 3), (4, 1), (5, 5)] {
+            segment(dir.path(), number, address * SEGMENT);
         }
         assert_eq!(end(), 4);
     }
@@ -193,7 +200,7 @@ mod tests {
         )
         .unwrap();
         let wal = Wal::find(dir.path().into(), CONTROL).unwrap();
-        assert_eq!((wal.timeline, wal.start), (3, 0x30_0200));
+        assert_eq!((wal.timeline, wal.start_lsn), (3, 0x30_0200));
     }
 
     #[test]
@@ -203,9 +210,9 @@ mod tests {
         let wal = Wal::find(dir.path().into(), CONTROL).unwrap();
         let end = 2 * SEGMENT + 192;
         for (length, previous, expected) in [
-            (0, wal.start, None),
-            (100, wal.start, Some(100)),
-            (20_000, wal.start, Some(20_048)),
+            (0, wal.start_lsn, None),
+            (100, wal.start_lsn, Some(100)),
+            (20_000, wal.start_lsn, Some(20_048)),
             (100, 0x5a5a_5a5a, None),
         ] {
             file.write_all_at(&u32::to_ne_bytes(length), 192).unwrap();

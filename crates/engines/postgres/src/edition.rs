@@ -8,9 +8,9 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin, admin_in, as_user, first_in, sql},
+    connect::{Session, as_user, connect_admin, connect_admin_to, run_as_first_statement, sql},
     names::Name,
-    tools::{SHORT, Tool},
+    tools::{SHORT_TIMEOUT, Tool},
 };
 use mainstay_drivers::{
     Result,
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use tokio_postgres::error::SqlState;
 
 pub(crate) struct Edition {
-    /// As written in `--engine`.
+    /// The name, as given in `--engine`.
     pub name: &'static str,
     pub title: &'static str,
     category: EngineCategory,
@@ -35,15 +35,16 @@ pub(crate) struct Edition {
     pub experimental: Option<&'static str>,
     install_hint: &'static str,
     packages: DistroPackages,
-    /// The server loads the library of that name at its start.
+    /// The name of the extension, and of the library that the server preloads.
     pub extension: &'static str,
-    /// What new databases get after the extension.
-    set_up: &'static str,
+    /// SQL that runs in `template1` after the extension is created.
+    setup_sql: &'static str,
     settings: &'static [(&'static str, &'static str)],
-    /// What keeps an isolated server from doing anything by itself.
-    isolated: &'static [(&'static str, &'static str)],
-    /// Calls the extension: without its library a server starts, and even counts rows.
-    check: &'static str,
+    /// Settings that turn off the extension's background work in an isolated instance.
+    isolated_settings: &'static [(&'static str, &'static str)],
+    /// A query that calls the extension. Without the library, a server still starts and even counts
+    /// rows.
+    check_query: &'static str,
 }
 
 pub(super) static ALL: [Edition; 2] = [
@@ -59,10 +60,10 @@ pub(super) static ALL: [Edition; 2] = [
             distributions: &[Distribution::Debian13],
         },
         extension: "timescaledb",
-        set_up: "",
+        setup_sql: "",
         settings: &[("timescaledb.telemetry_level", "off")],
-        isolated: &[("timescaledb.max_background_workers", "0")],
-        check: "SELECT time_bucket('1 day', now())",
+        isolated_settings: &[("timescaledb.max_background_workers", "0")],
+        check_query: "SELECT time_bucket('1 day', now())",
     },
     Edition {
         name: "hydra",
@@ -75,16 +76,16 @@ pub(super) static ALL: [Edition; 2] = [
         install_hint: "manual installation: build Hydra's extension columnar for Debian's PostgreSQL 15 or 16",
         packages: DistroPackages::NONE,
         extension: "columnar",
-        set_up: NO_TRUNCATION,
+        setup_sql: NO_TRUNCATION,
         settings: &[],
-        isolated: &[],
-        check: "SELECT current_setting('columnar.compression')",
+        isolated_settings: &[],
+        check_query: "SELECT current_setting('columnar.compression')",
     },
 ];
 
-/// Hydra's `VACUUM` cuts a table's file before it has written the last rows again: if it is
-/// cancelled then, or a backup ends then, they are lost. So no columnar table is truncated. As
-/// parts of the extension, function and trigger are in no dump.
+/// Turns off `vacuum_truncate` for every columnar table. Hydra's `VACUUM` truncates a table's file
+/// before it has rewritten the last rows, which are lost if it is cancelled or a backup ends in
+/// between. The function and the trigger are members of the extension, so dumps leave them out.
 const NO_TRUNCATION: &str = "
 CREATE FUNCTION columnar.mainstay_no_truncation() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE t regclass;
@@ -97,40 +98,40 @@ CREATE EVENT TRIGGER mainstay_no_truncation ON ddl_command_end EXECUTE FUNCTION 
 ALTER EXTENSION columnar ADD FUNCTION columnar.mainstay_no_truncation();
 ALTER EXTENSION columnar ADD EVENT TRIGGER mainstay_no_truncation";
 
-/// `None` for PostgreSQL itself.
-pub(super) fn of(node: &Node) -> Option<&'static Edition> {
+/// Returns the node's edition, or `None` for plain PostgreSQL.
+pub(super) fn for_node(node: &Node) -> Option<&'static Edition> {
     ALL.iter().find(|edition| edition.name == node.plan.engine)
 }
 
-/// Where a server looks for what it is to load.
-pub(super) fn library(bin_dir: &Path, name: &str) -> PathBuf {
+/// Returns the path from which the server loads the library with this name.
+pub(super) fn library_path(bin_dir: &Path, name: &str) -> PathBuf {
     bin_dir.with_file_name("lib").join(format!("{name}.so"))
 }
 
-/// Whether the programs are those of a build, which has one version in `usr`. Packages have
-/// Debian's layout.
+/// Whether the programs belong to one of Mainstay's builds, which has a single version in `usr`.
+/// Packages have Debian's layout.
 pub(super) fn is_build(bin_dir: &Path) -> bool {
     host_files::is_file(bin_dir.with_file_name("share").join("postgres.bki"))
 }
 
-/// The file that makes an extension available.
-pub(super) fn control(bin_dir: &Path, extension: &str) -> Option<PathBuf> {
+/// Returns the path of an extension's control file.
+pub(super) fn control_path(bin_dir: &Path, extension: &str) -> Option<PathBuf> {
     if is_build(bin_dir) {
         return Some(
             bin_dir.with_file_name("share").join(format!("extension/{extension}.control")),
         );
     }
-    let home = bin_dir.parent()?;
+    let version_dir = bin_dir.parent()?;
     let root = bin_dir.ancestors().nth(4)?;
     Some(
         root.join("share/postgresql")
-            .join(home.file_name()?)
+            .join(version_dir.file_name()?)
             .join(format!("extension/{extension}.control")),
     )
 }
 
 impl Edition {
-    /// As the catalogue has it; all else is as with PostgreSQL itself.
+    /// Returns the engine's description: that of plain PostgreSQL, with this edition's differences.
     pub fn info(&self, plain: EngineInfo) -> EngineInfo {
         EngineInfo {
             name: self.name,
@@ -144,21 +145,22 @@ impl Edition {
     }
 
     pub fn settings(&self, exposure: Exposure) -> impl Iterator<Item = (&'static str, String)> {
-        let isolated = if exposure == Exposure::Isolated { self.isolated } else { &[] };
+        let isolated = if exposure == Exposure::Isolated { self.isolated_settings } else { &[] };
         self.settings.iter().chain(isolated).map(|(name, value)| (*name, value.to_string()))
     }
 
-    /// The same for a server that somebody starts by hand.
+    /// Returns the edition's settings as arguments, for a server that is started by hand.
     pub fn arguments(&self) -> String {
-        let load = [(PRELOAD_SETTING, self.extension.to_string())]
+        let settings = [(PRELOAD_SETTING, self.extension.to_string())]
             .into_iter()
             .chain(self.settings(Exposure::Served));
-        load.map(|(name, value)| format!(" -c {name}={value}")).collect()
+        settings.map(|(name, value)| format!(" -c {name}={value}")).collect()
     }
 
-    /// What databases get that are made from now on, in a directory without a running server.
-    pub async fn put_into_template(&self, node: &Node, data: &Path) -> Result<()> {
-        let load = format!("{PRELOAD_SETTING}={}", self.extension);
+    /// Creates the extension in `template1`, so that every new database has it. No server may be
+    /// running on `data`.
+    pub async fn install_in_template(&self, node: &Node, data: &Path) -> Result<()> {
+        let preload = format!("{PRELOAD_SETTING}={}", self.extension);
         let args = [
             "--single",
             "-F",
@@ -167,37 +169,40 @@ impl Edition {
             "-c",
             "exit_on_error=on",
             "-c",
-            &load,
+            &preload,
             "-D",
             &arg(data),
             "template1",
         ];
-        // One line is one request in this mode.
+        // In single-user mode, each line is one request.
         let stdin =
-            format!("CREATE EXTENSION {}\n{}\n", self.extension, self.set_up.replace('\n', " "))
+            format!("CREATE EXTENSION {}\n{}\n", self.extension, self.setup_sql.replace('\n', " "))
                 .into_bytes();
         Tool {
             name: "postgres",
             args: args.map(String::from).into(),
             env: vec![],
             stdin,
-            timeout: SHORT,
+            timeout: SHORT_TIMEOUT,
         }
-        .succeed(node)
+        .run_checked(node)
         .await
         .map(drop)
     }
 
-    /// On a new or restarted primary: its package may be newer than its data. That has to be the
-    /// first statement of a session.
+    /// Updates the extension in each database of a new or restarted primary, whose package may be
+    /// newer than its data. The update must be the first statement of its session.
     pub async fn update(&self, node: &Node) -> Result<()> {
         const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database WHERE datallowconn AND datname <> 'postgres'";
         let update = format!("ALTER EXTENSION {} UPDATE", self.extension);
-        for row in
-            admin(node).await?.query(DATABASES, &[]).await.map_err(sql("listing the databases"))?
+        for row in connect_admin(node)
+            .await?
+            .query(DATABASES, &[])
+            .await
+            .map_err(sql("listing the databases"))?
         {
             let database = Name::new(row.cell(0)?);
-            match first_in(node, &database, &update).await {
+            match run_as_first_statement(node, &database, &update).await {
                 Err(e)
                     if e.code() != Some(&SqlState::UNDEFINED_OBJECT)
                         && e.code() != Some(&SqlState::INVALID_CATALOG_NAME) =>
@@ -210,7 +215,7 @@ impl Edition {
         Ok(())
     }
 
-    /// The version in the session's database.
+    /// Returns the extension's version in the session's database.
     pub async fn version(&self, session: &Session) -> Result<Option<String>> {
         const VERSION: &str = "SELECT extversion FROM pg_extension WHERE extname = $1";
         session
@@ -219,53 +224,59 @@ impl Edition {
             .map_err(sql(&format!("reading the version of {}", self.title)))
     }
 
-    /// Data mean nothing to another version of the extension.
-    pub async fn same_version(
+    /// Fails unless the host has the version of the extension that the backup was made with. No
+    /// other version can read its data.
+    pub async fn require_same_version(
         &self,
         installed: &InstalledEngine,
         facts: &BackupMetadata,
     ) -> Result<()> {
         let Some(wanted) = facts.tools.get(self.extension) else { return Ok(()) };
-        let here =
-            self.available(&installed.bin_dir).await.unwrap_or_else(|| "an unknown version".into());
-        if here == *wanted {
+        let available = self
+            .installed_version(&installed.bin_dir)
+            .await
+            .unwrap_or_else(|| "an unknown version".into());
+        if available == *wanted {
             return Ok(());
         }
         let title = self.title;
-        let sentence = format!(
-            "the backup needs {title} {wanted}, but this host has {here}; install {title} {wanted} and restore again"
+        let message = format!(
+            "the backup needs {title} {wanted}, but this host has {available}; install {title} {wanted} and restore again"
         );
-        Err(Error::conflict(ErrorCode::VersionMismatch, sentence))
+        Err(Error::conflict(ErrorCode::VersionMismatch, message))
     }
 
-    async fn available(&self, bin_dir: &Path) -> Option<String> {
-        let text = host_files::read_to_string(control(bin_dir, self.extension)?).ok()?;
+    /// Returns the version of the extension that the host has installed.
+    async fn installed_version(&self, bin_dir: &Path) -> Option<String> {
+        let text = host_files::read_to_string(control_path(bin_dir, self.extension)?).ok()?;
         let value = text.lines().find_map(|line| {
             line.strip_prefix("default_version")?.trim_start().strip_prefix('=')
         })?;
         Some(value.trim().trim_matches('\'').into())
     }
 
-    /// Whether it works in the restored database of the cluster. Asked as the cluster's user: what
-    /// is in the schema of the extension need not be the extension's.
-    pub async fn works(&self, node: &Node) -> Result<Option<Check>> {
+    /// Checks that the extension works in the restored database. The query runs as the cluster's
+    /// user, because the extension's schema may have functions of users.
+    pub async fn check_works(&self, node: &Node) -> Result<Option<Check>> {
         const SCHEMA: &str =
             "SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = $1";
-        let doing = format!("looking for {}", self.title);
+        let action = format!("looking for {}", self.title);
         let database =
             Name::new(node.plan.accounts.user.database.as_deref().unwrap_or("postgres").as_bytes());
-        let Some(session) = admin_in(node, &database).await? else { return Ok(None) };
+        let Some(session) = connect_admin_to(node, &database).await? else { return Ok(None) };
         let schema: Option<String> =
-            session.query_opt_scalar(SCHEMA, &[&self.extension]).await.map_err(sql(&doing))?;
+            session.query_opt_scalar(SCHEMA, &[&self.extension]).await.map_err(sql(&action))?;
         let Some(schema) = schema else { return Ok(None) };
-        let asked = as_user(node, SHORT)
+        let result = as_user(node, SHORT_TIMEOUT)
             .await?
-            .batch_execute(&format!("SET search_path = {schema}; {}", self.check))
+            .batch_execute(&format!("SET search_path = {schema}; {}", self.check_query))
             .await;
-        Ok(Some(match asked.map_err(sql(self.title)) {
-            Ok(()) => {
-                Check::new(self.extension, true, format!("{} works: {}", self.title, self.check))
-            }
+        Ok(Some(match result.map_err(sql(self.title)) {
+            Ok(()) => Check::new(
+                self.extension,
+                true,
+                format!("{} works: {}", self.title, self.check_query),
+            ),
             Err(e) => Check::new(self.extension, false, e.message),
         }))
     }

@@ -26,7 +26,7 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-/// PostgreSQL itself first.
+/// Returns plain PostgreSQL, followed by its editions.
 pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
     std::iter::once(Postgres::PLAIN)
         .chain(edition::ALL.iter().map(|edition| Postgres(Some(edition))))
@@ -35,15 +35,15 @@ pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
 
 const WIRE: WireProtocol = WireProtocol {
     cancel_request_code: Some(80_877_102),
-    refusal,
-    plain_text_refusal: refusal,
+    refusal: refusal_message,
+    plain_text_refusal: refusal_message,
     client_tls,
 };
 
-/// An `ErrorResponse` with the state `invalid_authorization_specification`, as `pg_hba.conf` causes
-/// it.
-fn refusal(why: &str) -> Vec<u8> {
-    let fields = format!("SFATAL\0VFATAL\0C28000\0M{why}\0\0").into_bytes();
+/// Builds an `ErrorResponse` with the SQLSTATE `invalid_authorization_specification`, as the server
+/// sends when `pg_hba.conf` rejects a client.
+fn refusal_message(reason: &str) -> Vec<u8> {
+    let fields = format!("SFATAL\0VFATAL\0C28000\0M{reason}\0\0").into_bytes();
     [b"E", &(fields.len() as u32 + 4).to_be_bytes()[..], &fields].concat()
 }
 
@@ -62,7 +62,7 @@ fn client_tls() -> ClientTls {
     }
 }
 
-/// From postgresql.org/support/versioning.
+/// The end of life of each major version, from postgresql.org/support/versioning.
 const END_OF_LIFE: &[(&str, &str)] =
     &[("15", "2027-11-11"), ("16", "2028-11-09"), ("17", "2029-11-08"), ("18", "2030-11-14")];
 
@@ -79,7 +79,7 @@ impl Engine for Postgres {
             modes: &[ClusterMode::Single, ClusterMode::PrimaryReplica],
             install_hint: "install PostgreSQL 15 or later from apt.postgresql.org",
             packages: DistroPackages { names: "postgresql", distributions: Distribution::ALL },
-            // Pages of 8 KiB change in place: whole chunks of them stay equal between backups.
+            // Pages of 8 KiB change in place, so most fixed-size chunks stay equal between backups.
             chunking: Chunking::Fixed(64 * 1024),
             url_scheme: "postgresql",
             tls_url: "postgresql://{}?sslmode=verify-full&sslrootcert=ca.pem",
@@ -114,7 +114,7 @@ impl Engine for Postgres {
     }
 
     async fn after_start(&self, node: &Node) -> Result<()> {
-        configure::started(node).await
+        configure::after_start(node).await
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
@@ -180,7 +180,7 @@ impl SettingsManager for Postgres {
     }
 
     async fn current_settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
-        configure::settings(node).await
+        configure::read_settings(node).await
     }
 }
 
@@ -188,7 +188,7 @@ impl SettingsManager for Postgres {
 impl ManagedServer for Postgres {
     async fn prepare_start(&self, node: &Node) -> Result<Node> {
         slots::prepare_start(node).await?;
-        standby_limits::startable(node).await
+        standby_limits::with_required_limits(node).await
     }
 
     fn service(&self, node: &Node) -> ServiceSpec {
@@ -199,9 +199,9 @@ impl ManagedServer for Postgres {
         bootstrap::bootstrap(node).await
     }
 
-    /// Most of what a shutdown waits for is this, and it can be done while clients still work.
+    /// Writes a checkpoint while clients still work, as that takes most of a shutdown's time.
     async fn before_stop(&self, node: &Node) -> Result<()> {
-        connect::admin(node)
+        connect::connect_admin(node)
             .await?
             .batch_execute("CHECKPOINT")
             .await
@@ -216,6 +216,6 @@ impl Replicas for Postgres {
     }
 
     async fn remove_replica(&self, node: &Node, leaving: &ClusterPeer) -> Result<()> {
-        replicate::leave(node, leaving).await
+        replicate::drop_replica_slot(node, leaving).await
     }
 }

@@ -9,9 +9,9 @@ use crate::{
     Postgres,
     access::{ADMIN, RESERVED_DATABASES},
     cells::Cells,
-    connect::{Session, admin_in, ident, literal, sql},
-    edition::{self, library},
-    monitoring::{STATEMENTS, TRACK, allow_reset},
+    connect::{Session, connect_admin_to, ident, literal, sql},
+    edition::{self, library_path},
+    monitoring::{STAT_STATEMENTS, TRACK_SETTING, grant_reset_statement},
     names::Name,
     privileges, trusted,
 };
@@ -29,9 +29,9 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-/// Name, the Debian package that has it (with the major version for `{}`), and whether the server
-/// loads it at its start.
-const KNOWN: [(&str, &str, bool); 27] = [
+/// Each offered extension: its name, its Debian package (with `{}` for the major version), and
+/// whether the server must preload it.
+const OFFERED: [(&str, &str, bool); 27] = [
     ("btree_gin", CONTRIB, false),
     ("btree_gist", CONTRIB, false),
     ("citext", CONTRIB, false),
@@ -62,29 +62,30 @@ const KNOWN: [(&str, &str, bool); 27] = [
 ];
 const CONTRIB: &str = "postgresql-{}";
 
-/// Where those go that only a superuser can create.
+/// The schema for the extensions that only a superuser can create.
 const SCHEMA: &str = "extensions";
 
-/// The edition's library, and those of a plan that are known, and are there: a server does not
-/// start without one that it is to load.
-pub(super) fn preloaded(node: &Node) -> String {
+/// Returns the value of `shared_preload_libraries`: the edition's library, and those of the plan
+/// that are offered and installed. A server does not start if one is missing.
+pub(super) fn preload_libraries(node: &Node) -> String {
     let is_named = |name: &str| {
         node.plan
             .settings
             .get(PRELOAD_SETTING)
-            .is_some_and(|all| all.split(',').any(|named| named == name))
+            .is_some_and(|libraries| libraries.split(',').any(|named| named == name))
     };
-    let tracks = node.plan.settings.get(TRACK).is_some_and(|track| track != "none");
-    let wanted = KNOWN
-        .iter()
-        .filter(|(name, _, preload)| *preload && (is_named(name) || tracks && *name == STATEMENTS));
-    let there = wanted
+    let tracks_statements =
+        node.plan.settings.get(TRACK_SETTING).is_some_and(|track| track != "none");
+    let wanted = OFFERED.iter().filter(|(name, _, preload)| {
+        *preload && (is_named(name) || tracks_statements && *name == STAT_STATEMENTS)
+    });
+    let installed = wanted
         .map(|(name, ..)| *name)
-        .filter(|name| host_files::is_file(library(&node.installed.bin_dir, name)));
-    edition::of(node)
+        .filter(|name| host_files::is_file(library_path(&node.installed.bin_dir, name)));
+    edition::for_node(node)
         .map(|edition| edition.extension)
         .into_iter()
-        .chain(there)
+        .chain(installed)
         .collect::<Vec<_>>()
         .join(",")
 }
@@ -109,36 +110,36 @@ fn install_hint(node: &Node, name: &str, package: &str) -> String {
 
 struct AvailableExtension {
     version: String,
-    created: Option<String>,
-    about: String,
-    /// Its makers let the owner of a database create it.
+    installed_version: Option<String>,
+    comment: String,
+    /// Whether its authors allow the owner of a database to create it.
     is_trusted: bool,
 }
 
-async fn found(session: &Session) -> Result<BTreeMap<String, AvailableExtension>> {
+async fn available_extensions(session: &Session) -> Result<BTreeMap<String, AvailableExtension>> {
     const AVAILABLE: &str = "
 SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment, '') AS about, coalesce(v.trusted OR NOT v.superuser, false) AS trusted
   FROM pg_available_extensions e
   LEFT JOIN pg_available_extension_versions v ON v.name = e.name AND v.version = e.default_version";
     let rows =
         session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
-    let one = |row: tokio_postgres::Row| {
+    let parse_row = |row: tokio_postgres::Row| {
         let version = row.cell::<Option<String>>("default_version")?.unwrap_or_default();
-        let created = row.cell("installed_version")?;
-        let about = row.cell("about")?;
+        let installed_version = row.cell("installed_version")?;
+        let comment = row.cell("about")?;
         let is_trusted = row.cell::<bool>("trusted")?;
         let name: String = row.cell("name")?;
         let is_trusted = is_trusted && !trusted::MARKED.contains(&name.as_str());
-        Ok((name, AvailableExtension { version, created, about, is_trusted }))
+        Ok((name, AvailableExtension { version, installed_version, comment, is_trusted }))
     };
-    rows.into_iter().map(one).collect()
+    rows.into_iter().map(parse_row).collect()
 }
 
-/// In the cluster's database, unless another one is named.
-async fn session(node: &Node, named: Option<&str>) -> Result<Session> {
+/// Connects as the administrator to the named database, or else to the cluster's own.
+async fn connect_database(node: &Node, named: Option<&str>) -> Result<Session> {
     if let Some(name) = named {
         let unknown = || Error::not_found("database", name).with_field("database");
-        // The server would cut a long name, and find another database.
+        // The server would truncate a long name, and might find another database.
         if RESERVED_DATABASES.contains(&name)
             || name.is_empty()
             || name.len() > 63
@@ -146,10 +147,10 @@ async fn session(node: &Node, named: Option<&str>) -> Result<Session> {
         {
             return Err(unknown());
         }
-        return admin_in(node, &Name::new(name.as_bytes())).await?.ok_or_else(unknown);
+        return connect_admin_to(node, &Name::new(name.as_bytes())).await?.ok_or_else(unknown);
     }
     let database = node.plan.accounts.user.database.as_deref().unwrap_or("postgres");
-    let gone = || {
+    let missing = || {
         Error::conflict(
             ErrorCode::NoDatabase,
             format!(
@@ -158,55 +159,58 @@ async fn session(node: &Node, named: Option<&str>) -> Result<Session> {
             ),
         )
     };
-    admin_in(node, &Name::new(database.as_bytes())).await?.ok_or_else(gone)
+    connect_admin_to(node, &Name::new(database.as_bytes())).await?.ok_or_else(missing)
 }
 
 #[async_trait]
 impl Extensions for Postgres {
     async fn list(&self, node: &Node, database: Option<&str>) -> Result<Vec<Extension>> {
-        let mut found = found(&session(node, database).await?).await?;
-        let one = |(name, package, preload): (&str, &str, bool)| {
-            let there = found.remove(name);
+        let mut available = available_extensions(&connect_database(node, database).await?).await?;
+        let describe = |(name, package, preload): (&str, &str, bool)| {
+            let on_host = available.remove(name);
             Extension {
                 name: name.into(),
-                about: there.as_ref().map(|f| f.about.clone()).unwrap_or_default(),
-                created: there.as_ref().and_then(|f| f.created.clone()),
-                install_hint: there.is_none().then(|| install_hint(node, name, package)),
-                available: there.map(|f| f.version),
+                about: on_host
+                    .as_ref()
+                    .map(|extension| extension.comment.clone())
+                    .unwrap_or_default(),
+                created: on_host.as_ref().and_then(|extension| extension.installed_version.clone()),
+                install_hint: on_host.is_none().then(|| install_hint(node, name, package)),
+                available: on_host.map(|extension| extension.version),
                 preload,
             }
         };
-        Ok(KNOWN.into_iter().map(one).collect())
+        Ok(OFFERED.into_iter().map(describe).collect())
     }
 
     async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
-        let session = session(node, database).await?;
-        let found = found(&session)
+        let session = connect_database(node, database).await?;
+        let available = available_extensions(&session)
             .await?
             .remove(name)
             .filter(|_| is_offered(name))
             .ok_or_else(|| not_installed(name))?;
-        if found.created.is_some() {
+        if available.installed_version.is_some() {
             return Ok(());
         }
         let user = ident(&node.plan.accounts.user.user);
         let create = format!("CREATE EXTENSION {}", ident(name));
-        let statements = match found.is_trusted {
+        let statements = match available.is_trusted {
             true => format!(
                 "BEGIN; SET LOCAL ROLE {user}; SET LOCAL search_path = public; {create} CASCADE; COMMIT"
             ),
             false => {
-                own_schema(&session).await?;
-                format!("{create} SCHEMA {SCHEMA} CASCADE; {}", allow_reset(node))
+                ensure_schema(&session).await?;
+                format!("{create} SCHEMA {SCHEMA} CASCADE; {}", grant_reset_statement(node))
             }
         };
-        let doing = format!("creating extension {name}");
-        session.batch_execute(&statements).await.map_err(sql(&doing))?;
+        let action = format!("creating extension {name}");
+        session.batch_execute(&statements).await.map_err(sql(&action))?;
         privileges::keep_or_warn(node).await;
-        if found.is_trusted { Ok(()) } else { on_the_path(&session).await }
+        if available.is_trusted { Ok(()) } else { add_to_search_path(&session).await }
     }
 
-    /// What depends on it stays, and with it the extension: the server says what that is.
+    /// Fails if objects depend on the extension. The server's error names them.
     async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
         if !is_offered(name) {
             return Err(Error::invalid(
@@ -215,7 +219,7 @@ impl Extensions for Postgres {
             ));
         }
         let drop = format!("DROP EXTENSION IF EXISTS {}", ident(name));
-        session(node, database)
+        connect_database(node, database)
             .await?
             .batch_execute(&drop)
             .await
@@ -223,57 +227,60 @@ impl Extensions for Postgres {
     }
 }
 
-/// Whether [`create_in`] creates it, where the host has it.
+/// Whether Mainstay offers the extension, so that [`create_in`] creates it if the host has it.
 pub(super) fn is_offered(name: &str) -> bool {
-    KNOWN.iter().any(|(known, ..)| *known == name)
+    OFFERED.iter().any(|(known, ..)| *known == name)
 }
 
-/// For a migration, whose definitions name the schema that the extension had. That schema is
-/// created for the owner, and an extension that is in another one moves. Clients are kept away
-/// meanwhile, so nobody adds to a schema that was found clean.
+/// Creates an extension in the schema that it had at a migration's source, as the copied
+/// definitions name that schema. A missing schema is created for the cluster's user, and an
+/// extension in another schema is moved. No client is connected meanwhile, so nobody can add
+/// objects to the schema after it was checked.
 pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
-    const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
+    const CURRENT_SCHEMA: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
         WHERE e.extname = $1::text";
-    let session = session(node, None).await?;
-    let doing = format!("creating extension {}", sanitize(name));
-    let found = found(&session)
+    let session = connect_database(node, None).await?;
+    let action = format!("creating extension {}", sanitize(name));
+    let available = available_extensions(&session)
         .await?
         .remove(name)
         .filter(|_| is_offered(name))
         .ok_or_else(|| not_installed(name))?;
     let user = ident(&node.plan.accounts.user.user);
     let extension = ident(name);
-    let place = ident(schema);
-    let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
-    let create = format!("CREATE EXTENSION {extension} SCHEMA {place} CASCADE");
-    let create = if found.is_trusted {
+    let quoted_schema = ident(schema);
+    let row = session.query_opt(CURRENT_SCHEMA, &[&name, &schema]).await.map_err(sql(&action))?;
+    let create = format!("CREATE EXTENSION {extension} SCHEMA {quoted_schema} CASCADE");
+    let create = if available.is_trusted {
         format!("SET LOCAL ROLE {user}; {create}; RESET ROLE")
     } else {
         create
     };
+
+    // An existing extension is either in the wanted schema, or is relocatable, or is neither.
     let present = match row {
         Some(row) => Some((row.cell(0)?, row.cell(1)?)),
         None => None,
     };
     let statements = match present {
         Some((true, _)) => String::new(),
-        Some((false, true)) => format!("ALTER EXTENSION {extension} SET SCHEMA {place}"),
+        Some((false, true)) => format!("ALTER EXTENSION {extension} SET SCHEMA {quoted_schema}"),
         Some((false, false)) => format!("DROP EXTENSION {extension}; {create}"),
         None => create.clone(),
     };
-    if !found.is_trusted && statements.ends_with(&create) {
+    if !available.is_trusted && statements.ends_with(&create) {
         refuse_objects_of_users(&session, name, schema).await?;
     }
-    // A name such as `pg_catalog` is refused even with IF NOT EXISTS.
-    let own_place = if schema == "pg_catalog" {
+    // `CREATE SCHEMA` refuses a name such as `pg_catalog` even with IF NOT EXISTS.
+    let create_schema = if schema == "pg_catalog" {
         String::new()
     } else {
-        format!("CREATE SCHEMA IF NOT EXISTS {place} AUTHORIZATION {user}")
+        format!("CREATE SCHEMA IF NOT EXISTS {quoted_schema} AUTHORIZATION {user}")
     };
     session
-        .batch_execute(&format!("{}; {own_place}; {statements}", trusted::NO_CLIENTS))
+        .batch_execute(&format!("{}; {create_schema}; {statements}", trusted::NO_CLIENTS))
         .await
-        .map_err(sql(&doing))?;
+        .map_err(sql(&action))?;
     // Dumps have the rows that users added to the tables of an extension, such as PostGIS'
     // `spatial_ref_sys`.
     let grant = format!(
@@ -282,13 +289,13 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         literal(name),
         literal(&node.plan.accounts.user.user)
     );
-    session.batch_execute(&format!("DO {}", literal(&grant))).await.map_err(sql(&doing))
+    session.batch_execute(&format!("DO {}", literal(&grant))).await.map_err(sql(&action))
 }
 
-/// The script of an extension looks for names in its schema and in those of the extensions that it
-/// requires.
+/// Fails if a user has objects in `schema`, or in the schema of an extension that this one
+/// requires. The extension's script would find them by name.
 async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
-    const FIRST: &str = "
+    const FIRST_USER_OBJECT: &str = "
 WITH RECURSIVE required(name) AS (
     SELECT $1::text::name COLLATE \"C\"
     UNION SELECT unnest(v.requires) FROM required r JOIN pg_available_extension_versions v USING (name))
@@ -300,16 +307,16 @@ SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
  WHERE d.classid <> 'pg_extension'::regclass
    AND (n.nspname = $2::text OR n.oid IN (SELECT extnamespace FROM pg_extension WHERE extname IN (SELECT name FROM required))) LIMIT 1";
     let first: Option<String> = session
-        .query_opt_scalar(FIRST, &[&name, &schema])
+        .query_opt_scalar(FIRST_USER_OBJECT, &[&name, &schema])
         .await
         .map_err(sql("looking at the schema"))?;
     let Some(object) = first else { return Ok(()) };
-    let sentence = format!(
+    let message = format!(
         "extension {} needs a superuser, so it cannot be created in a schema that already has {}; create extensions before other objects",
         sanitize(name),
         sanitize(&object)
     );
-    Err(Error::conflict(ErrorCode::SchemaInUse, sentence))
+    Err(Error::conflict(ErrorCode::SchemaInUse, message))
 }
 
 fn not_installed(name: &str) -> Error {
@@ -319,39 +326,41 @@ fn not_installed(name: &str) -> Error {
     )
 }
 
-/// The schema is the superuser's, so that nobody can leave anything in it for a script to find.
-async fn own_schema(session: &Session) -> Result<()> {
+/// Creates the schema for extensions. It belongs to the superuser, so that no user can put an
+/// object there for an installation script to find.
+async fn ensure_schema(session: &Session) -> Result<()> {
     const OWNER: &str = "SELECT nspowner::regrole::text FROM pg_namespace WHERE nspname = $1";
-    let doing = "setting up the schema for extensions";
+    let action = "setting up the schema for extensions";
     let owner: Option<String> =
-        session.query_opt_scalar(OWNER, &[&SCHEMA]).await.map_err(sql(doing))?;
+        session.query_opt_scalar(OWNER, &[&SCHEMA]).await.map_err(sql(action))?;
     match owner.as_deref() {
         Some(ADMIN) => Ok(()),
         Some(_) => {
-            let sentence = format!(
+            let message = format!(
                 "the schema {SCHEMA} is used for something else; rename it, because Mainstay installs extensions there"
             );
-            Err(Error::conflict(ErrorCode::SchemaTaken, sentence))
+            Err(Error::conflict(ErrorCode::SchemaTaken, message))
         }
         None => {
             let statements =
                 format!("CREATE SCHEMA {SCHEMA}; GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC");
-            session.batch_execute(&statements).await.map_err(sql(doing))
+            session.batch_execute(&statements).await.map_err(sql(action))
         }
     }
 }
 
-/// New sessions find what is in the schema, unless the owner has chosen another path.
-async fn on_the_path(session: &Session) -> Result<()> {
-    const CHOSEN: &str = "SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
+/// Adds the schema for extensions to the database's search path, unless the owner has set one.
+async fn add_to_search_path(session: &Session) -> Result<()> {
+    const HAS_SEARCH_PATH: &str = "SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase
         WHERE d.datname = current_database() AND s.setrole = 0 AND array_to_string(s.setconfig, ' ') LIKE '%search_path=%')";
-    let doing = "adding the extensions schema to the search path";
-    let chosen: bool = session.query_one_scalar(CHOSEN, &[]).await.map_err(sql(doing))?;
-    if chosen {
+    let action = "adding the extensions schema to the search path";
+    let has_search_path: bool =
+        session.query_one_scalar(HAS_SEARCH_PATH, &[]).await.map_err(sql(action))?;
+    if has_search_path {
         return Ok(());
     }
     let statement = format!(
         "DO $do$ BEGIN EXECUTE format('ALTER DATABASE %I SET search_path = \"$user\", public, {SCHEMA}', current_database()); END $do$"
     );
-    session.batch_execute(&statement).await.map_err(sql(doing))
+    session.batch_execute(&statement).await.map_err(sql(action))
 }

@@ -5,10 +5,10 @@
 use crate::{
     Postgres,
     config::slot_name,
-    connect::{Session, admin, peer, sql, try_admin},
+    connect::{Session, connect_admin, connect_peer, sql, try_connect_admin},
     edition,
     probe::ServerStatus,
-    replicate::{ensure_slot, write_following},
+    replicate::{configure_as_replica, ensure_slot},
     salvage_wal,
     tools::{ControlData, parse_lsn},
 };
@@ -19,24 +19,24 @@ use mainstay_drivers::{
     engine::{ClusterPeer, FailoverControl, ManagedServer, Node, SalvagedWal, WritesStopped},
     files,
     runtime::{InstanceState, StopMode},
+    wait::Wait,
 };
 use mainstay_engine_support::served_instance;
 use mainstay_model::{Error, ErrorCode, backup::UnloggedTable, node::WalPosition};
 use std::{path::Path, time::Duration};
-use tokio::time::{Instant, sleep};
 
 #[async_trait]
 impl FailoverControl for Postgres {
     async fn unlogged_tables(&self, node: &Node) -> Result<Vec<UnloggedTable>> {
-        super::unlogged::all(node).await
+        super::unlogged::list_all(node).await
     }
 
     async fn position(&self, node: &Node) -> Result<WalPosition> {
-        match try_admin(node).await {
+        match try_connect_admin(node).await {
             Ok(session) => {
-                standing(&session).await?.position().ok_or_else(|| unknown_position(node))
+                read_status(&session).await?.position().ok_or_else(|| unknown_position(node))
             }
-            Err(_) if !is_running(node).await? => last_position(node).await,
+            Err(_) if !is_running(node).await? => shutdown_position(node).await,
             Err(e) => Err(Error::unavailable(
                 ErrorCode::EngineUnreachable,
                 format!("node {} is running but does not answer: {e}", node.plan.name),
@@ -53,7 +53,7 @@ impl FailoverControl for Postgres {
             self.before_stop(node).await?;
             node.runtime.stop(&served_instance(node), StopMode::Graceful).await?;
         }
-        Ok(WritesStopped { position: last_position(node).await?, stopped: true })
+        Ok(WritesStopped { position: shutdown_position(node).await?, stopped: true })
     }
 
     async fn resume_writes(&self, _node: &Node) -> Result<()> {
@@ -66,52 +66,52 @@ impl FailoverControl for Postgres {
         wanted: &WalPosition,
         timeout: Duration,
     ) -> Result<()> {
-        let session = admin(node).await?;
-        let deadline = Instant::now() + timeout;
+        let session = connect_admin(node).await?;
+        let mut wait = Wait::new(timeout, Duration::from_millis(5));
         loop {
-            let now = standing(&session).await?;
-            let missing = missing(node, &now, wanted)?;
+            let status = read_status(&session).await?;
+            let missing = missing_bytes(node, &status, wanted)?;
             if missing == 0 {
                 return Ok(());
             }
-            if Instant::now() >= deadline {
-                let sentence = format!(
+            if !wait.tick().await {
+                let message = format!(
                     "{} is still missing {missing} bytes of WAL up to {} after {timeout:?}",
                     node.plan.name, wanted.text
                 );
-                return Err(Error::timed_out(sentence).with_code(ErrorCode::ReplicaBehind));
+                return Err(Error::timed_out(message).with_code(ErrorCode::ReplicaBehind));
             }
-            sleep(Duration::from_millis(5)).await;
         }
     }
 
     async fn promote(&self, node: &Node, replicas: &[ClusterPeer]) -> Result<()> {
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         for replica in replicas {
             ensure_slot(&session, &slot_name(&replica.name)).await?;
         }
         if node.plan.archives_wal {
-            // Before the new history begins: none of it may go before its keeper comes.
+            // The slot must exist before the new timeline begins, so that none of its WAL is
+            // removed before `pg_receivewal` connects.
             ensure_slot(&session, crate::config::ARCHIVE_SLOT).await?;
         }
-        if !standing(&session).await?.recovering {
+        if !read_status(&session).await?.is_in_recovery {
             return Ok(());
         }
-        let done: bool = session
+        let is_promoted: bool = session
             .query_one_scalar("SELECT pg_promote(true, 30)", &[])
             .await
             .map_err(sql("promoting"))?;
-        if !done {
+        if !is_promoted {
             return Err(Error::timed_out(format!(
                 "{} was not promoted within 30 s",
                 node.plan.name
             )));
         }
-        if let Some(edition) = edition::of(node) {
+        if let Some(edition) = edition::for_node(node) {
             edition.update(node).await?;
         }
         // A rewind of another node needs the new timeline in the control file, and replicas need a
-        // restart point on it; nobody waits for that here.
+        // restartpoint on it. The promotion does not wait for this checkpoint.
         tokio::spawn(async move { session.batch_execute("CHECKPOINT").await });
         Ok(())
     }
@@ -120,25 +120,25 @@ impl FailoverControl for Postgres {
         if !is_running(node).await? {
             return follow_stopped(node, upstream).await;
         }
-        let is_replica = match try_admin(node).await {
-            Ok(session) => standing(&session).await?.recovering,
-            // One that cannot be asked yet (it still replays) is known by its own file.
+        let is_replica = match try_connect_admin(node).await {
+            Ok(session) => read_status(&session).await?.is_in_recovery,
+            // A server that is still replaying accepts no login, so its signal file decides.
             Err(_) => files::is_file(node.paths.data.join("standby.signal")),
         };
         if !is_replica {
-            let sentence = format!(
+            let message = format!(
                 "{} is running as a primary; stop it before it can follow {}",
                 node.plan.name, upstream.name
             );
-            return Err(Error::conflict(ErrorCode::RunningPrimary, sentence));
+            return Err(Error::conflict(ErrorCode::RunningPrimary, message));
         }
-        ensure_slot(&peer(node, upstream).await?, &slot_name(&node.plan.name)).await?;
-        write_following(node, upstream, &node.paths.data).await?;
+        ensure_slot(&connect_peer(node, upstream).await?, &slot_name(&node.plan.name)).await?;
+        configure_as_replica(node, upstream, &node.paths.data).await?;
         node.runtime.reload(&served_instance(node)).await
     }
 
     async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
-        salvage_wal::take(node, lost).await
+        salvage_wal::salvage(node, lost).await
     }
 
     async fn read_disk_state(&self, node: &Node) -> Result<Option<NodeDiskState>> {
@@ -146,42 +146,43 @@ impl FailoverControl for Postgres {
     }
 }
 
-/// Writes the files only; whoever starts the node after this starts a replica.
+/// Configures a stopped node as a replica of `upstream`, without starting it.
 async fn follow_stopped(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     let was_replica = files::is_file(node.paths.data.join("standby.signal"));
     let control = ControlData::read(node).await?;
     if !was_replica && !control.is_shut_down() {
-        let sentence = format!(
+        let message = format!(
             "{} was a primary and did not shut down cleanly ({}); it may have writes that {} never received, so rebuild it instead",
             node.plan.name, control.state, upstream.name
         );
-        return Err(Error::conflict(ErrorCode::NotClean, sentence));
+        return Err(Error::conflict(ErrorCode::NotClean, message));
     }
-    ensure_slot(&peer(node, upstream).await?, &slot_name(&node.plan.name)).await?;
+    ensure_slot(&connect_peer(node, upstream).await?, &slot_name(&node.plan.name)).await?;
     if !was_replica {
-        crate::slots::remove_stopped(&node.paths.data).await?;
+        crate::slots::remove_from_data_dir(&node.paths.data).await?;
     }
-    write_following(node, upstream, &node.paths.data).await
+    configure_as_replica(node, upstream, &node.paths.data).await
 }
 
 async fn is_running(node: &Node) -> Result<bool> {
     Ok(node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running)
 }
 
-async fn standing(session: &Session) -> Result<ServerStatus> {
-    ServerStatus::look(session).await.map_err(sql("reading the WAL position"))
+async fn read_status(session: &Session) -> Result<ServerStatus> {
+    ServerStatus::read(session).await.map_err(sql("reading the WAL position"))
 }
 
-async fn last_position(node: &Node) -> Result<WalPosition> {
+/// Returns the position of a stopped node's shutdown checkpoint.
+async fn shutdown_position(node: &Node) -> Result<WalPosition> {
     let control = ControlData::read(node).await?;
     if control.is_shut_down() {
         return Ok(control.position());
     }
-    let sentence = format!(
+    let message = format!(
         "{} did not shut down cleanly ({}), so its last WAL position is unknown",
         node.plan.name, control.state
     );
-    Err(Error::conflict(ErrorCode::NotClean, sentence))
+    Err(Error::conflict(ErrorCode::NotClean, message))
 }
 
 fn unknown_position(node: &Node) -> Error {
@@ -191,31 +192,33 @@ fn unknown_position(node: &Node) -> Error {
     )
 }
 
-/// Bytes that were not replayed yet, 0 when all are there; an error where histories differ.
-fn missing(node: &Node, now: &ServerStatus, wanted: &WalPosition) -> Result<u64> {
-    let here = now
+/// Returns the bytes of WAL up to `wanted` that the node has not replayed yet. Fails if the node is
+/// on a diverged timeline.
+fn missing_bytes(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> Result<u64> {
+    let history = status
         .timeline
-        .map(|t| format!("{}/{t}", now.system))
+        .map(|timeline| format!("{}/{timeline}", status.system))
         .ok_or_else(|| unknown_position(node))?;
-    if here == wanted.history {
-        return Ok(wanted.bytes.saturating_sub(now.replayed.unwrap_or(0)));
+    if history == wanted.history {
+        return Ok(wanted.bytes.saturating_sub(status.replay_lsn.unwrap_or(0)));
     }
-    // An earlier call may have promoted it: then its new timeline must have left the old one after
-    // the wanted position.
-    if !now.recovering && forked_after(node, now, wanted) {
+    // An earlier call may have promoted the node. Its new timeline must then have forked from the
+    // old one at or after the wanted position.
+    if !status.is_in_recovery && forked_after(node, status, wanted) {
         return Ok(0);
     }
-    let sentence = format!(
-        "{} is on timeline {here}, not on {}: it has different writes; rebuild it",
+    let message = format!(
+        "{} is on timeline {history}, not on {}: it has different writes; rebuild it",
         node.plan.name, wanted.history
     );
-    Err(Error::conflict(ErrorCode::Diverged, sentence))
+    Err(Error::conflict(ErrorCode::Diverged, message))
 }
 
-/// Looks in the timeline's history file, `1<tab>0/60000A0<tab>why` a line.
-fn forked_after(node: &Node, now: &ServerStatus, wanted: &WalPosition) -> bool {
+/// Whether the node's timeline forked from that of `wanted` at or after its position. Each line of
+/// the history file is `1<tab>0/60000A0<tab>reason`.
+fn forked_after(node: &Node, status: &ServerStatus, wanted: &WalPosition) -> bool {
     let Some((system, timeline)) = wanted.history.split_once('/') else { return false };
-    let Some(current) = now.timeline.filter(|_| system == now.system) else { return false };
+    let Some(current) = status.timeline.filter(|_| system == status.system) else { return false };
     let file = node.paths.data.join(format!("pg_wal/{current:08X}.history"));
     let text = files::read_to_string(file).unwrap_or_default();
     let fork = text.lines().find_map(|line| {

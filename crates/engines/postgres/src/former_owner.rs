@@ -3,7 +3,7 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin_in, literal, sql},
+    connect::{Session, connect_admin_to, literal, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -12,16 +12,17 @@ use mainstay_model::{
     error::sanitize,
 };
 
-/// An owner may create schemas, and has the cluster's user as a member. Who has only one of these
-/// got it with SQL, and keeps it.
-const FORMER: &str = "
+/// Lists the databases that user `$1` owned, except those in `$3`. An owner has `CREATE` on the
+/// database, and the cluster's user as a member. A user with only one of these got it through SQL,
+/// and keeps it.
+const FORMERLY_OWNED_DATABASES: &str = "
 SELECT textsend(d.datname::text) FROM pg_database d, pg_roles r
  WHERE r.rolname = $1 AND d.datname <> ALL ($3) AND d.datallowconn AND d.datconnlimit <> -2 AND pg_has_role($2, r.oid, 'USAGE')
    AND EXISTS (SELECT FROM aclexplode(d.datacl) a WHERE a.grantee = r.oid AND a.privilege_type = 'CREATE')";
 
-/// The owner of a table can always change and drop it. A `SECURITY DEFINER` function stays, or its
-/// author would get the rights of the cluster's user.
-const HAND_OVER: &str = "
+/// Reassigns the objects, as the owner of a table can always alter and drop it. `SECURITY DEFINER`
+/// functions keep their owner, or their author would get the rights of the cluster's user.
+const REASSIGN_OBJECTS: &str = "
 DECLARE
     former oid := (SELECT oid FROM pg_roles WHERE rolname = {former});
     definers oid[] := ARRAY(SELECT oid FROM pg_proc WHERE proowner = former AND prosecdef);
@@ -38,8 +39,8 @@ BEGIN
     EXECUTE format('REVOKE CREATE ON DATABASE %I FROM %s CASCADE', current_database(), former::regrole);
 END";
 
-/// Its objects there go to the cluster's user.
-pub(super) async fn hand_over(session: &Session, node: &Node, user: &DbUser) -> Result<()> {
+/// Gives the user's objects to the cluster's user, in each database that the user no longer owns.
+pub(super) async fn reassign_objects(session: &Session, node: &Node, user: &DbUser) -> Result<()> {
     let owner = node.plan.accounts.user.user.as_str();
     let owned: Vec<&str> = user
         .databases
@@ -47,17 +48,22 @@ pub(super) async fn hand_over(session: &Session, node: &Node, user: &DbUser) -> 
         .filter(|_| user.access == DbAccess::Owner)
         .map(String::as_str)
         .collect();
-    let doing =
+    let action =
         format!("taking back the rights that user {} had as an owner", sanitize(&user.name));
-    let block =
-        HAND_OVER.replace("{owner}", &literal(owner)).replace("{former}", &literal(&user.name));
-    for row in session.query(FORMER, &[&user.name, &owner, &owned]).await.map_err(sql(&doing))? {
+    let block = REASSIGN_OBJECTS
+        .replace("{owner}", &literal(owner))
+        .replace("{former}", &literal(&user.name));
+    for row in session
+        .query(FORMERLY_OWNED_DATABASES, &[&user.name, &owner, &owned])
+        .await
+        .map_err(sql(&action))?
+    {
         let database = Name::new(row.cell(0)?);
-        let Some(there) = admin_in(node, &database).await? else { continue };
-        there
+        let Some(database_session) = connect_admin_to(node, &database).await? else { continue };
+        database_session
             .batch_execute(&format!("DO {}", literal(&block)))
             .await
-            .map_err(sql(&format!("{doing} of database {database}")))?;
+            .map_err(sql(&format!("{action} of database {database}")))?;
     }
     Ok(())
 }

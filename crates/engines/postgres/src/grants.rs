@@ -2,7 +2,7 @@
 //! later](crate::privileges), and the access rules of each node limit a user to its databases.
 
 use crate::{
-    connect::{Session, admin_in, ident, literal, sql},
+    connect::{Session, connect_admin_to, ident, literal, sql},
     former_owner,
     login_role::ensure_role,
     names::Name,
@@ -16,15 +16,15 @@ use mainstay_model::{
 
 const WRITES: &str = "pg_write_all_data";
 
-/// What is on for the users with one access. No role reads all large objects, which a complete dump
-/// needs.
+/// The setting that is turned on for the users with each access. A complete dump reads all large
+/// objects, which no predefined role allows.
 const ACCESS_SETTINGS: [(DbAccess, &str); 2] = [
     (DbAccess::ReadOnly, "default_transaction_read_only"),
     (DbAccess::Replication, "lo_compat_privileges"),
 ];
 
-/// Lines of `pg_hba.conf`, for before the one that admits all others. In quotes, no name is a
-/// keyword, a group or a file.
+/// Returns the lines of `pg_hba.conf` for the users. They precede the line that admits all other
+/// roles. Names are quoted, so that none is read as a keyword, a group or a file.
 pub(super) fn access_rules(node: &Node) -> String {
     let rules = |account: &DbAccount| {
         let user = &account.user;
@@ -41,27 +41,28 @@ pub(super) fn access_rules(node: &Node) -> String {
     node.plan.accounts.users.iter().map(rules).collect()
 }
 
-/// It works as the cluster's user, which then owns what it creates.
+/// Whether the user owns all databases. It then acts as the cluster's user, which owns the objects
+/// that it creates.
 fn owns_all(user: &DbUser) -> bool {
     user.access == DbAccess::Owner && user.databases.is_empty()
 }
 
-/// Also takes away what the role had for another access. Its rights in the databases follow with
-/// [`crate::privileges::keep`].
+/// Creates or updates the user's role, and revokes the rights of an earlier access.
+/// [`crate::privileges::ensure`] then grants the rights inside the databases.
 pub(super) async fn ensure(
     session: &Session,
     node: &Node,
     DbAccount { user, password, .. }: &DbAccount,
 ) -> Result<()> {
-    let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
+    let prefix = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
-    let rights = format!(
+    let attributes = format!(
         "{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE",
-        no(!user.disabled),
-        no(user.is_replication_user())
+        prefix(!user.disabled),
+        prefix(user.is_replication_user())
     );
-    ensure_role(session, &user.name, &rights, password).await?;
-    former_owner::hand_over(session, node, user).await?;
+    ensure_role(session, &user.name, &attributes, password).await?;
+    former_owner::reassign_objects(session, node, user).await?;
     let owner = node.plan.accounts.user.user.as_str();
     let wanted: &[&str] = match user.access {
         _ if owns_all(user) => &[owner],
@@ -69,9 +70,9 @@ pub(super) async fn ensure(
         DbAccess::Replication => &[ALL_READS],
         DbAccess::ReadWrite | DbAccess::Owner => &[READS, WRITES],
     };
-    let doing = format!("granting the rights of user {}", sanitize(&user.name));
+    let action = format!("granting the rights of user {}", sanitize(&user.name));
     let mut statements = vec![create_roles()];
-    statements.extend(revokes(session, user, owner, wanted).await.map_err(sql(&doing))?);
+    statements.extend(revoke_statements(session, user, owner, wanted).await.map_err(sql(&action))?);
     let role = ident(&user.name);
     statements.extend(wanted.iter().map(|granted| format!("GRANT {} TO {role}", ident(granted))));
     statements.push(match owns_all(user) {
@@ -85,20 +86,22 @@ pub(super) async fn ensure(
         }
     }));
     if user.access == DbAccess::Owner && !owns_all(user) {
-        // So that the cluster's user can use the tables that this one creates.
+        // This lets the cluster's user access the tables that this user creates.
         statements.push(format!("GRANT {role} TO {}", ident(owner)));
     }
-    session.batch_execute(&statements.join("; ")).await.map_err(sql(&doing))?;
+    session.batch_execute(&statements.join("; ")).await.map_err(sql(&action))?;
     for database in user.databases.iter().filter(|_| user.access == DbAccess::Owner) {
-        allow_creating(node, user, database).await?;
+        grant_create(node, user, database).await?;
     }
     Ok(())
 }
 
+/// Returns the statements that revoke the memberships that the user must not have.
+///
 /// Restored data may have a role of this name with other rights, of which the cluster's user is a
-/// member. As a member of a replication user, it would read the catalogues. Who reads through
-/// [`READS`] keeps [`ALL_READS`] until that has its grants.
-async fn revokes(
+/// member. As a member of a replication user, it could read the catalogues. A member of [`READS`]
+/// keeps [`ALL_READS`] until [`READS`] has its grants.
+async fn revoke_statements(
     session: &Session,
     user: &DbUser,
     owner: &str,
@@ -115,7 +118,8 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, c
     session.query_scalar(UNWANTED, &[&user.name, &owner, &unwanted, &excludes_owner]).await
 }
 
-/// Gives the users of an earlier version what [`ensure`] gives them today. It takes nothing away.
+/// Gives the users that an earlier version of Mainstay created the rights that [`ensure`] grants
+/// today. It revokes nothing.
 pub(super) async fn update_earlier_users(session: &Session, node: &Node) -> Result<()> {
     const OUTDATED: &str = "
 SELECT r.rolname::text FROM pg_roles r,
@@ -124,11 +128,11 @@ SELECT r.rolname::text FROM pg_roles r,
        WHEN r.rolreplication THEN NOT coalesce('lo_compat_privileges=on' = ANY (r.rolconfig), false)
        ELSE 'pg_read_all_data' = ANY (roles)
             OR 'mainstay_read_all_data' = ANY (roles) AND NOT roles && '{pg_write_all_data, mainstay_read_only_users}' END";
-    let doing = "updating the rights of the users";
+    let action = "updating the rights of the users";
     let names: Vec<&str> =
         node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).collect();
     let outdated: Vec<String> =
-        session.query_scalar(OUTDATED, &[&names]).await.map_err(sql(doing))?;
+        session.query_scalar(OUTDATED, &[&names]).await.map_err(sql(action))?;
     for DbAccount { user, .. } in
         node.plan.accounts.users.iter().filter(|account| outdated.contains(&account.user.name))
     {
@@ -143,29 +147,29 @@ SELECT r.rolname::text FROM pg_roles r,
         let settings = ACCESS_SETTINGS.iter().filter(|(access, _)| user.access == *access);
         statements
             .extend(settings.map(|(_, setting)| format!("ALTER ROLE {role} SET {setting} = on")));
-        session.batch_execute(&statements.join("; ")).await.map_err(sql(doing))?;
+        session.batch_execute(&statements.join("; ")).await.map_err(sql(action))?;
     }
     Ok(())
 }
 
-/// Earlier versions of Mainstay created replication users without `BYPASSRLS`.
+/// Adds `BYPASSRLS` to a replication user that an earlier version of Mainstay created without it.
 pub(super) async fn update_replication_rights(session: &Session, name: &str) -> Result<()> {
     const OUTDATED: &str = "SELECT count(*) FROM pg_roles WHERE rolname = $1 AND rolreplication AND NOT rolbypassrls AND NOT pg_is_in_recovery()";
-    let doing = format!("updating the rights of user {}", sanitize(name));
-    let outdated: i64 = session.query_one_scalar(OUTDATED, &[&name]).await.map_err(sql(&doing))?;
+    let action = format!("updating the rights of user {}", sanitize(name));
+    let outdated: i64 = session.query_one_scalar(OUTDATED, &[&name]).await.map_err(sql(&action))?;
     if outdated == 0 {
         return Ok(());
     }
     session
         .batch_execute(&format!("ALTER ROLE {} BYPASSRLS", ident(name)))
         .await
-        .map_err(sql(&doing))
+        .map_err(sql(&action))
 }
 
-/// Not in schemas of the superuser, where the scripts of extensions would find what the user left
-/// there.
-async fn allow_creating(node: &Node, user: &DbUser, database: &str) -> Result<()> {
-    let Some(session) = admin_in(node, &Name::new(database.as_bytes())).await? else {
+/// Grants `CREATE` on the database and its schemas. The superuser's schemas are left out, as the
+/// scripts of extensions would find the user's objects there.
+async fn grant_create(node: &Node, user: &DbUser, database: &str) -> Result<()> {
+    let Some(session) = connect_admin_to(node, &Name::new(database.as_bytes())).await? else {
         return Ok(());
     };
     let block = format!(
@@ -178,6 +182,6 @@ async fn allow_creating(node: &Node, user: &DbUser, database: &str) -> Result<()
          END",
         role = literal(&user.name)
     );
-    let doing = format!("granting rights in database {}", sanitize(database));
-    session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(&doing))
+    let action = format!("granting rights in database {}", sanitize(database));
+    session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(&action))
 }

@@ -1,10 +1,10 @@
-//! The checks that run beside the probe. Texts are read as bytes, as each database has them in its
-//! own encoding.
+//! The health checks that run beside the probe. Text is read as bytes, as each database has its own
+//! encoding.
 
 use crate::{
     Postgres,
     cells::Cells,
-    connect::{Session, admin, sql},
+    connect::{Session, connect_admin, sql},
     names::Name,
     sequences, transactions, wraparound,
 };
@@ -22,23 +22,23 @@ use mainstay_model::{
 #[async_trait]
 impl HealthChecks for Postgres {
     async fn check_health(&self, node: &Node, _now: Time) -> Result<HealthReport> {
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         let mut report = HealthReport {
             limits: wraparound::limits(&session, node).await?,
-            damage: damage(&session).await?,
+            damage: recent_checksum_failure(&session).await?,
             prepared: transactions::prepared(&session, node).await?,
             longest_transaction: transactions::longest(&session).await?,
             longest_lock_wait: transactions::longest_lock_wait(&session).await?,
             warnings: vec![],
         };
         if report.has_slow_session() {
-            report.add_lock_holders(&transactions::waits(&session).await?);
+            report.add_lock_holders(&transactions::blocking_pairs(&session).await?);
         }
         Ok(report)
     }
 
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>> {
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         transactions::prepared(&session, node).await
     }
 
@@ -51,8 +51,9 @@ impl HealthChecks for Postgres {
     }
 }
 
-/// The catalogues that all databases share have a row without a name.
-async fn damage(session: &Session) -> Result<Option<String>> {
+/// Names the database with the latest recent checksum failure. The row for the shared catalogues
+/// has no database name.
+async fn recent_checksum_failure(session: &Session) -> Result<Option<String>> {
     let failures = format!(
         "SELECT textsend(datname::text) FROM pg_stat_database WHERE checksum_last_failure > now() - interval '{DAMAGE_REPORT_SECONDS} seconds'
           ORDER BY checksum_last_failure DESC LIMIT 1"

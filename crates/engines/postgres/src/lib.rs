@@ -90,6 +90,7 @@ use edition::Edition;
 pub use engine::all;
 pub use migration::ask_source;
 
+/// The engine: plain PostgreSQL, or one of its editions.
 pub struct Postgres(Option<&'static Edition>);
 
 impl Postgres {

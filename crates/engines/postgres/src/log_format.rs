@@ -1,14 +1,15 @@
-//! The server's log: `2026-12-29 08:31:50.123 UTC [17] shop@shop LOG:  text`.
+//! Parses and redacts the server's log, whose lines look like `2026-12-29 08:31:50.123 UTC [17]
+//! shop@shop LOG:  text`.
 
 use crate::Postgres;
 use mainstay_drivers::server_log::{LogFormat, LogLine, REDACTED};
 use mainstay_model::{Time, server_log::LogSeverity};
 
-/// What comes before a query in a message.
-const QUERY_FOLLOWS: [&str; 5] = ["statement: ", "execute ", "parse ", "bind ", "plan:"];
+/// The words that precede a query in a log message.
+const QUERY_MARKERS: [&str; 5] = ["statement: ", "execute ", "parse ", "bind ", "plan:"];
 
-/// The time, whether a client's session wrote it, the level and the message.
-fn parts(line: &str) -> Option<(&str, bool, &str, &str)> {
+/// Splits a line into its time, whether a client session wrote it, its level and its message.
+fn split_line(line: &str) -> Option<(&str, bool, &str, &str)> {
     let (time, rest) = line.split_at_checked(23)?;
     let (_, rest) = rest.strip_prefix(" UTC [")?.split_once("] ")?;
     let (head, message) = rest.split_once(":  ")?;
@@ -17,7 +18,9 @@ fn parts(line: &str) -> Option<(&str, bool, &str, &str)> {
 
 impl LogFormat for Postgres {
     fn parse_line(&self, line: &str) -> LogLine {
-        let Some((time, _, level, message)) = parts(line) else { return LogLine::Continues(None) };
+        let Some((time, _, level, message)) = split_line(line) else {
+            return LogLine::Continues(None);
+        };
         let severity = match level {
             "DETAIL" | "HINT" | "QUERY" | "CONTEXT" | "STATEMENT" | "LOCATION" => {
                 return LogLine::Continues(None);
@@ -33,18 +36,23 @@ impl LogFormat for Postgres {
         }
     }
 
-    /// Errors of sessions quote values, and functions can raise any text.
+    /// Errors of client sessions are redacted completely: they quote values, and functions can
+    /// raise any text.
     fn redact_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
-        let Some((_, is_session, level, message)) = parts(line) else { return REDACTED.into() };
-        let query = QUERY_FOLLOWS.iter().filter_map(|mark| message.find(mark)).min();
-        let kept = match level {
-            _ if !is_session => query.or(message.find(": \"")),
-            "LOG" | "FATAL" => query.into_iter().chain(message.find(['"', '\''])).min(),
+        let Some((_, is_session, level, message)) = split_line(line) else {
+            return REDACTED.into();
+        };
+        let query_start = QUERY_MARKERS.iter().filter_map(|mark| message.find(mark)).min();
+        let visible_length = match level {
+            _ if !is_session => query_start.or(message.find(": \"")),
+            "LOG" | "FATAL" => query_start.into_iter().chain(message.find(['"', '\''])).min(),
             _ => Some(0),
         };
-        match kept {
-            Some(kept) => format!("{}{REDACTED}", &line[..line.len() - message.len() + kept]),
+        match visible_length {
+            Some(visible_length) => {
+                format!("{}{REDACTED}", &line[..line.len() - message.len() + visible_length])
+            }
             None if line.len() < text.len() => format!("{line}\n{REDACTED}"),
             None => line.into(),
         }
@@ -86,10 +94,10 @@ mod tests {
             "shop@shop WARNING:  raised secret",
             "LOG:  server process (PID 5) was terminated by signal 9\nDETAIL:  Failed process was running: secret",
         ] {
-            let left = Postgres::PLAIN.redact_queries(&format!("{HEAD}{entry}"));
-            assert!(left.starts_with(HEAD), "{left}");
-            assert!(left.ends_with(REDACTED), "{left}");
-            assert!(!left.contains("secret"), "{left}");
+            let redacted = Postgres::PLAIN.redact_queries(&format!("{HEAD}{entry}"));
+            assert!(redacted.starts_with(HEAD), "{redacted}");
+            assert!(redacted.ends_with(REDACTED), "{redacted}");
+            assert!(!redacted.contains("secret"), "{redacted}");
         }
         assert_eq!(Postgres::PLAIN.redact_queries("\tWHERE secret"), REDACTED);
         let plain = format!("{HEAD}LOG:  checkpoint starting: time");

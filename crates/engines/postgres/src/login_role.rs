@@ -1,4 +1,4 @@
-//! Roles that log in with a password.
+//! Creates and updates roles that log in with a password.
 
 use crate::connect::{Session, ident, literal, sql};
 use aws_lc_rs::{digest, hmac, pbkdf2};
@@ -8,25 +8,25 @@ use mainstay_model::Secret;
 use postgres_protocol::password::scram_sha_256;
 use std::num::NonZeroU32;
 
-/// What a role may have been given that keeps it out for all its new password.
+/// Resets the limits that could keep a role from logging in despite its new password.
 const UNLIMITED: &str = "CONNECTION LIMIT -1 VALID UNTIL 'infinity'";
 
-/// An unchanged password keeps its verifier. With a new salt, the pooler could not log in until it
-/// has the new verifier.
+/// Creates or updates a role. An unchanged password keeps its verifier: with a new salt, the pooler
+/// could not log in until it has the new verifier.
 pub(super) async fn ensure_role(
     session: &Session,
     name: &str,
-    rights: &str,
+    attributes: &str,
     password: &Secret,
 ) -> Result<()> {
     const STORED: &str = "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = $1";
     let stored: Option<String> =
         session.query_opt_scalar(STORED, &[&name]).await.map_err(sql("looking for a role"))?;
     let statement = match stored {
-        None => role_statement("CREATE", name, rights, password).await?,
-        Some(stored) => match is_unchanged(stored, password).await? {
-            true => format!("ALTER ROLE {} WITH {rights} {UNLIMITED}", ident(name)),
-            false => role_statement("ALTER", name, rights, password).await?,
+        None => role_statement("CREATE", name, attributes, password).await?,
+        Some(stored) => match matches_verifier(stored, password).await? {
+            true => format!("ALTER ROLE {} WITH {attributes} {UNLIMITED}", ident(name)),
+            false => role_statement("ALTER", name, attributes, password).await?,
         },
     };
     session.batch_execute(&statement).await.map_err(sql(&format!("setting up role {name}")))
@@ -35,38 +35,39 @@ pub(super) async fn ensure_role(
 pub(super) async fn role_statement(
     verb: &str,
     name: &str,
-    rights: &str,
+    attributes: &str,
     password: &Secret,
 ) -> Result<String> {
-    let verifier = verifier(password).await?;
+    let verifier = compute_verifier(password).await?;
     Ok(format!(
-        "{verb} ROLE {} WITH {rights} {UNLIMITED} PASSWORD {}",
+        "{verb} ROLE {} WITH {attributes} {UNLIMITED} PASSWORD {}",
         ident(name),
         literal(&verifier)
     ))
 }
 
-/// Thousands of rounds of hashing are kept off the threads that serve others.
-async fn verifier(password: &Secret) -> Result<String> {
+/// Computes the SCRAM verifier on a blocking thread, as that takes thousands of rounds of hashing.
+async fn compute_verifier(password: &Secret) -> Result<String> {
     let password = password.clone();
     tokio::task::spawn_blocking(move || scram_sha_256(password.reveal().as_bytes()))
         .await
         .map_err(mainstay_model::Error::internal)
 }
 
-async fn is_unchanged(stored: String, password: &Secret) -> Result<bool> {
+async fn matches_verifier(stored: String, password: &Secret) -> Result<bool> {
     let password = password.clone();
     let compare = move || {
-        with_same_salt(&stored, password.reveal()).is_some_and(|computed| computed == stored)
+        verifier_with_same_salt(&stored, password.reveal())
+            .is_some_and(|computed| computed == stored)
     };
     tokio::task::spawn_blocking(compare).await.map_err(mainstay_model::Error::internal)
 }
 
-/// The verifier of `password` with the salt of `stored`. `None` unless that has the form of those
-/// that Mainstay computes.
-fn with_same_salt(stored: &str, password: &str) -> Option<String> {
-    const HEAD: &str = "SCRAM-SHA-256$4096:";
-    let (salt, _) = stored.strip_prefix(HEAD)?.split_once('$')?;
+/// Computes the verifier of `password` with the salt of `stored`. Returns `None` unless `stored`
+/// has the format that Mainstay writes.
+fn verifier_with_same_salt(stored: &str, password: &str) -> Option<String> {
+    const PREFIX: &str = "SCRAM-SHA-256$4096:";
+    let (salt, _) = stored.strip_prefix(PREFIX)?.split_once('$')?;
     let mut salted = [0; 32];
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA256,
@@ -79,7 +80,7 @@ fn with_same_salt(stored: &str, password: &str) -> Option<String> {
     let stored_key = digest::digest(&digest::SHA256, hmac::sign(&key, b"Client Key").as_ref());
     let server_key = hmac::sign(&key, b"Server Key");
     Some(format!(
-        "{HEAD}{salt}${}:{}",
+        "{PREFIX}{salt}${}:{}",
         BASE64_STANDARD.encode(stored_key),
         BASE64_STANDARD.encode(server_key)
     ))
@@ -92,8 +93,8 @@ mod tests {
     #[test]
     fn a_verifier_is_recognised_by_its_password_only() {
         let stored = scram_sha_256(b"right");
-        assert_eq!(with_same_salt(&stored, "right").as_ref(), Some(&stored));
-        assert_ne!(with_same_salt(&stored, "wrong").as_ref(), Some(&stored));
-        assert_eq!(with_same_salt("", "right"), None);
+        assert_eq!(verifier_with_same_salt(&stored, "right").as_ref(), Some(&stored));
+        assert_ne!(verifier_with_same_salt(&stored, "wrong").as_ref(), Some(&stored));
+        assert_eq!(verifier_with_same_salt("", "right"), None);
     }
 }

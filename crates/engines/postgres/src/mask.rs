@@ -6,8 +6,11 @@ use crate::{
     access::{ADMIN, REPLICATION},
     accounts::create_database,
     cells::{Cells, first_column},
-    collations::databases,
-    connect::{Session, admin, admin_in, admin_named, as_owner_in, literal, own_database, sql},
+    collations::databases_and_templates,
+    connect::{
+        Session, as_owner_in, cluster_database, connect_admin, connect_admin_by_name,
+        connect_admin_to, literal, sql,
+    },
     names::Name,
     views,
 };
@@ -15,128 +18,137 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::remove_file;
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 
-/// Before the script, which may then give a role a password of its own. `masked` are the databases
-/// in which it has statements.
+/// Prepares the copy, and returns notes for the user. This runs before the script, so that the
+/// script can give a role a new password. `masked` are the databases in which the script has
+/// statements.
 pub(super) async fn before_script(
     node: &Node,
     masked: &[String],
-    keep: &[String],
+    unmasked: &[String],
 ) -> Result<Vec<String>> {
     roll_back_prepared(node).await?;
-    let mut notes = drop_databases(node, masked, keep).await?;
-    let own = own_database(node);
-    if !masked.iter().chain(keep).any(|name| name == own) {
+    let mut notes = drop_databases(node, masked, unmasked).await?;
+    let own_name = cluster_database(node);
+    if !masked.iter().chain(unmasked).any(|name| name == own_name) {
         // The credentials of the copy name this database, so it has to exist.
-        let create = create_database(own, &node.plan.accounts.user.user);
-        admin(node)
+        let create = create_database(own_name, &node.plan.accounts.user.user);
+        connect_admin(node)
             .await?
             .batch_execute(&create)
             .await
             .map_err(sql("replacing the cluster's own database with an empty one"))?;
         notes.push(format!(
             "database {} is empty on the copy, as the script does not run there",
-            sanitize(own)
+            sanitize(own_name)
         ));
     }
     notes.extend(disable_logins(node).await?);
-    for database in databases(node).await? {
-        let Some(session) = admin_in(node, &database).await? else { continue };
+    for database in databases_and_templates(node).await? {
+        let Some(session) = connect_admin_to(node, &database).await? else { continue };
         notes.extend(drop_user_mappings(&session).await?);
         clear_catalogues(&session).await?;
     }
-    // A server that has this file shows the texts of the source's queries.
+    // This file has the texts of the source's queries.
     remove_file(&node.paths.data.join("pg_stat/pg_stat_statements.stat")).await?;
     Ok(notes)
 }
 
-/// The statistics of the catalogues have samples of passwords and of large objects. Any login can
-/// store large objects in the server's own databases, where no script runs.
+/// Deletes the statistics of the catalogues, which have samples of passwords and of large objects.
+/// Also deletes the large objects in `postgres` and `template1`, where any role can store them and
+/// no script runs.
 async fn clear_catalogues(session: &Session) -> Result<()> {
     const CLEAR: &str = "DELETE FROM pg_statistic WHERE starelid < 16384;
         SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE current_database() IN ('postgres', 'template1')";
     session.batch_execute(CLEAR).await.map_err(sql("clearing the catalogues"))
 }
 
-/// `EXPLAIN ANALYZE` counts the index entries of replaced rows, which confirms a guess. The long
-/// values of a dropped column stay readable in the TOAST table until its table is rewritten.
+/// Vacuums the original values away. `EXPLAIN ANALYZE` counts the index entries of replaced rows,
+/// which could confirm a guess. The long values of a dropped column stay readable in the TOAST
+/// table until the table is rewritten.
 async fn remove_old_values(node: &Node, database: &str) -> Result<()> {
     const WITH_DROPPED: &str = "SELECT c.oid::regclass::text FROM pg_class c
         WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384 AND pg_relation_size(nullif(c.reltoastrelid, 0)) > 0
           AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attisdropped AND a.attlen = -1)";
     // The server runs the functions of an index as its owner, and they expect a client's path.
     const AS_CLIENT: &str = "SET search_path = \"$user\", public; SET temp_file_limit = -1";
-    let doing = "removing old versions of rows";
-    let session = admin_named(node, database).await?;
-    let tables: Vec<String> = session.query_scalar(WITH_DROPPED, &[]).await.map_err(sql(doing))?;
-    session.batch_execute(AS_CLIENT).await.map_err(sql(doing))?;
+    let action = "removing old versions of rows";
+    let session = connect_admin_by_name(node, database).await?;
+    let tables: Vec<String> = session.query_scalar(WITH_DROPPED, &[]).await.map_err(sql(action))?;
+    session.batch_execute(AS_CLIENT).await.map_err(sql(action))?;
     for table in tables {
-        session.batch_execute(&format!("VACUUM FULL {table}")).await.map_err(sql(doing))?;
+        session.batch_execute(&format!("VACUUM FULL {table}")).await.map_err(sql(action))?;
     }
-    session.batch_execute("VACUUM (INDEX_CLEANUP ON)").await.map_err(sql(doing))
+    session.batch_execute("VACUUM (INDEX_CLEANUP ON)").await.map_err(sql(action))
 }
 
-/// Everything that was computed from the original rows is computed again.
+/// Recomputes everything that was derived from the original rows, and returns notes for the user.
 pub(super) async fn after_script(node: &Node, database: &str) -> Result<Vec<String>> {
-    let session = admin_named(node, database).await?;
+    let session = connect_admin_by_name(node, database).await?;
     let mut notes = refill_aggregates(node, database, &session).await?;
     let emptied = views::refill(&session).await?;
-    notes.extend(emptied.iter().map(|(view, why)| {
-        format!("the materialized view {view} is empty, as it could not be refreshed: {why}")
+    notes.extend(emptied.iter().map(|(view, reason)| {
+        format!("the materialized view {view} is empty, as it could not be refreshed: {reason}")
     }));
     remove_old_values(node, database).await?;
     // ANALYZE alone keeps the statistics of a table that is empty now.
-    let forget = "DELETE FROM pg_statistic; DELETE FROM pg_statistic_ext_data";
-    session.batch_execute(forget).await.map_err(sql("deleting the statistics"))?;
+    let delete_statistics = "DELETE FROM pg_statistic; DELETE FROM pg_statistic_ext_data";
+    session.batch_execute(delete_statistics).await.map_err(sql("deleting the statistics"))?;
     if let Err(e) = session.batch_execute("ANALYZE").await.map_err(sql("updating the statistics")) {
         notes.push(format!("{}; queries may be slow until you run ANALYZE", e.message));
     }
     Ok(notes)
 }
 
-fn names(rows: &[tokio_postgres::Row]) -> Result<String> {
-    let all: Vec<&[u8]> = first_column(rows)?;
-    Ok(all
+/// Joins the names in the first column, for a message.
+fn join_names(rows: &[tokio_postgres::Row]) -> Result<String> {
+    let raw_names: Vec<&[u8]> = first_column(rows)?;
+    Ok(raw_names
         .into_iter()
         .map(|name| sanitize(&Name::new(name).to_string()))
         .collect::<Vec<_>>()
         .join(", "))
 }
 
-/// Their rows would appear when somebody commits them.
+/// Rolls back all prepared transactions, whose rows would appear if somebody committed them.
 async fn roll_back_prepared(node: &Node) -> Result<()> {
-    let doing = "rolling back prepared transactions";
-    let all = "SELECT textsend(database::text), format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts";
-    for row in admin(node).await?.query(all, &[]).await.map_err(sql(doing))? {
-        if let Some(session) = admin_in(node, &Name::new(row.cell(0)?)).await? {
-            session.batch_execute(row.cell(1)?).await.map_err(sql(doing))?;
+    let action = "rolling back prepared transactions";
+    let query = "SELECT textsend(database::text), format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts";
+    for row in connect_admin(node).await?.query(query, &[]).await.map_err(sql(action))? {
+        if let Some(session) = connect_admin_to(node, &Name::new(row.cell(0)?)).await? {
+            session.batch_execute(row.cell(1)?).await.map_err(sql(action))?;
         }
     }
     Ok(())
 }
 
-async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Result<Vec<String>> {
+/// Drops every user database that is neither masked nor kept, and returns notes for the user.
+async fn drop_databases(
+    node: &Node,
+    masked: &[String],
+    unmasked: &[String],
+) -> Result<Vec<String>> {
     const OTHERS: &str = "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
-    let session = admin(node).await?;
-    let doing = "deleting the other databases";
-    let all = session.query(OTHERS, &[]).await.map_err(sql(doing))?;
-    let is = |row: &tokio_postgres::Row, name: &str| {
+    let session = connect_admin(node).await?;
+    let action = "deleting the other databases";
+    let rows = session.query(OTHERS, &[]).await.map_err(sql(action))?;
+    let has_name = |row: &tokio_postgres::Row, name: &str| {
         row.cell::<&[u8]>(0).is_ok_and(|found| found == name.as_bytes())
     };
     if let Some(name) = masked
         .iter()
-        .find(|name| *name != own_database(node) && !all.iter().any(|row| is(row, name)))
+        .find(|name| *name != cluster_database(node) && !rows.iter().any(|row| has_name(row, name)))
     {
         let message = format!(
             "the script selects database {}, but the databases that it can mask are: {}",
             sanitize(name),
-            names(&all)?
+            join_names(&rows)?
         );
         return Err(Error::failed(ErrorCode::ScriptFailed, message));
     }
-    let mut notes: Vec<String> = keep
+    let mut notes: Vec<String> = unmasked
         .iter()
         .filter(|name| !masked.contains(name))
-        .map(|name| match all.iter().any(|row| is(row, name)) {
+        .map(|name| match rows.iter().any(|row| has_name(row, name)) {
             true => format!(
                 "database {} is kept with its original data: the script does not run there",
                 sanitize(name)
@@ -144,26 +156,27 @@ async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Resu
             false => format!("the backup has no database {} to keep", sanitize(name)),
         })
         .collect();
-    let others: Vec<_> = all
+    let others: Vec<_> = rows
         .into_iter()
-        .filter(|row| !masked.iter().chain(keep).any(|name| is(row, name)))
+        .filter(|row| !masked.iter().chain(unmasked).any(|name| has_name(row, name)))
         .collect();
     for row in &others {
-        // A name need not be valid text, and DROP DATABASE cannot run in a block.
+        // The database is renamed first: its name need not be valid text, and DROP DATABASE cannot
+        // run in a DO block.
         let oid = row.cell::<u32>(1)?;
-        let stand_in = format!("mainstay_dropped_{}", row.cell::<u32>(1)?);
+        let temporary_name = format!("mainstay_dropped_{}", row.cell::<u32>(1)?);
         let rename = format!(
-            "UPDATE pg_database SET datname = '{stand_in}', datistemplate = false WHERE oid = {oid}"
+            "UPDATE pg_database SET datname = '{temporary_name}', datistemplate = false WHERE oid = {oid}"
         );
-        for statement in [rename, format!("DROP DATABASE {stand_in} WITH (FORCE)")] {
-            session.batch_execute(&statement).await.map_err(sql(doing))?;
+        for statement in [rename, format!("DROP DATABASE {temporary_name} WITH (FORCE)")] {
+            session.batch_execute(&statement).await.map_err(sql(action))?;
         }
     }
     if !others.is_empty() {
         notes.push(format!(
             "the copy leaves out the databases in which the script does not run ({}); to copy one unmasked, use --keep-database; \
              to mask one, select it in the script with a line \\c NAME",
-            names(&others)?
+            join_names(&others)?
         ));
     }
     Ok(notes)
@@ -174,53 +187,54 @@ async fn disable_logins(node: &Node) -> Result<Option<String>> {
     let others = format!(
         "FROM pg_authid WHERE (rolcanlogin OR rolpassword IS NOT NULL) AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}')"
     );
-    let session = admin(node).await?;
-    let doing = "disabling the other logins";
+    let session = connect_admin(node).await?;
+    let action = "disabling the other logins";
     let roles = session
         .query(&format!("SELECT textsend(rolname::text) {others} ORDER BY 1"), &[])
         .await
-        .map_err(sql(doing))?;
+        .map_err(sql(action))?;
     let disable = format!(
         "DO $disable$ DECLARE role text; BEGIN FOR role IN SELECT rolname {others} LOOP
             EXECUTE format('ALTER ROLE %I NOLOGIN PASSWORD NULL', role); END LOOP; END $disable$"
     );
-    session.batch_execute(&disable).await.map_err(sql(doing))?;
-    let way_out = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use `mainstay db-user enable`";
-    let named = names(&roles)?;
+    session.batch_execute(&disable).await.map_err(sql(action))?;
+    let hint = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use `mainstay db-user enable`";
+    let role_names = join_names(&roles)?;
     Ok((!roles.is_empty()).then(|| {
-        format!("the passwords of the source do not work on the copy: role {named}; {way_out}")
+        format!("the passwords of the source do not work on the copy: role {role_names}; {hint}")
     }))
 }
 
-/// They have passwords of other servers, which have the original data.
+/// Drops all user mappings. They have the passwords of other servers, which have the original data.
 async fn drop_user_mappings(session: &Session) -> Result<Option<String>> {
     const DROP: &str = "DO $$ DECLARE found record; BEGIN FOR found IN SELECT usename, srvname FROM pg_user_mappings LOOP
         EXECUTE format('DROP USER MAPPING FOR %I SERVER %I', found.usename, found.srvname); END LOOP; END $$";
-    let doing = "deleting the logins to other servers";
+    let action = "deleting the logins to other servers";
     let servers = session
         .query("SELECT DISTINCT textsend(srvname::text) FROM pg_user_mappings ORDER BY 1", &[])
         .await
-        .map_err(sql(doing))?;
-    session.batch_execute(DROP).await.map_err(sql(doing))?;
-    let named = names(&servers)?;
+        .map_err(sql(action))?;
+    session.batch_execute(DROP).await.map_err(sql(action))?;
+    let server_names = join_names(&servers)?;
     Ok((!servers.is_empty())
-        .then(|| format!("left out: the user mappings of foreign server {named}")))
+        .then(|| format!("left out: the user mappings of foreign server {server_names}")))
 }
 
-/// TimescaleDB's continuous aggregates. Their queries and triggers are the user's, so the user does
-/// this.
+/// Refills TimescaleDB's continuous aggregates. This runs as the cluster's user, because their
+/// queries and triggers are that user's code.
 async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Result<Vec<String>> {
-    const HAS_THEM: &str = "SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb')";
-    const ALL: &str = "SELECT format('%I.%I', user_view_schema, user_view_name) FROM _timescaledb_catalog.continuous_agg ORDER BY mat_hypertable_id";
-    let doing = "refreshing the continuous aggregates";
-    if !admin.query_one_scalar::<bool, _>(HAS_THEM, &[]).await.map_err(sql(doing))? {
+    const HAS_TIMESCALEDB: &str =
+        "SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb')";
+    const AGGREGATES: &str = "SELECT format('%I.%I', user_view_schema, user_view_name) FROM _timescaledb_catalog.continuous_agg ORDER BY mat_hypertable_id";
+    let action = "refreshing the continuous aggregates";
+    if !admin.query_one_scalar::<bool, _>(HAS_TIMESCALEDB, &[]).await.map_err(sql(action))? {
         return Ok(vec![]);
     }
-    let views: Vec<String> = admin.query_scalar(ALL, &[]).await.map_err(sql(doing))?;
+    let views: Vec<String> = admin.query_scalar(AGGREGATES, &[]).await.map_err(sql(action))?;
     let owner = as_owner_in(node, database).await?;
     let mut notes = vec![];
     for view in &views {
-        owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(doing))?;
+        owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(action))?;
         let refresh = format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", literal(view));
         if let Err(e) =
             owner.batch_execute(&refresh).await.map_err(sql("it could not be refreshed"))

@@ -9,7 +9,7 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The server would cut a longer name.
+/// Refuses a name that the server would truncate.
 pub(super) fn check_length(name: &str) -> mainstay_drivers::Result<()> {
     if name.len() > 63 {
         Err(mainstay_engine_support::users::too_long(name, "63 bytes"))
@@ -30,13 +30,13 @@ impl Name {
         std::str::from_utf8(&self.0).ok()
     }
 
-    /// ASCII of the same length, for a client that takes nothing else.
-    pub fn stand_in(&self) -> String {
+    /// Returns an ASCII name of the same length, for the client library, which accepts only UTF-8.
+    pub fn placeholder(&self) -> String {
         self.0.iter().map(|b| if b.is_ascii() { *b as char } else { '?' }).collect()
     }
 }
 
-/// What is no UTF-8 is shown as `\xe9`.
+/// Shows bytes that are not valid UTF-8 as `\xe9`.
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for chunk in self.0.utf8_chunks() {
@@ -47,32 +47,32 @@ impl fmt::Display for Name {
     }
 }
 
-/// A connection whose first message names the database in its own bytes. The client's library takes
-/// UTF-8 alone, so it is given a stand-in of the same length, and the name is put in its place on
-/// the way.
+/// A connection that puts the raw bytes of a database name into the startup message. The client
+/// library accepts only UTF-8, so it gets a placeholder of the same length, which this stream
+/// replaces.
 pub(super) struct RawNameStream<S> {
     stream: S,
     name: Name,
-    begun: bool,
-    /// The first message as it goes out, and how much of it has gone.
-    first: Vec<u8>,
+    has_startup_message: bool,
+    /// The startup message with the raw name. Its first `sent` bytes are written already.
+    startup_message: Vec<u8>,
     sent: usize,
 }
 
 impl<S> RawNameStream<S> {
     pub fn new(stream: S, name: Name) -> RawNameStream<S> {
-        RawNameStream { stream, name, begun: false, first: vec![], sent: 0 }
+        RawNameStream { stream, name, has_startup_message: false, startup_message: vec![], sent: 0 }
     }
 
-    fn begin(&mut self, message: &[u8]) {
+    fn patch_startup_message(&mut self, message: &[u8]) {
         let key = b"database\0".as_slice();
-        let stand_in = self.name.stand_in();
-        let field = [key, stand_in.as_bytes(), b"\0"].concat();
-        self.first = message.to_vec();
-        self.begun = true;
-        if let Some(at) = message.windows(field.len()).position(|w| w == field) {
-            let at = at + key.len();
-            self.first[at..at + self.name.0.len()].copy_from_slice(&self.name.0);
+        let placeholder = self.name.placeholder();
+        let field = [key, placeholder.as_bytes(), b"\0"].concat();
+        self.startup_message = message.to_vec();
+        self.has_startup_message = true;
+        if let Some(offset) = message.windows(field.len()).position(|w| w == field) {
+            let offset = offset + key.len();
+            self.startup_message[offset..offset + self.name.0.len()].copy_from_slice(&self.name.0);
         }
     }
 }
@@ -84,15 +84,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RawNameStream<S> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
-        if !this.begun {
-            this.begin(buf);
+        if !this.has_startup_message {
+            this.patch_startup_message(buf);
         }
-        if this.sent == this.first.len() {
+        if this.sent == this.startup_message.len() {
             return Pin::new(&mut this.stream).poll_write(cx, buf);
         }
-        let n = ready!(Pin::new(&mut this.stream).poll_write(cx, &this.first[this.sent..]))?;
-        this.sent += n;
-        Poll::Ready(Ok(n))
+        let written =
+            ready!(Pin::new(&mut this.stream).poll_write(cx, &this.startup_message[this.sent..]))?;
+        this.sent += written;
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -124,7 +125,7 @@ mod tests {
         assert_eq!(Name::new("café".as_bytes()).to_string(), "café");
         assert_eq!(Name::new(b"caf\xe9 1").to_string(), "caf\\xe9 1");
         assert_eq!(
-            (Name::new(b"caf\xe9").stand_in().as_str(), Name::new(b"caf\xe9").as_str()),
+            (Name::new(b"caf\xe9").placeholder().as_str(), Name::new(b"caf\xe9").as_str()),
             ("caf?", None)
         );
     }

@@ -14,14 +14,14 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-/// Not the server's defaults but ours: an absent replica or one query must not fill the disk. On a
-/// disk with less room they are lowered.
-pub(super) const ALWAYS: [(&str, &str); 2] =
+/// Mainstay's own defaults, so that neither a disconnected replica nor a single query can fill the
+/// disk. They are lowered on a disk with less free space.
+pub(super) const DISK_DEFAULTS: [(&str, &str); 2] =
     [("max_slot_wal_keep_size", "8GB"), ("temp_file_limit", "1000GB")];
 
-/// What every cluster was once given, chosen or not. Those that began so keep it until somebody
-/// applies other settings: an upgrade alone changes nothing.
-const ONCE: [(&str, &str); 29] = [
+/// The values that earlier versions of Mainstay gave every cluster. Those clusters keep them until
+/// a user applies other settings, so that an upgrade of Mainstay changes nothing.
+const LEGACY_DEFAULTS: [(&str, &str); 29] = [
     ("max_connections", "100"),
     ("shared_buffers", "32MB"),
     ("work_mem", "4MB"),
@@ -61,37 +61,41 @@ pub(super) fn all(version: &str) -> Vec<Parameter> {
     rows(major(version)).into_iter().map(Parameter::from).collect()
 }
 
-/// One parameter as a plan wants it.
+/// A parameter with the value that a node's plan gives it.
 pub(super) struct PostgresSetting {
     pub name: &'static str,
     pub kind: ParameterKind,
     pub needs_restart: bool,
-    /// With its unit; `None` leaves it to the server.
+    /// The value with its unit. `None` leaves it to the server.
     pub value: Option<String>,
     pub default: &'static str,
 }
 
-/// A name that is not in the list, or a value that is none of its kind, never reaches the server,
-/// whoever let it into the plan.
-pub(super) fn wanted(plan: &NodePlan) -> Vec<PostgresSetting> {
-    let given = |name: &str, list: &[(&str, &str)]| {
+/// Returns every parameter with its value in the plan. An unknown name or an invalid value is
+/// ignored, so that it never reaches the server, however it got into the plan.
+pub(super) fn planned_settings(plan: &NodePlan) -> Vec<PostgresSetting> {
+    let lookup = |name: &str, list: &[(&str, &str)]| {
         list.iter().find(|(n, _)| *n == name).map(|(_, value)| value.to_string())
     };
-    let one = |Row(name, kind, default, needs_restart, _)| {
+    let to_setting = |Row(name, kind, default, needs_restart, _)| {
         let chosen = plan.settings.get(name).and_then(|value| with_unit(&kind, value));
-        let ours = given(name, if plan.server_defaults { &ALWAYS } else { &ONCE });
-        PostgresSetting { name, needs_restart, value: chosen.or(ours), default, kind }
+        let own_default =
+            lookup(name, if plan.server_defaults { &DISK_DEFAULTS } else { &LEGACY_DEFAULTS });
+        PostgresSetting { name, needs_restart, value: chosen.or(own_default), default, kind }
     };
-    rows(major(&plan.version)).into_iter().map(one).collect()
+    rows(major(&plan.version)).into_iter().map(to_setting).collect()
 }
 
-/// As lines for the configuration file.
-pub(super) fn lines(plan: &NodePlan) -> Vec<(&'static str, String)> {
-    wanted(plan).into_iter().filter_map(|w| Some((w.name, w.value?))).collect()
+/// Returns the parameters that have a value, for the configuration file.
+pub(super) fn config_lines(plan: &NodePlan) -> Vec<(&'static str, String)> {
+    planned_settings(plan)
+        .into_iter()
+        .filter_map(|setting| Some((setting.name, setting.value?)))
+        .collect()
 }
 
-/// The server reads a bare number in a unit of the parameter's own (blocks, kB, seconds), people
-/// mean bytes and milliseconds.
+/// Validates a value and writes it with a unit. The server reads a bare number in the parameter's
+/// own unit (blocks, kB or seconds), while users mean bytes and milliseconds.
 fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Size { .. } => parse_size(value).map(format_size),
@@ -139,7 +143,9 @@ mod tests {
                 );
             }
             assert!(all.iter().all(|p| with_unit(&p.kind, &p.default).is_some()));
-            assert!(ALWAYS.iter().chain(&ONCE).all(|(name, _)| names.contains(name)));
+            assert!(
+                DISK_DEFAULTS.iter().chain(&LEGACY_DEFAULTS).all(|(name, _)| names.contains(name))
+            );
         }
     }
 
@@ -151,7 +157,7 @@ mod tests {
             ("archive_command", "id"),
             ("jit", "off\nfsync = off"),
         ];
-        let written = lines(&plan(&chosen, true));
+        let written = config_lines(&plan(&chosen, true));
         assert_eq!(
             written,
             [
@@ -166,8 +172,8 @@ mod tests {
 
     #[test]
     fn a_cluster_of_before_keeps_what_it_ran_with() {
-        let written = lines(&plan(&[("jit", "off")], false));
-        assert_eq!(written.len(), ONCE.len());
+        let written = config_lines(&plan(&[("jit", "off")], false));
+        assert_eq!(written.len(), LEGACY_DEFAULTS.len());
         assert!(written.contains(&("shared_buffers", "32MB".into())));
         assert!(written.contains(&("jit", "off".into())));
     }

@@ -4,7 +4,7 @@
 use crate::{
     Postgres,
     cells::first_column,
-    connect::{admin, sql},
+    connect::{connect_admin, sql},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -24,11 +24,12 @@ use std::{
     time::Duration,
 };
 
-const CONFIG: &str = "pgbouncer.ini";
-const USERS: &str = "users.txt";
+const CONFIG_FILE: &str = "pgbouncer.ini";
+const USERS_FILE: &str = "users.txt";
 
-/// A line end in a name would begin another line of the file.
-const LINES: &str = r#"
+/// Selects the lines of PgBouncer's user file. Names with control characters are left out, as a
+/// line end would begin another line.
+const USER_LINES: &str = r#"
 SELECT format(E'"%s" "%s"\n', replace(rolname, '"', '""'), rolpassword) FROM pg_authid
  WHERE rolcanlogin AND NOT rolsuper AND NOT rolreplication AND rolname !~ '[[:cntrl:]]' AND rolpassword LIKE 'SCRAM-SHA-256$%'
    AND coalesce(rolvaliduntil > now(), true) ORDER BY rolname"#;
@@ -37,7 +38,7 @@ SELECT format(E'"%s" "%s"\n', replace(rolname, '"', '""'), rolpassword) FROM pg_
 impl Pooler for Postgres {
     fn find_program(&self, extra: &[PathBuf]) -> Result<PathBuf> {
         let roots = extra.iter().map(PathBuf::as_path).chain([Path::new("/")]);
-        let mut all = roots.flat_map(|root| {
+        let mut candidates = roots.flat_map(|root| {
             ["usr/sbin", "usr/bin", "usr/local/bin"].map(|dir| root.join(dir).join("pgbouncer"))
         });
         let missing = || {
@@ -49,13 +50,13 @@ impl Pooler for Postgres {
             Error::conflict(ErrorCode::PoolerNotInstalled, "PgBouncer is not installed")
                 .with_hint(hint)
         };
-        all.find(|program| host_files::is_file(program)).ok_or_else(missing)
+        candidates.find(|program| host_files::is_file(program)).ok_or_else(missing)
     }
 
     async fn read_users(&self, node: &Node) -> Result<Secret> {
-        let rows = admin(node)
+        let rows = connect_admin(node)
             .await?
-            .query(LINES, &[])
+            .query(USER_LINES, &[])
             .await
             .map_err(sql("reading the users for the pooler"))?;
         Ok(Secret::new(first_column::<&str, String>(&rows)?))
@@ -63,15 +64,15 @@ impl Pooler for Postgres {
 
     fn config_files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec> {
         let pooler = &pooling.route.pooler;
-        let back = &pooling.route.pooler_upstream;
+        let upstream = &pooling.route.pooler_upstream;
         let size = pooling.size;
         let mode = if pooling.mode == PoolMode::Session { "session" } else { "transaction" };
         let config = format!(
             "[databases]\n* = host={} port={}\n\n[pgbouncer]\nlisten_addr = {}\nlisten_port = {}\nunix_socket_dir =\n\
-             auth_type = scram-sha-256\nauth_file = {USERS}\npool_mode = {mode}\ndefault_pool_size = {size}\nmax_client_conn = 10000\n\
+             auth_type = scram-sha-256\nauth_file = {USERS_FILE}\npool_mode = {mode}\ndefault_pool_size = {size}\nmax_client_conn = 10000\n\
              server_tls_sslmode = disable\nserver_login_retry = 1\nignore_startup_parameters = extra_float_digits\n\
              log_connections = 0\nlog_disconnections = 0\nlog_stats = 0\n",
-            back.host, back.port, pooler.host, pooler.port
+            upstream.host, upstream.port, pooler.host, pooler.port
         );
         let private = |name: &str, content: &str| FileSpec {
             path: dir.join(name),
@@ -79,9 +80,9 @@ impl Pooler for Postgres {
             mode: 0o600,
         };
         users
-            .map(|users| private(USERS, users.reveal()))
+            .map(|users| private(USERS_FILE, users.reveal()))
             .into_iter()
-            .chain([private(CONFIG, &config)])
+            .chain([private(CONFIG_FILE, &config)])
             .collect()
     }
 
@@ -94,12 +95,13 @@ impl Pooler for Postgres {
     ) -> InstanceSpec {
         InstanceSpec {
             program,
-            args: vec![dir.join(CONFIG).display().to_string()],
+            args: vec![dir.join(CONFIG_FILE).display().to_string()],
             env: Default::default(),
             working_dir: dir.into(),
             user,
             log_file,
-            // It has nothing to save, and what the other signals do depends on its version.
+            // PgBouncer has nothing to save, and the effect of other signals depends on its
+            // version.
             stop_signal: Signal::Kill,
             grace: Duration::from_secs(2),
             restarts: u32::MAX,

@@ -3,9 +3,9 @@
 //! older.
 
 use crate::{
-    connect::{Session, takes_no_logins, try_admin},
+    connect::{Session, is_starting, try_connect_admin},
     current_settings, slots,
-    tools::{parse_lsn, position},
+    tools::{parse_lsn, wal_position},
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
 use mainstay_engine_support::{by_process, is_backlog_full};
@@ -18,18 +18,19 @@ use mainstay_model::{
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
-/// A replica that is behind is looked at again after this long, to tell a record in flight from
-/// lag.
-const SECOND_LOOK: Duration = Duration::from_millis(50);
+/// A lagging replica is checked again after this delay, to tell a record in transit from real lag.
+const RECHECK_DELAY: Duration = Duration::from_millis(50);
 
-/// A replica's timeline is that of what it receives, or of the newest log it ever received: its
-/// control file learns of a new one much later.
+/// Selects the fields of a [`ServerStatus`].
 ///
-/// A receiver calls itself streaming as soon as it is connected, before its primary agreed to send
-/// anything. It has fetched the primary's newer history by then: while it is not on the newest one
-/// it knows of, it has not followed yet, and never will where it holds writes of its own. Until a
-/// first message came, the times of sending and receipt are one.
-const WHERE: &str = "
+/// A replica's timeline is that of its WAL receiver, or else that of its newest WAL segment. Its
+/// control file gets a new timeline only much later.
+///
+/// A WAL receiver reports `streaming` as soon as it is connected, before the primary has agreed to
+/// send anything. By then it has fetched the primary's history files. A replica that is not on the
+/// newest of those timelines is not following yet, and never will if it has diverged. The times of
+/// sending and receipt are equal until the first message arrives.
+const STATUS: &str = "
 SELECT r.recovering,
        (SELECT system_identifier::text FROM pg_control_system()) AS system,
        CASE WHEN r.recovering
@@ -52,7 +53,9 @@ SELECT r.recovering,
   FROM (SELECT pg_is_in_recovery() AS recovering) r
   LEFT JOIN pg_stat_wal_receiver w ON true";
 
-const WHO: &str = "
+/// Selects the client connections, the connected replicas, the lost slots and the connection
+/// limits.
+const CONNECTIONS: &str = "
 SELECT (SELECT count(*) FROM pg_stat_activity
          WHERE backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')) AS clients,
        (SELECT coalesce(array_agg(application_name ORDER BY application_name), '{}') FROM pg_stat_replication
@@ -67,71 +70,80 @@ SELECT (SELECT count(*) FROM pg_stat_activity
        current_setting('superuser_reserved_connections')::bigint
            + coalesce(current_setting('reserved_connections', true)::bigint, 0) AS reserved";
 
-/// A replica pauses by itself when it replays that the primary has started with a higher limit.
+/// A replica pauses by itself when it replays a record which says that the primary has started with
+/// a higher limit.
 const IS_PAUSED: &str =
     "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END";
 
-/// Where a running server stands.
+/// The role, timeline and WAL positions of a running server.
 pub(super) struct ServerStatus {
-    pub recovering: bool,
+    pub is_in_recovery: bool,
     pub system: String,
     pub timeline: Option<u32>,
-    pub held: Option<u64>,
-    pub replayed: Option<u64>,
-    link: Option<String>,
-    receiver: Option<i32>,
-    spoken_to: bool,
-    /// The newest timeline anybody told this replica of.
-    newest: Option<u32>,
-    sent: Option<u64>,
-    since: Option<f64>,
+    /// The end of the WAL that the server has: flushed on a primary, received or replayed on a
+    /// replica.
+    pub end_lsn: Option<u64>,
+    pub replay_lsn: Option<u64>,
+    receiver_status: Option<String>,
+    receiver_pid: Option<i32>,
+    /// Whether the WAL receiver has had a message from the primary.
+    has_received_message: bool,
+    /// The newest timeline for which this replica has a history file.
+    newest_timeline: Option<u32>,
+    /// The end of the WAL that the primary last reported.
+    primary_lsn: Option<u64>,
+    /// The seconds since the last replayed transaction committed.
+    replay_age_seconds: Option<f64>,
 }
 
 impl ServerStatus {
-    pub async fn look(session: &Session) -> Result<ServerStatus, tokio_postgres::Error> {
-        let row = session.query_one(WHERE, &[]).await?;
-        let bytes = |column: &str| {
+    pub async fn read(session: &Session) -> Result<ServerStatus, tokio_postgres::Error> {
+        let row = session.query_one(STATUS, &[]).await?;
+        let read_lsn = |column: &str| {
             row.try_get::<_, Option<&str>>(column).map(|text| text.and_then(parse_lsn))
         };
         Ok(ServerStatus {
-            recovering: row.try_get("recovering")?,
+            is_in_recovery: row.try_get("recovering")?,
             system: row.try_get("system")?,
             timeline: row
                 .try_get::<_, Option<i32>>("timeline")?
                 .and_then(|t| u32::try_from(t).ok()),
-            held: bytes("held")?,
-            replayed: bytes("replayed")?,
-            link: row.try_get("link")?,
-            receiver: row.try_get("receiver")?,
-            spoken_to: row.try_get("spoken_to")?,
-            newest: row.try_get::<_, Option<i32>>("newest")?.and_then(|t| u32::try_from(t).ok()),
-            sent: bytes("sent")?,
-            since: row.try_get("since")?,
+            end_lsn: read_lsn("held")?,
+            replay_lsn: read_lsn("replayed")?,
+            receiver_status: row.try_get("link")?,
+            receiver_pid: row.try_get("receiver")?,
+            has_received_message: row.try_get("spoken_to")?,
+            newest_timeline: row
+                .try_get::<_, Option<i32>>("newest")?
+                .and_then(|t| u32::try_from(t).ok()),
+            primary_lsn: read_lsn("sent")?,
+            replay_age_seconds: row.try_get("since")?,
         })
     }
 
     pub fn position(&self) -> Option<WalPosition> {
-        Some(position(&self.system, self.timeline?, self.held?))
+        Some(wal_position(&self.system, self.timeline?, self.end_lsn?))
     }
 
     fn is_streaming(&self) -> bool {
-        self.link.as_deref() == Some("streaming") && self.newer_timeline().is_none()
+        self.receiver_status.as_deref() == Some("streaming") && self.newer_timeline().is_none()
     }
 
-    /// A timeline of the primary's that this replica has not come to.
+    /// Returns the primary's timeline if this replica has not reached it yet.
     fn newer_timeline(&self) -> Option<u32> {
-        self.newest.filter(|newest| self.timeline.is_some_and(|here| here < *newest))
+        self.newest_timeline.filter(|newest| self.timeline.is_some_and(|current| current < *newest))
     }
 
-    /// Bytes not yet replayed of what the primary said it has. Without a link nobody says.
+    /// The bytes of WAL that the primary has reported and this replica has not replayed. `None`
+    /// unless it is streaming.
     fn lag_bytes(&self) -> Option<u64> {
         self.is_streaming().then_some(())?;
-        Some(self.sent?.saturating_sub(self.replayed?))
+        Some(self.primary_lsn?.saturating_sub(self.replay_lsn?))
     }
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
-    match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, connect_and_observe(node, now)).await {
         Ok(observed) => observed,
         Err(_) => NodeObservation::unknown(
             now,
@@ -140,17 +152,19 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
-async fn look(node: &Node, now: Time) -> NodeObservation {
-    if node.exposure == Exposure::Served && takes_no_logins(node).await {
+async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
+    if node.exposure == Exposure::Served && is_starting(node).await {
         return NodeObservation {
             state: EngineState::Starting,
             detail: Some("the database system is starting up".into()),
             ..NodeObservation::unknown(now, "")
         };
     }
-    let session = match try_admin(node).await {
+    let session = match try_connect_admin(node).await {
         Ok(session) => session,
-        Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => return starting(now, &e),
+        Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {
+            return starting_observation(now, &e);
+        }
         Err(e) if e.as_db_error().is_some() => {
             return NodeObservation::unknown(
                 now,
@@ -178,11 +192,11 @@ async fn look(node: &Node, now: Time) -> NodeObservation {
     }
 }
 
-fn starting(now: Time, e: &tokio_postgres::Error) -> NodeObservation {
-    let said = e.as_db_error().map(|db| db.message().to_string());
+fn starting_observation(now: Time, e: &tokio_postgres::Error) -> NodeObservation {
+    let message = e.as_db_error().map(|db| db.message().to_string());
     NodeObservation {
         state: EngineState::Starting,
-        detail: said,
+        detail: message,
         ..NodeObservation::unknown(now, "")
     }
 }
@@ -192,44 +206,48 @@ async fn observe(
     node: &Node,
     now: Time,
 ) -> Result<NodeObservation, tokio_postgres::Error> {
-    let (standing, who, pending_settings) =
-        tokio::try_join!(settled(session), session.query_one(WHO, &[]), waiting(session, node))?;
-    let mut lost: Vec<String> = who.try_get("lost")?;
-    lost.retain(|slot| slots::is_own(node.plan.cluster_name.as_str(), slot));
-    let mut seen = NodeObservation {
+    let (status, row, pending_settings) = tokio::try_join!(
+        confirmed_status(session),
+        session.query_one(CONNECTIONS, &[]),
+        pending_restart_settings(session, node)
+    )?;
+    let mut lost_slots: Vec<String> = row.try_get("lost")?;
+    lost_slots.retain(|slot| slots::is_managed(node.plan.cluster_name.as_str(), slot));
+    let mut observation = NodeObservation {
         state: EngineState::Ready,
-        role: Some(if standing.recovering { NodeRole::Replica } else { NodeRole::Primary }),
-        position: standing.position(),
-        connections: u64::try_from(who.try_get::<_, i64>("clients")?).ok(),
-        replicas: who.try_get("replicas")?,
-        waits_for_replica: (!standing.recovering).then(|| who.try_get("waits")).transpose()?,
-        detail: (!lost.is_empty()).then(|| {
-            format!("WAL that {} needed was deleted; rebuild these nodes", lost.join(", "))
+        role: Some(if status.is_in_recovery { NodeRole::Replica } else { NodeRole::Primary }),
+        position: status.position(),
+        connections: u64::try_from(row.try_get::<_, i64>("clients")?).ok(),
+        replicas: row.try_get("replicas")?,
+        waits_for_replica: (!status.is_in_recovery).then(|| row.try_get("waits")).transpose()?,
+        detail: (!lost_slots.is_empty()).then(|| {
+            format!("WAL that {} needed was deleted; rebuild these nodes", lost_slots.join(", "))
         }),
         pending_settings,
         ..NodeObservation::unknown(now, "")
     };
-    seen.health.lost_replicas = lost.iter().map(|slot| slot.replace('_', "-")).collect();
-    seen.health.limits.push(connections(
+    observation.health.lost_replicas =
+        lost_slots.iter().map(|slot| slot.replace('_', "-")).collect();
+    observation.health.limits.push(connection_limit(
         node,
-        who.try_get("taken")?,
-        who.try_get("most")?,
-        who.try_get("reserved")?,
+        row.try_get("taken")?,
+        row.try_get("most")?,
+        row.try_get("reserved")?,
     ));
-    if standing.recovering {
-        seen.link_up = Some(standing.is_streaming());
-        seen.lag_bytes = standing.lag_bytes();
-        seen.lag_seconds = lag_seconds(session, &standing).await?;
-        let is_behind = seen.lag_bytes.is_some_and(|bytes| bytes > 0);
+    if status.is_in_recovery {
+        observation.link_up = Some(status.is_streaming());
+        observation.lag_bytes = status.lag_bytes();
+        observation.lag_seconds = lag_seconds(session, &status).await?;
+        let is_behind = observation.lag_bytes.is_some_and(|bytes| bytes > 0);
         if is_behind && session.query_one(IS_PAUSED, &[]).await?.try_get(0)? {
-            seen.post_start_problem = Some(format!(
+            observation.post_start_problem = Some(format!(
                 "{} applies no changes until it restarts, because the primary runs with a higher \
                  limit, such as max_connections",
                 node.plan.name
             ));
         }
-        if !standing.is_streaming() {
-            seen.detail = Some(match standing.newer_timeline() {
+        if !status.is_streaming() {
+            observation.detail = Some(match status.newer_timeline() {
                 Some(newest) => format!(
                     "not on the timeline {newest} of its primary yet; if this does not change, rebuild it"
                 ),
@@ -237,55 +255,56 @@ async fn observe(
             });
         }
     }
-    Ok(seen)
+    Ok(observation)
 }
 
-/// Clients get the connections that are not reserved. A long session of Mainstay, such as a backup,
-/// takes one of them.
-fn connections(node: &Node, taken: i64, most: i64, reserved: i64) -> NodeLimit {
+/// Returns the connection limit of clients, who get the connections that are not reserved. A long
+/// session of Mainstay, such as a backup, takes one of those.
+fn connection_limit(node: &Node, used: i64, max_connections: i64, reserved: i64) -> NodeLimit {
     let cluster = &node.plan.cluster_name;
     let advice = format!(
         "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, use a pool (`mainstay \
          cluster pooling {cluster} transaction`), or raise max_connections with `mainstay cluster settings {cluster}`, which \
-         needs a restart. Of the {most} connections of max_connections, {reserved} are reserved for Mainstay"
+         needs a restart. Of the {max_connections} connections of max_connections, {reserved} are reserved for Mainstay"
     );
-    let unreserved = most - reserved;
+    let unreserved = max_connections - reserved;
     NodeLimit::new(
         LimitName::Connections,
-        taken.unsigned_abs(),
+        used.unsigned_abs(),
         unreserved.unsigned_abs(),
         LimitEffect::RefusesConnections,
         advice,
     )
 }
 
-/// An isolated instance runs with settings of its own.
-async fn waiting(
+/// Lists the settings that need a restart. An isolated instance has none, as it ignores the plan's
+/// settings.
+async fn pending_restart_settings(
     session: &Session,
     node: &Node,
 ) -> Result<Vec<PendingSetting>, tokio_postgres::Error> {
     if node.exposure == Exposure::Isolated {
         Ok(vec![])
     } else {
-        current_settings::waiting(session, node).await
+        current_settings::pending_restart(session, node).await
     }
 }
 
-/// A receiver that was not spoken to yet may be turned away the next moment: looked at again, it is
-/// another one then, or none.
-async fn settled(session: &Session) -> Result<ServerStatus, tokio_postgres::Error> {
-    let first = ServerStatus::look(session).await?;
-    if !first.is_streaming() || first.spoken_to {
+/// Reads the status. A WAL receiver without a first message may still be rejected by the primary,
+/// so it counts as connected only if the same process is there a moment later.
+async fn confirmed_status(session: &Session) -> Result<ServerStatus, tokio_postgres::Error> {
+    let first = ServerStatus::read(session).await?;
+    if !first.is_streaming() || first.has_received_message {
         return Ok(first);
     }
-    tokio::time::sleep(SECOND_LOOK).await;
-    let second = ServerStatus::look(session).await?;
-    let same = second.receiver == first.receiver;
-    Ok(if same { second } else { ServerStatus { link: None, ..second } })
+    tokio::time::sleep(RECHECK_DELAY).await;
+    let second = ServerStatus::read(session).await?;
+    let is_same_receiver = second.receiver_pid == first.receiver_pid;
+    Ok(if is_same_receiver { second } else { ServerStatus { receiver_status: None, ..second } })
 }
 
-/// Zero when nothing is missing. Where something is, a second look shows whether that was on its
-/// way.
+/// Returns the replica's lag in seconds. If WAL is missing, a second reading shows whether it was
+/// only in transit.
 async fn lag_seconds(
     session: &Session,
     first: &ServerStatus,
@@ -295,10 +314,10 @@ async fn lag_seconds(
         Some(0) => return Ok(Some(0.0)),
         Some(_) => {}
     }
-    tokio::time::sleep(SECOND_LOOK).await;
-    let second = ServerStatus::look(session).await?;
-    if second.replayed >= first.sent {
-        return Ok(Some(SECOND_LOOK.as_secs_f64()));
+    tokio::time::sleep(RECHECK_DELAY).await;
+    let second = ServerStatus::read(session).await?;
+    if second.replay_lsn >= first.primary_lsn {
+        return Ok(Some(RECHECK_DELAY.as_secs_f64()));
     }
-    Ok(second.since)
+    Ok(second.replay_age_seconds)
 }

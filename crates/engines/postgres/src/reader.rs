@@ -5,7 +5,7 @@
 //! function can undo it.
 
 use crate::{
-    connect::{Session, admin_in, log_in_on_socket, sql},
+    connect::{Session, connect_admin_to, log_in_on_socket, sql},
     login_role::role_statement,
     names::Name,
 };
@@ -15,15 +15,15 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, Secret};
 
-const DOING: &str = "creating a user that reads the backup";
+const ACTION: &str = "creating a user that reads the backup";
 
-/// Two sessions cannot change a database's row in the catalog at the same time. The lock ends with
-/// the session.
-const ONE_AT_A_TIME: &str = "SELECT pg_advisory_lock(hashtext('mainstay reader'))";
+/// Serializes the readers of a database, as two sessions cannot update its row in `pg_database` at
+/// the same time. The lock ends with the session.
+const LOCK: &str = "SELECT pg_advisory_lock(hashtext('mainstay reader'))";
 const CONNECTION_LIMIT: &str =
     "SELECT datconnlimit FROM pg_database WHERE datname = current_database()";
 
-/// A new role that can read every row and do nothing else, and a session of it.
+/// A new role that can read every row and do nothing else, with a session of that role.
 pub(super) struct Reader {
     pub role: String,
     pub session: Session,
@@ -34,7 +34,7 @@ impl Reader {
         if node.exposure != Exposure::Isolated {
             return Err(Error::internal("a reader is only for instances that are thrown away"));
         }
-        let admin = admin_in(node, database)
+        let admin = connect_admin_to(node, database)
             .await?
             .ok_or_else(|| Error::not_found("database", &database.to_string()))?;
         let role = format!("mainstay_reader_{:016x}", rand::random::<u64>());
@@ -42,17 +42,19 @@ impl Reader {
         let create =
             role_statement("CREATE", &role, "LOGIN BYPASSRLS IN ROLE pg_read_all_data", &password)
                 .await?;
-        admin.batch_execute(&format!("{ONE_AT_A_TIME}; {create}")).await.map_err(sql(DOING))?;
-        let limit: i32 = admin.query_one_scalar(CONNECTION_LIMIT, &[]).await.map_err(sql(DOING))?;
+        admin.batch_execute(&format!("{LOCK}; {create}")).await.map_err(sql(ACTION))?;
+        let limit: i32 =
+            admin.query_one_scalar(CONNECTION_LIMIT, &[]).await.map_err(sql(ACTION))?;
         change_access(&admin, &format!("GRANT CONNECT ON DATABASE %I TO {role}"), -1).await?;
         let session = log_in_on_socket(node, database, &role, &password).await;
-        // A repeated copy of the database would take the privilege for one of its own.
+        // If the database is copied again, this privilege would be copied as one of its own.
         change_access(&admin, &format!("REVOKE CONNECT ON DATABASE %I FROM {role}"), limit).await?;
         Ok(Reader { role, session: session? })
     }
 }
 
-/// The server puts the database's name in place of `%I`, as that name need not be valid text.
+/// Runs a `GRANT` or `REVOKE`, and sets the database's connection limit. The server replaces `%I`
+/// with the name of the database, which need not be valid text.
 async fn change_access(admin: &Session, privilege: &str, connection_limit: i32) -> Result<()> {
     let statements =
         format!("{privilege}; ALTER DATABASE %1$I CONNECTION LIMIT {connection_limit}");
@@ -61,5 +63,5 @@ async fn change_access(admin: &Session, privilege: &str, connection_limit: i32) 
             "DO $$ BEGIN EXECUTE format('{statements}', current_database()); END $$"
         ))
         .await
-        .map_err(sql(DOING))
+        .map_err(sql(ACTION))
 }

@@ -1,59 +1,62 @@
-//! Replicas: seeded with a base backup, fed through a slot of their own. A slot is named after its
-//! node and lives on the primary; it makes the primary keep what the replica still needs.
+//! Creates replicas with `pg_basebackup`, and manages their replication slots. Each replica has a
+//! slot on the primary that is named after it, and that retains the WAL which it still needs.
 
 use crate::{
     access::REPLICATION,
-    bootstrap::is_complete,
+    bootstrap::is_initialized,
     cells::Cells,
-    config::{auto_conf, following, pass_file, pass_file_spec, read_auto_conf, slot_name},
-    connect::{Session, admin, peer, sql},
-    tools::{LONG, Tool},
+    config::{
+        auto_conf_path, pass_file, pass_file_spec, read_auto_conf, replica_auto_conf, slot_name,
+    },
+    connect::{Session, connect_admin, connect_peer, sql},
+    tools::{LONG_TIMEOUT, Tool},
 };
 use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Node},
     files,
     progress::Progress,
+    wait::Wait,
 };
 use mainstay_engine_support::{arg, private_file, publish, remove_dir, sibling, watch};
 use mainstay_model::{Error, ErrorCode};
 use std::{path::Path, time::Duration};
-use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
 
 pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
-    if is_complete(data) {
-        return adopt(node, upstream).await;
+    if is_initialized(data) {
+        return use_existing_data(node, upstream).await;
     }
     progress.start_phase(&format!("copying the data of {}", upstream.name));
-    let fresh = sibling(data, ".new");
-    remove_dir(&fresh).await?;
-    let primary = peer(node, upstream).await?;
-    // What an interrupted join left behind holds the log of a copy that no longer exists.
+    let new_data = sibling(data, ".new");
+    remove_dir(&new_data).await?;
+    let primary = connect_peer(node, upstream).await?;
+    // The slot of an interrupted join retains WAL for a copy that no longer exists.
     let slot = slot_name(&node.plan.name);
     drop_slot(&primary, &slot).await?;
     ensure_slot(&primary, &slot).await?;
-    progress.set_total(size_of(&primary).await?);
-    seed(node, upstream, &fresh, progress).await?;
-    write_following(node, upstream, &fresh).await?;
-    publish(&fresh, data).await
+    progress.set_total(data_size(&primary).await?);
+    run_basebackup(node, upstream, &new_data, progress).await?;
+    configure_as_replica(node, upstream, &new_data).await?;
+    publish(&new_data, data).await
 }
 
-/// A directory that is complete was finished by an earlier call, or it is not ours to replace.
-async fn adopt(node: &Node, upstream: &ClusterPeer) -> Result<()> {
+/// Uses an existing data directory if it is a replica's, as an earlier call has then finished it. A
+/// primary's data is never replaced.
+async fn use_existing_data(node: &Node, upstream: &ClusterPeer) -> Result<()> {
     if files::is_file(node.paths.data.join("standby.signal")) {
-        return write_following(node, upstream, &node.paths.data).await;
+        return configure_as_replica(node, upstream, &node.paths.data).await;
     }
-    let sentence = format!(
+    let message = format!(
         "{} has the data of a primary; move that data away before {} can join",
         node.paths.data.display(),
         node.plan.name
     );
-    Err(Error::conflict(ErrorCode::DataPresent, sentence))
+    Err(Error::conflict(ErrorCode::DataPresent, message))
 }
 
-async fn size_of(primary: &Session) -> Result<u64> {
+async fn data_size(primary: &Session) -> Result<u64> {
     let total: i64 = primary
         .query_one_scalar("SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database WHERE datallowconn", &[])
         .await
@@ -61,10 +64,10 @@ async fn size_of(primary: &Session) -> Result<u64> {
     Ok(total.unsigned_abs())
 }
 
-async fn seed(
+async fn run_basebackup(
     node: &Node,
     upstream: &ClusterPeer,
-    fresh: &Path,
+    new_data: &Path,
     progress: &Progress,
 ) -> Result<()> {
     node.put_dir(&node.paths.run).await?;
@@ -74,7 +77,7 @@ async fn seed(
     let host = upstream.address.to_string();
     let port = upstream.port.to_string();
     for (flag, value) in [
-        ("-D", arg(fresh)),
+        ("-D", arg(new_data)),
         ("-h", host),
         ("-p", port),
         ("-U", REPLICATION.into()),
@@ -87,43 +90,44 @@ async fn seed(
         ("PGGSSENCMODE", "disable".into()),
         ("PGCONNECT_TIMEOUT", "10".into()),
     ];
-    let copying =
-        Tool { name: "pg_basebackup", args, env, stdin: vec![], timeout: LONG }.succeed(node);
+    let copying = Tool { name: "pg_basebackup", args, env, stdin: vec![], timeout: LONG_TIMEOUT }
+        .run_checked(node);
     tokio::select! {
         copied = copying => copied.map(|_| ()),
-        _ = watch(fresh, progress) => Err(Error::failed(ErrorCode::Cancelled, format!("copying the data to {} was cancelled", node.plan.name))),
+        _ = watch(new_data, progress) => Err(Error::failed(ErrorCode::Cancelled, format!("copying the data to {} was cancelled", node.plan.name))),
     }
 }
 
-/// Makes the data directory that of a replica of `upstream`. Returns whether anything changed.
-pub(super) async fn write_following(
+/// Configures the data directory as a replica of `upstream`.
+pub(super) async fn configure_as_replica(
     node: &Node,
     upstream: &ClusterPeer,
     data: &Path,
 ) -> Result<()> {
-    let wanted = following(&read_auto_conf(data).await?, node, upstream);
+    let content = replica_auto_conf(&read_auto_conf(data).await?, node, upstream);
     let files = vec![
         pass_file_spec(node),
-        private_file(auto_conf(data), wanted),
+        private_file(auto_conf_path(data), content),
         private_file(data.join("standby.signal"), String::new()),
     ];
     node.put_files(files).await
 }
 
-pub(super) async fn leave(node: &Node, leaving: &ClusterPeer) -> Result<()> {
-    drop_slot(&admin(node).await?, &slot_name(&leaving.name)).await
+pub(super) async fn drop_replica_slot(node: &Node, leaving: &ClusterPeer) -> Result<()> {
+    drop_slot(&connect_admin(node).await?, &slot_name(&leaving.name)).await
 }
 
-/// Makes the slot exist and hold log. One that lost its log is of no use to anybody.
+/// Creates a physical slot that retains WAL from now on. An existing slot is replaced only if it
+/// has lost its WAL.
 pub(super) async fn ensure_slot(session: &Session, slot: &str) -> Result<()> {
-    let doing = format!("creating replication slot {slot}");
+    let action = format!("creating replication slot {slot}");
     let found: Option<Option<String>> = session
         .query_opt_scalar(
             "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1",
             &[&slot],
         )
         .await
-        .map_err(sql(&doing))?;
+        .map_err(sql(&action))?;
     match found {
         Some(status) if status.as_deref() != Some("lost") => return Ok(()),
         Some(_) => drop_slot(session, slot).await?,
@@ -132,32 +136,34 @@ pub(super) async fn ensure_slot(session: &Session, slot: &str) -> Result<()> {
     session
         .execute("SELECT pg_create_physical_replication_slot($1, true)", &[&slot])
         .await
-        .map_err(sql(&doing))?;
+        .map_err(sql(&action))?;
     Ok(())
 }
 
-/// Makes the slot not exist, sending away whoever still reads from it.
+/// Drops the slot if it exists, and terminates the process that uses it.
 pub(super) async fn drop_slot(session: &Session, slot: &str) -> Result<()> {
     const DROP: &str =
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1";
-    const END: &str = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1 AND active_pid IS NOT NULL";
-    let doing = format!("dropping replication slot {slot}");
-    let deadline = Instant::now() + Duration::from_secs(5);
+    const TERMINATE: &str = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1 AND active_pid IS NOT NULL";
+    let action = format!("dropping replication slot {slot}");
+    let mut wait = Wait::new(Duration::from_secs(5), Duration::from_millis(20));
     loop {
-        session.execute(END, &[&slot]).await.map_err(sql(&doing))?;
+        session.execute(TERMINATE, &[&slot]).await.map_err(sql(&action))?;
         match session.execute(DROP, &[&slot]).await {
             Ok(_) => return Ok(()),
             Err(e) if e.code() == Some(&SqlState::UNDEFINED_OBJECT) => return Ok(()),
-            Err(e) if e.code() == Some(&SqlState::OBJECT_IN_USE) && Instant::now() < deadline => {
-                sleep(Duration::from_millis(20)).await
+            Err(e) => {
+                let is_in_use = e.code() == Some(&SqlState::OBJECT_IN_USE);
+                if !is_in_use || !wait.tick().await {
+                    return Err(sql(&action)(e));
+                }
             }
-            Err(e) => return Err(sql(&doing)(e)),
         }
     }
 }
 
-/// A replica that once was a primary still holds the slots of those who followed it; nobody reads
-/// from them any more, and each would keep log until the disk is full.
+/// Drops the inactive slots of a replica. A former primary still has the slots of its replicas, and
+/// each would retain WAL until the disk is full.
 pub(super) async fn drop_stale_slots(session: &Session) -> Result<()> {
     const STALE: &str = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND NOT active";
     let rows = session.query(STALE, &[]).await.map_err(sql("looking for replication slots"))?;

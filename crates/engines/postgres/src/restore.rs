@@ -1,9 +1,9 @@
 //! Restores a base backup into a data directory.
 //!
-//! `prepare` makes the directory startable and verifies every file against the manifest. The
-//! isolated instance then recovers to the end of the backup, on a new timeline. `check` inspects
-//! the recovered server and gives it this cluster's names and passwords. `settle` verifies all page
-//! checksums and removes the recovery files and settings.
+//! `prepare_restore` makes the directory startable and verifies every file against the manifest.
+//! The isolated instance then recovers to the end of the backup, on a new timeline. `check_restore`
+//! inspects the recovered server and gives it this cluster's names and passwords. `finish_restore`
+//! verifies all page checksums and removes the recovery files and settings.
 
 use crate::{
     Postgres,
@@ -11,16 +11,16 @@ use crate::{
     amcheck::amcheck,
     capture::{MANIFEST, PIECES, source::capture},
     collations,
-    connect::{Session, admin, ident, sql, try_admin},
+    connect::{Session, connect_admin, ident, sql, try_connect_admin},
     edition::{self, Edition},
     migration,
     probe::ServerStatus,
-    restore_checks::{is_alarm, point},
+    restore_checks::{check_recovery_point, reports_damage},
     restore_checksums::CheckedRestore,
-    restored_files::{RereadFiles, check_libraries, prepare, settle},
+    restored_files::{RereadFiles, check_libraries, finish, prepare},
     roles,
     survey::DatabaseSurvey,
-    tools::LONG,
+    tools::LONG_TIMEOUT,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -31,6 +31,7 @@ use mainstay_drivers::{
     gate::CaptureGate,
     progress::Progress,
     storage::{BaseBackup, SnapshotSource},
+    wait::Wait,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -41,10 +42,9 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
 
-/// For root, on every Linux: `sudo` is not everywhere.
+/// Runs a command as `postgres`. Root has `runuser` on every Linux, but not always `sudo`.
 const AS_POSTGRES: &str = "runuser -u postgres --";
 
 #[async_trait]
@@ -54,7 +54,7 @@ impl Backups for Postgres {
         facts: &BackupMetadata,
         target: &TargetCluster<'_>,
     ) -> Result<Vec<String>> {
-        can_be_called(facts, target).map(|()| vec![])
+        check_names_are_free(facts, target).map(|()| vec![])
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
@@ -90,35 +90,36 @@ impl Backups for Postgres {
     }
 
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let session = recovered(node).await?;
-        let standing = ServerStatus::look(&session).await.map_err(sql("reading the timeline"))?;
-        let mut checks = vec![identity(&standing, facts)];
-        rename(&session, node, facts).await?;
+        let session = wait_for_recovery(node).await?;
+        let status = ServerStatus::read(&session).await.map_err(sql("reading the timeline"))?;
+        let mut checks = vec![check_system_id(&status, facts)];
+        rename_user_and_database(&session, node, facts).await?;
         self.ensure(node).await?;
         migration::live::forget(node).await?;
-        roles::keep_manageable(node).await?;
-        checks.extend(collations::check(node).await?);
-        if let Some(edition) = edition::of(node) {
-            checks.extend(edition.works(node).await?);
+        roles::ensure_manageable(node).await?;
+        checks.extend(collations::check_restored(node).await?);
+        if let Some(edition) = edition::for_node(node) {
+            checks.extend(edition.check_works(node).await?);
         }
         let survey = DatabaseSurvey::take(node, &session).await?;
         if !facts.exact.is_empty() {
-            checks.push(table_counts(&survey, node, facts));
+            checks.push(check_table_counts(&survey, node, facts));
         }
         session.batch_execute("CHECKPOINT").await.map_err(sql("writing a checkpoint"))?;
         Ok(checks)
     }
 
     async fn run_test_checks(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        let mut proof: Vec<Check> = point(node, facts).await?.into_iter().collect();
-        // An index that was sorted by other rules is not damaged.
-        let sorted = match collations::changed(node).await?.is_empty() {
+        let mut checks: Vec<Check> = check_recovery_point(node, facts).await?.into_iter().collect();
+        // An index that was built with other collation versions is not damaged, but would fail
+        // amcheck.
+        let reindexed = match collations::describe_changes(node).await?.is_empty() {
             true => Ok(0),
             false => {
                 collations::reindex(node, collations::Scope::Changed, &Progress::default()).await
             }
         };
-        proof.push(match sorted {
+        checks.push(match reindexed {
             Ok(_) => amcheck(node).await?,
             Err(e) if e.is_transient() => return Err(e),
             Err(e) => Check::skipped(
@@ -126,15 +127,15 @@ impl Backups for Postgres {
                 format!("not checked, as this host sorts text by other rules: {}", e.message),
             ),
         });
-        Ok(proof)
+        Ok(checks)
     }
 
     fn is_damage_report(&self, line: &str) -> bool {
-        is_alarm(line)
+        reports_damage(line)
     }
 
     async fn finish_restore(&self, node: &Node) -> Result<()> {
-        settle(node, RereadFiles::All).await
+        finish(node, RereadFiles::All).await
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
@@ -179,20 +180,20 @@ impl IncrementalBackups for Postgres {
     async fn capture_incremental(
         &self,
         node: &Node,
-        known: Arc<BaseBackup>,
+        base: Arc<BaseBackup>,
         gate: Option<Arc<dyn CaptureGate>>,
         progress: &Progress,
     ) -> Result<Box<dyn SnapshotSource>> {
-        capture(node, Some(known), gate, progress).await
+        capture(node, Some(base), gate, progress).await
     }
 }
 
-/// Waits until the instance has replayed the backup's log and taken up its new timeline.
-pub(super) async fn recovered(node: &Node) -> Result<Session> {
+/// Waits until the instance has replayed the backup's WAL and started its new timeline.
+pub(super) async fn wait_for_recovery(node: &Node) -> Result<Session> {
     const IN_RECOVERY: &str = "SELECT pg_is_in_recovery()";
-    let deadline = Instant::now() + LONG;
+    let mut wait = Wait::new(LONG_TIMEOUT, Duration::from_millis(20));
     loop {
-        match try_admin(node).await {
+        match try_connect_admin(node).await {
             Ok(session) => {
                 if !session
                     .query_one_scalar::<bool, _>(IN_RECOVERY, &[])
@@ -203,88 +204,100 @@ pub(super) async fn recovered(node: &Node) -> Result<Session> {
                 }
             }
             Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => {}
-            Err(_) => return admin(node).await,
+            Err(_) => return connect_admin(node).await,
         }
-        if Instant::now() >= deadline {
+        if !wait.tick().await {
             return Err(Error::timed_out(format!(
-                "recovery of the restored data of {} did not finish within {LONG:?}",
+                "recovery of the restored data of {} did not finish within {LONG_TIMEOUT:?}",
                 node.plan.name
             )));
         }
-        sleep(Duration::from_millis(20)).await;
     }
 }
 
-fn identity(standing: &ServerStatus, facts: &BackupMetadata) -> Check {
-    let timeline = standing.timeline.map(|t| t.to_string()).unwrap_or_else(|| "unknown".into());
+fn check_system_id(status: &ServerStatus, facts: &BackupMetadata) -> Check {
+    let timeline = status.timeline.map(|t| t.to_string()).unwrap_or_else(|| "unknown".into());
     let detail = format!(
         "system {}, now on timeline {timeline}; the backup is from system {}",
-        standing.system, facts.history
+        status.system, facts.history
     );
-    Check::new("identity", standing.system == facts.history, detail)
+    Check::new("identity", status.system == facts.history, detail)
 }
 
-/// Whether the data can have the names it is to have. Backups of earlier versions do not list
-/// roles.
-pub(super) fn can_be_called(facts: &BackupMetadata, target: &TargetCluster<'_>) -> Result<()> {
-    let is_new = |noun: &str, new: &str| facts.names.get(noun).is_some_and(|old| old != new);
+/// Fails if the role or database name of the target cluster is taken in the backup. Backups of
+/// earlier versions do not list roles.
+pub(super) fn check_names_are_free(
+    facts: &BackupMetadata,
+    target: &TargetCluster<'_>,
+) -> Result<()> {
+    let is_new = |kind: &str, new: &str| facts.names.get(kind).is_some_and(|old| old != new);
     let has_database = |name: &str| facts.exact.contains_key(&format!("tables.{name}"));
     if let Some(name) =
         target.database.filter(|name| is_new("database", name) && has_database(name))
     {
-        return Err(taken("database", &facts.names["database"], name));
+        return Err(name_taken("database", &facts.names["database"], name));
     }
     match is_new("role", target.user) && facts.roles.iter().any(|role| role == target.user) {
-        true => Err(taken("role", &facts.names["role"], target.user)),
+        true => Err(name_taken("role", &facts.names["role"], target.user)),
         false => Ok(()),
     }
 }
 
-fn taken(noun: &str, old: &str, new: &str) -> Error {
-    let sentence = format!(
-        "the backup contains {noun} {old}, but also a {noun} named {new}, which is the name that this cluster needs; choose another \
+fn name_taken(kind: &str, old: &str, new: &str) -> Error {
+    let message = format!(
+        "the backup contains {kind} {old}, but also a {kind} named {new}, which is the name that this cluster needs; choose another \
          cluster name"
     );
-    Error::conflict(ErrorCode::NameTaken, sentence)
+    Error::conflict(ErrorCode::NameTaken, message)
 }
 
-/// Gives the data the names it has in this cluster.
-async fn rename(session: &Session, node: &Node, facts: &BackupMetadata) -> Result<()> {
+/// Renames the backup's user and database to those of this cluster.
+async fn rename_user_and_database(
+    session: &Session,
+    node: &Node,
+    facts: &BackupMetadata,
+) -> Result<()> {
     let user = &node.plan.accounts.user;
     let database = user.database.clone().unwrap_or_default();
-    rename_one(session, "role", facts.names.get("role"), &user.user).await?;
-    rename_one(session, "database", facts.names.get("database"), &database).await
+    rename_object(session, "role", facts.names.get("role"), &user.user).await?;
+    rename_object(session, "database", facts.names.get("database"), &database).await
 }
 
-async fn rename_one(session: &Session, noun: &str, old: Option<&String>, new: &str) -> Result<()> {
+async fn rename_object(
+    session: &Session,
+    kind: &str,
+    old: Option<&String>,
+    new: &str,
+) -> Result<()> {
     let Some(old) = old.filter(|old| *old != new && !new.is_empty()) else { return Ok(()) };
-    let doing = format!("renaming {noun} {old} to {new}");
-    let known = match noun {
+    let action = format!("renaming {kind} {old} to {new}");
+    let query = match kind {
         "role" => "SELECT rolname::text FROM pg_roles WHERE rolname IN ($1, $2)",
         _ => "SELECT datname::text FROM pg_database WHERE datname IN ($1, $2)",
     };
-    let found: Vec<String> =
-        session.query_scalar(known, &[&old, &new]).await.map_err(sql(&doing))?;
-    let has = |name: &str| found.iter().any(|known| known == name);
-    if !has(old) {
+    let existing: Vec<String> =
+        session.query_scalar(query, &[&old, &new]).await.map_err(sql(&action))?;
+    let exists = |name: &str| existing.iter().any(|known| known == name);
+    if !exists(old) {
         return Ok(());
     }
-    if has(new) {
-        return Err(taken(noun, old, new));
+    if exists(new) {
+        return Err(name_taken(kind, old, new));
     }
     let statement =
-        format!("ALTER {} {} RENAME TO {}", noun.to_uppercase(), ident(old), ident(new));
-    session.batch_execute(&statement).await.map_err(sql(&doing))
+        format!("ALTER {} {} RENAME TO {}", kind.to_uppercase(), ident(old), ident(new));
+    session.batch_execute(&statement).await.map_err(sql(&action))
 }
 
-/// Compares what was counted at the backup with what is here now, under the names of now.
-fn table_counts(survey: &DatabaseSurvey, node: &Node, facts: &BackupMetadata) -> Check {
+/// Compares the number of tables in each database with that in the backup. The cluster's own
+/// database is looked up under its new name.
+fn check_table_counts(survey: &DatabaseSurvey, node: &Node, facts: &BackupMetadata) -> Check {
     let new = node.plan.accounts.user.database.as_deref().unwrap_or_default();
     let renamed = |key: &str| match (key.strip_prefix("tables."), facts.names.get("database")) {
         (Some(database), Some(old)) if database == old => format!("tables.{new}"),
         _ => key.to_string(),
     };
-    let differs = |(key, wanted): (&String, &u64)| {
+    let describe_difference = |(key, wanted): (&String, &u64)| {
         let found = survey.tables.get(&renamed(key)).copied();
         (found != Some(*wanted)).then(|| {
             format!(
@@ -293,19 +306,19 @@ fn table_counts(survey: &DatabaseSurvey, node: &Node, facts: &BackupMetadata) ->
             )
         })
     };
-    let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
+    let differences: Vec<_> = facts.exact.iter().filter_map(describe_difference).collect();
     let tables: u64 = facts
         .exact
         .iter()
         .filter(|(key, _)| key.starts_with("tables."))
         .map(|(_, tables)| tables)
         .sum();
-    let detail = if wrong.is_empty() {
+    let detail = if differences.is_empty() {
         format!("{}, as in the backup", mainstay_model::text::pluralize(tables, "table"))
     } else {
-        wrong.join("; ")
+        differences.join("; ")
     };
-    Check::new("table_counts", wrong.is_empty(), detail)
+    Check::new("table_counts", differences.is_empty(), detail)
 }
 
 #[cfg(test)]
@@ -323,17 +336,17 @@ mod tests {
             roles: vec!["shop".into(), "ada".into()],
             ..BackupMetadata::default()
         };
-        let called = |name: &str| {
-            can_be_called(
+        let check_name = |name: &str| {
+            check_names_are_free(
                 &facts,
                 &TargetCluster { user: name, database: Some(name), settings: &map(&[]) },
             )
             .map_err(|e| e.message)
         };
-        assert!(called("shop").is_ok());
-        assert!(called("copy").is_ok());
-        assert!(called("reports").unwrap_err().contains("database named reports"));
-        assert!(called("ada").unwrap_err().contains("role named ada"));
+        assert!(check_name("shop").is_ok());
+        assert!(check_name("copy").is_ok());
+        assert!(check_name("reports").unwrap_err().contains("database named reports"));
+        assert!(check_name("ada").unwrap_err().contains("role named ada"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::{
         pages::{is_intact, segment},
         pieces::Sum,
     },
-    restored_files::{RereadFiles, prepare, settle},
+    restored_files::{RereadFiles, finish, prepare},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -29,10 +29,12 @@ use std::{
     },
 };
 
-/// The defaults. With a server that was built otherwise, all pages are in doubt.
-const PAGE: usize = 8192;
+/// PostgreSQL's default sizes. On a server that was built with others, every page counts as
+/// doubtful.
+const PAGE_BYTES: usize = 8192;
 const PAGES_IN_SEGMENT: u32 = 131_072;
 
+/// Collects the checksums of the files of one restore, and whether any page was doubtful.
 pub(crate) struct CheckedRestore {
     node: Node,
     files: WrittenFiles,
@@ -55,8 +57,8 @@ impl CheckedRestore {
         let written = |path: &str| {
             self.files.get(Path::new(path)).map(|file| (file.size, Sum::crc32c(file.crc32c)))
         };
-        manifest::parse(text.as_bytes()).is_some_and(|lines| {
-            lines.into_iter().all(|line| written(&line.path) == Some((line.size, line.sum)))
+        manifest::parse(text.as_bytes()).is_some_and(|entries| {
+            entries.into_iter().all(|entry| written(&entry.path) == Some((entry.size, entry.sum)))
         })
     }
 }
@@ -66,86 +68,78 @@ impl RestoreHooks for CheckedRestore {
     fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         let out = self.files.watch(path, out);
         Ok(match segment(path) {
-            Some(segment) => Box::new(Pages::new(out, segment, &self.has_doubtful_page)),
+            Some(segment) => Box::new(PageVerifier::new(out, segment, &self.has_doubtful_page)),
             None => out,
         })
     }
 
     async fn prepare_restore(&self, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        prepare(
-            &self.node,
-            facts,
-            if self.matches_manifest().await { RereadFiles::No } else { RereadFiles::All },
-        )
-        .await
+        let reread = if self.matches_manifest().await { RereadFiles::No } else { RereadFiles::All };
+        prepare(&self.node, facts, reread).await
     }
 
-    /// Pages that the server has written since then got their checksums from it.
+    /// Pages that the server has written during recovery got their checksums from it, and need no
+    /// check.
     async fn finish_restore(&self) -> Result<()> {
-        settle(
-            &self.node,
-            if self.has_doubtful_page.load(Ordering::Acquire) {
-                RereadFiles::All
-            } else {
-                RereadFiles::No
-            },
-        )
-        .await
+        let has_doubtful_page = self.has_doubtful_page.load(Ordering::Acquire);
+        let reread = if has_doubtful_page { RereadFiles::All } else { RereadFiles::No };
+        finish(&self.node, reread).await
     }
 }
 
-/// A file of a relation.
-struct Pages {
+/// A sink for a relation file, which verifies the checksum of each page.
+struct PageVerifier {
     out: Box<dyn FileSink>,
-    /// Of the next page, in its relation.
-    number: u32,
-    /// The beginning of that page.
-    begun: Vec<u8>,
+    /// The block number of the next page in its relation.
+    block_number: u32,
+    /// The bytes of that page that have arrived so far.
+    partial_page: Vec<u8>,
     has_doubt: Arc<AtomicBool>,
 }
 
-impl Pages {
-    fn new(out: Box<dyn FileSink>, segment: u32, has_doubt: &Arc<AtomicBool>) -> Pages {
-        Pages {
+impl PageVerifier {
+    fn new(out: Box<dyn FileSink>, segment: u32, has_doubt: &Arc<AtomicBool>) -> PageVerifier {
+        PageVerifier {
             out,
-            number: segment.wrapping_mul(PAGES_IN_SEGMENT),
-            begun: vec![],
+            block_number: segment.wrapping_mul(PAGES_IN_SEGMENT),
+            partial_page: vec![],
             has_doubt: has_doubt.clone(),
         }
     }
 
-    fn doubt(&self, is_doubtful: bool) {
+    fn record_doubt(&self, is_doubtful: bool) {
         self.has_doubt.fetch_or(is_doubtful, Ordering::AcqRel);
     }
 
-    fn check(&mut self, page: &[u8]) {
-        self.doubt(!is_intact(page, self.number));
-        self.number = self.number.wrapping_add(1);
+    fn verify_page(&mut self, page: &[u8]) {
+        self.record_doubt(!is_intact(page, self.block_number));
+        self.block_number = self.block_number.wrapping_add(1);
     }
 }
 
-impl FileSink for Pages {
+impl FileSink for PageVerifier {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if !self.has_doubt.load(Ordering::Acquire) {
-            let (first, rest) = bytes.split_at(bytes.len().min((PAGE - self.begun.len()) % PAGE));
-            self.begun.extend_from_slice(first);
-            if self.begun.len() == PAGE {
-                let page = std::mem::take(&mut self.begun);
-                self.check(&page);
+            let (first, rest) = bytes
+                .split_at(bytes.len().min((PAGE_BYTES - self.partial_page.len()) % PAGE_BYTES));
+            self.partial_page.extend_from_slice(first);
+            if self.partial_page.len() == PAGE_BYTES {
+                let page = std::mem::take(&mut self.partial_page);
+                self.verify_page(&page);
             }
-            let (pages, last) = rest.as_chunks::<PAGE>();
-            pages.iter().for_each(|page| self.check(page));
-            self.begun.extend_from_slice(last);
+            let (pages, last) = rest.as_chunks::<PAGE_BYTES>();
+            pages.iter().for_each(|page| self.verify_page(page));
+            self.partial_page.extend_from_slice(last);
         }
         self.out.write(bytes)
     }
 
     fn reflink_from(&mut self, file: &File) -> io::Result<Option<File>> {
-        self.out.reflink_from(file).inspect(|shared| self.doubt(shared.is_some()))
+        self.out.reflink_from(file).inspect(|shared| self.record_doubt(shared.is_some()))
     }
 
     fn finish(self: Box<Self>) -> io::Result<()> {
-        self.doubt(!self.begun.is_empty());
+        self.record_doubt(!self.partial_page.is_empty());
         self.out.finish()
     }
 }
@@ -167,7 +161,7 @@ mod tests {
 
     fn is_doubtful(file: &[u8], segment: u32, piece: usize) -> bool {
         let has_doubt = Arc::default();
-        let mut pages = Box::new(Pages::new(Box::new(Nowhere), segment, &has_doubt));
+        let mut pages = Box::new(PageVerifier::new(Box::new(Nowhere), segment, &has_doubt));
         file.chunks(piece).for_each(|bytes| pages.write(bytes).unwrap());
         pages.finish().unwrap();
         has_doubt.load(Ordering::Acquire)
@@ -176,17 +170,17 @@ mod tests {
     #[test]
     fn every_page_is_checked_in_whatever_pieces_it_comes() {
         let page = |number: u32| {
-            let mut page = vec![number as u8 + 1; PAGE];
+            let mut page = vec![number as u8 + 1; PAGE_BYTES];
             let sum = mainstay_checksums::page(&page, PAGES_IN_SEGMENT + number);
             page[8..10].copy_from_slice(&sum.to_le_bytes());
             page
         };
-        let file = [page(0), page(1), vec![0; PAGE], page(3)].concat();
-        for piece in [100, PAGE, PAGE + 1, 3 * PAGE - 1, file.len()] {
+        let file = [page(0), page(1), vec![0; PAGE_BYTES], page(3)].concat();
+        for piece in [100, PAGE_BYTES, PAGE_BYTES + 1, 3 * PAGE_BYTES - 1, file.len()] {
             assert!(!is_doubtful(&file, 1, piece), "pieces of {piece}");
             assert!(is_doubtful(&file, 0, piece));
             assert!(is_doubtful(&file[..file.len() - 1], 1, piece));
-            for at in [0, PAGE + 500, file.len() - 1] {
+            for at in [0, PAGE_BYTES + 500, file.len() - 1] {
                 let mut damaged = file.clone();
                 damaged[at] ^= 1;
                 assert!(is_doubtful(&damaged, 1, piece), "byte {at} in pieces of {piece}");

@@ -2,11 +2,11 @@
 //! cleans them up after it has stopped.
 
 use crate::{
-    config::{auto_conf, cleaned, isolated_files, read_auto_conf},
+    config::{auto_conf_path, isolated_files, read_auto_conf, without_inherited},
     edition,
-    error_classes::is_of_the_host,
+    error_classes::is_host_error,
     icu,
-    tools::{ControlData, LONG, Tool},
+    tools::{ControlData, LONG_TIMEOUT, Tool},
 };
 use mainstay_drivers::{
     Result,
@@ -19,7 +19,7 @@ use mainstay_model::{
     backup::{BackupMetadata, Check},
 };
 
-/// Directories the server wants to find and a storage may not have kept, being empty.
+/// Directories that the server needs, and that a storage may have left out because they are empty.
 const DIRECTORIES: [&str; 18] = [
     "pg_commit_ts",
     "pg_dynshmem",
@@ -41,23 +41,25 @@ const DIRECTORIES: [&str; 18] = [
     "pg_xact",
 ];
 
-/// Whether files have to be read for their checksums, or were found good while they were written.
+/// Whether the files must be read again for their checksums, or were verified while they were
+/// written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RereadFiles {
     All,
     No,
 }
 
+/// Makes the restored directory ready for recovery, and verifies its files.
 pub(crate) async fn prepare(
     node: &Node,
     facts: &BackupMetadata,
     reread: RereadFiles,
 ) -> Result<Vec<Check>> {
     let data = &node.paths.data;
-    same_major(node, facts).await?;
+    require_same_major(node, facts).await?;
     check_libraries(node, facts).await?;
     if !files::is_file(data.join("backup_label")) {
-        // Without it the server starts happily and its data is corrupt.
+        // Without this file, the server would start without an error, but with corrupt data.
         return Err(Error::integrity(format!(
             "{} has no backup_label, so the backup is not complete",
             data.display()
@@ -70,31 +72,32 @@ pub(crate) async fn prepare(
     for leftover in ["standby.signal", "postmaster.pid", "postmaster.opts"] {
         remove_file(&data.join(leftover)).await?;
     }
-    let settings = cleaned(&read_auto_conf(data).await?);
+    let settings = without_inherited(&read_auto_conf(data).await?);
     let files = vec![
-        private_file(auto_conf(data), settings),
+        private_file(auto_conf_path(data), settings),
         private_file(data.join("recovery.signal"), String::new()),
     ];
     node.put_files(files).await?;
-    Ok(vec![file_list(node, reread).await?])
+    Ok(vec![verify_files(node, reread).await?])
 }
 
-pub(crate) async fn settle(node: &Node, reread: RereadFiles) -> Result<()> {
+/// Verifies the pages of the recovered and stopped instance, and removes the files of its recovery.
+pub(crate) async fn finish(node: &Node, reread: RereadFiles) -> Result<()> {
     let control = ControlData::read(node).await?;
     if control.state != "shut down" {
-        let sentence = format!(
+        let message = format!(
             "the restored data of {} was not shut down cleanly ({}); run its check again",
             node.plan.name, control.state
         );
-        return Err(Error::conflict(ErrorCode::NotClean, sentence));
+        return Err(Error::conflict(ErrorCode::NotClean, message));
     }
     if control.data_checksums && reread == RereadFiles::All {
-        page_checksums(node).await?;
+        verify_page_checksums(node).await?;
     }
     let data = &node.paths.data;
-    // Where a replay stopped must not stop it as a replica one day.
-    let settings = cleaned(&read_auto_conf(data).await?);
-    node.put_files(vec![private_file(auto_conf(data), settings)]).await?;
+    // The recovery target must not remain, or it would stop the node if that becomes a replica.
+    let settings = without_inherited(&read_auto_conf(data).await?);
+    node.put_files(vec![private_file(auto_conf_path(data), settings)]).await?;
     let leftovers = [
         "recovery.signal",
         "standby.signal",
@@ -109,39 +112,41 @@ pub(crate) async fn settle(node: &Node, reread: RereadFiles) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the node lacks ICU or the version of the extension that the backup needs.
 pub(crate) async fn check_libraries(node: &Node, facts: &BackupMetadata) -> Result<()> {
     icu::check_restore(node, facts)?;
-    if let Some(edition) = edition::of(node) {
-        edition.same_version(&node.installed, facts).await?;
+    if let Some(edition) = edition::for_node(node) {
+        edition.require_same_version(&node.installed, facts).await?;
     }
     Ok(())
 }
 
-/// Data files of one major version mean nothing to another.
-async fn same_major(node: &Node, facts: &BackupMetadata) -> Result<()> {
-    let found =
+/// Fails unless the node has the major version that wrote the data files.
+async fn require_same_major(node: &Node, facts: &BackupMetadata) -> Result<()> {
+    let data_major =
         unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
-    let here =
+    let node_major =
         version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
-    if found.trim() == here {
+    if data_major.trim() == node_major {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "the backup was made by PostgreSQL {}, but this node runs {}; choose a node with the same major version",
         facts.engine_version, node.installed.version
     );
-    Err(Error::conflict(ErrorCode::VersionMismatch, sentence))
+    Err(Error::conflict(ErrorCode::VersionMismatch, message))
 }
 
-/// Every file's presence, size and checksum, and the log's own, by PostgreSQL's own tool.
-async fn file_list(node: &Node, reread: RereadFiles) -> Result<Check> {
+/// Runs `pg_verifybackup`, which checks each file's presence, size and checksum, and the WAL.
+async fn verify_files(node: &Node, reread: RereadFiles) -> Result<Check> {
     let mut args = vec!["--quiet".into(), arg(&node.paths.data)];
     if reread == RereadFiles::No {
         args.insert(0, "--skip-checksums".into());
     }
-    let out = Tool { name: "pg_verifybackup", args, env: vec![], stdin: vec![], timeout: LONG }
-        .run(node)
-        .await?;
+    let out =
+        Tool { name: "pg_verifybackup", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
+            .run(node)
+            .await?;
     Ok(match out.status {
         0 if reread == RereadFiles::No => Check::new(
             "file_list",
@@ -149,35 +154,41 @@ async fn file_list(node: &Node, reread: RereadFiles) -> Result<Check> {
             "all files have their checksums, and pg_verifybackup found them complete",
         ),
         0 => Check::new("file_list", true, "pg_verifybackup found all files unchanged"),
-        1 if !is_of_the_host(&out.stderr) => Check::new("file_list", false, last_words(&out)),
+        1 if !is_host_error(&out.stderr) => Check::new("file_list", false, last_words(&out)),
         status => {
-            let said = last_words(&out);
+            let detail = last_words(&out);
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
-                format!("pg_verifybackup could not check the files (exit status {status}): {said}"),
+                format!(
+                    "pg_verifybackup could not check the files (exit status {status}): {detail}"
+                ),
             ));
         }
     })
 }
 
-/// Reads every page: what was damaged already when it was captured shows here at the latest.
-async fn page_checksums(node: &Node) -> Result<()> {
+/// Runs `pg_checksums` on every page, which finds pages that were damaged before the backup.
+async fn verify_page_checksums(node: &Node) -> Result<()> {
     let args = vec!["--check".into(), "-D".into(), arg(&node.paths.data)];
-    let out = Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }
-        .run(node)
-        .await?;
+    let out =
+        Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
+            .run(node)
+            .await?;
     if out.status == 0 {
         return Ok(());
     }
-    let said = last_words(&out);
+    let detail = last_words(&out);
     if !out.stderr.contains("checksum verification failed") {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("pg_checksums could not check the pages (exit status {}): {said}", out.status),
+            format!(
+                "pg_checksums could not check the pages (exit status {}): {detail}",
+                out.status
+            ),
         ));
     }
     Err(Error::integrity(format!(
-        "damaged pages in the restored data of {}: {said}",
+        "damaged pages in the restored data of {}: {detail}",
         node.plan.name
     )))
 }

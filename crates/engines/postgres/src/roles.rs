@@ -6,7 +6,7 @@
 use crate::{
     access::{ADMIN, REPLICATION},
     cells::first_column,
-    connect::{admin, literal, sql},
+    connect::{connect_admin, literal, sql},
     names::Name,
     privileges::{READ_ONLY, READS, WRITES_LARGE_OBJECTS},
 };
@@ -16,8 +16,9 @@ use mainstay_model::error::sanitize;
 
 const ADMIN_OPTION_SINCE: u32 = 16;
 
-/// `others` are the roles that users have made.
-fn others(node: &Node) -> String {
+/// Returns a `WITH` clause that defines `owner`, the cluster's user, and `others`, the roles that
+/// users have created.
+fn with_other_roles(node: &Node) -> String {
     let user = literal(&node.plan.accounts.user.user);
     format!(
         "WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = {user}),
@@ -26,11 +27,14 @@ fn others(node: &Node) -> String {
     )
 }
 
-/// A role that is a member of the cluster's user cannot have that user as a member, and is left as
-/// it is. PostgreSQL's own roles are included where they were granted, except those that reach the
-/// host. What Mainstay has granted its users stays its own grant: `DROP OWNED` takes away those of
+/// Gives the cluster's user `ADMIN OPTION` on the other roles, and makes it the grantor of their
+/// memberships.
+///
+/// A role that is a member of the cluster's user cannot have that user as a member, and is skipped.
+/// Predefined roles are included if they were granted, except those that access the host. The
+/// grants that Mainstay made to its users keep their grantor, because `DROP OWNED` revokes those of
 /// the cluster's user.
-const REPAIR: &str = "
+const GRANT_ADMIN_OPTION: &str = "
 DECLARE found record; BEGIN
     FOR found IN {others}
         SELECT r.rolname AS role, owner.rolname AS owner,
@@ -65,34 +69,39 @@ pub(super) fn needs_admin_option(node: &Node) -> bool {
     version_key(&node.installed.version).first().is_some_and(|major| *major >= ADMIN_OPTION_SINCE)
 }
 
-/// Changes nothing in data that this version has created, or on a replica.
-pub(super) async fn keep_manageable(node: &Node) -> Result<()> {
+/// Lets the cluster's user manage the other roles. Changes nothing on a replica, or in data that
+/// this version of PostgreSQL has created.
+pub(super) async fn ensure_manageable(node: &Node) -> Result<()> {
     if !needs_admin_option(node) {
         return Ok(());
     }
-    let session = admin(node).await?;
-    let doing = "giving the cluster's user the right to manage its roles";
-    if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(doing))? {
+    let session = connect_admin(node).await?;
+    let action = "giving the cluster's user the right to manage its roles";
+    if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(action))? {
         return Ok(());
     }
     let users: Vec<String> =
         node.plan.accounts.users.iter().flat_map(|account| account.logins()).map(literal).collect();
-    let block = REPAIR.replace("{others}", &others(node)).replace("{users}", &users.join(", "));
-    session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(doing))
+    let block = GRANT_ADMIN_OPTION
+        .replace("{others}", &with_other_roles(node))
+        .replace("{users}", &users.join(", "));
+    session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(action))
 }
 
-/// Roles that the cluster's user can manage on `node`, but not with the version of `to`.
-pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String>> {
-    if needs_admin_option(node) || !needs_admin_option(to) {
+/// Returns a warning for each role that the cluster's user can manage on `node`, but not with the
+/// version of `target`.
+pub(super) async fn upgrade_warnings(node: &Node, target: &Node) -> Result<Vec<String>> {
+    if needs_admin_option(node) || !needs_admin_option(target) {
         return Ok(vec![]);
     }
     let members = format!(
         "{} SELECT textsend(others.rolname::text) FROM others, owner WHERE pg_has_role(others.oid, owner.oid, 'MEMBER')",
-        others(node)
+        with_other_roles(node)
     );
-    let rows = admin(node).await?.query(&members, &[]).await.map_err(sql("listing the roles"))?;
+    let rows =
+        connect_admin(node).await?.query(&members, &[]).await.map_err(sql("listing the roles"))?;
     let user = &node.plan.accounts.user.user;
-    let version = &to.installed.version;
+    let version = &target.installed.version;
     let warning = |role: String| {
         format!(
             "role {role} is a member of {user}, so version {version} does not let {user} change or drop it; revoke that membership before \

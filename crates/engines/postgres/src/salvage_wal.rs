@@ -7,10 +7,10 @@
 
 use crate::{
     Postgres,
-    connect::{admin, sql},
+    connect::{connect_admin, sql},
     probe::ServerStatus,
-    tools::{LONG, Tool, lsn, parse_lsn, position, waldump_range},
-    wal_names::begin_of,
+    tools::{LONG_TIMEOUT, Tool, format_lsn, parse_lsn, wal_position, waldump_range},
+    wal_names::segment_start_lsn,
 };
 use mainstay_drivers::{
     Result,
@@ -26,73 +26,78 @@ use std::{
     time::Duration,
 };
 
-/// The unit in which the log is written.
-const PAGE: u64 = 8192;
-/// The kernel does not read ahead backwards, so each single page would wait for the disk.
+/// The size of a WAL page.
+const PAGE_BYTES: u64 = 8192;
+/// Segments are read in blocks of this size. The kernel does not read ahead backwards, so each
+/// single page would wait for the disk.
 const READ_BYTES: u64 = 4 << 20;
-/// What a replica replays in a second at the very least.
-const SLOWEST: u64 = 4 << 20;
+/// The lowest replay speed that the timeout allows for.
+const MIN_REPLAY_BYTES_PER_SECOND: u64 = 4 << 20;
 
 struct Segment {
     name: String,
     path: PathBuf,
-    /// Its first byte in the log, and the one after its last.
+    /// The LSN of the segment's first byte. `end` is the LSN after its last byte.
     begin: u64,
     end: u64,
 }
 
-pub(super) async fn take(node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
-    let session = admin(node).await?;
-    let look = async || ServerStatus::look(&session).await.map_err(sql("reading the WAL position"));
-    let standing = look().await?;
-    let (Some(timeline), Some(held), Some(replayed)) =
-        (standing.timeline, standing.held, standing.replayed)
+/// Has the replica `node` replay the WAL in `primary_data`. Returns `None` if its position is
+/// unknown, or the primary was on a later timeline.
+pub(super) async fn salvage(node: &Node, primary_data: &Path) -> Result<Option<SalvagedWal>> {
+    let session = connect_admin(node).await?;
+    let read_status =
+        async || ServerStatus::read(&session).await.map_err(sql("reading the WAL position"));
+    let status = read_status().await?;
+    let (Some(timeline), Some(received), Some(replayed)) =
+        (status.timeline, status.end_lsn, status.replay_lsn)
     else {
         return Ok(None);
     };
-    let dir = lost.join("pg_wal");
-    let system = standing.system.parse().map_err(Error::internal)?;
-    let from = dir.clone();
-    let found = tokio::task::spawn_blocking(move || left(&from, system, timeline, replayed))
-        .await
-        .map_err(Error::internal)??;
+    let dir = primary_data.join("pg_wal");
+    let system = status.system.parse().map_err(Error::internal)?;
+    let wal_dir = dir.clone();
+    let found =
+        tokio::task::spawn_blocking(move || find_segments(&wal_dir, system, timeline, replayed))
+            .await
+            .map_err(Error::internal)??;
     let Some((segments, written)) = found else { return Ok(None) };
     let end = match segments.last() {
         Some(last) => {
-            readable(node, &dir, timeline, last.end - last.begin, replayed, last.end).await?
+            end_of_valid_wal(node, &dir, timeline, last.end - last.begin, replayed, last.end)
+                .await?
         }
         None => replayed,
     };
-    if end > held {
-        lay(node, segments, replayed, end).await?;
-        let within = Duration::from_secs(30 + (end - replayed) / SLOWEST);
+    if end > received {
+        install_segments(node, segments, replayed, end).await?;
+        let timeout = Duration::from_secs(30 + (end - replayed) / MIN_REPLAY_BYTES_PER_SECOND);
         match Postgres::PLAIN
-            .wait_for_position(node, &position(&standing.system, timeline, end), within)
+            .wait_for_position(node, &wal_position(&status.system, timeline, end), timeout)
             .await
         {
-            // What it does not replay is lost as well.
+            // WAL that the replica does not replay in time counts as lost.
             Err(e) if e.code != ErrorCode::ReplicaBehind => return Err(e),
             _ => {}
         }
     }
-    let reached = look().await?.held.unwrap_or(held);
+    let reached = read_status().await?.end_lsn.unwrap_or(received);
     Ok(Some(SalvagedWal { unreadable: written.max(end).saturating_sub(reached) }))
 }
 
-/// Where the last page of this timeline begins that was written in `data`, or `from` if that is
-/// later.
-pub(super) async fn last_written(data: &Path, timeline: u32, from: u64) -> Result<u64> {
+/// Returns the LSN of the last written page of this timeline in `data`, or `from` if that is later.
+pub(super) async fn last_written_lsn(data: &Path, timeline: u32, from: u64) -> Result<u64> {
     let dir = data.join("pg_wal");
     // The system identifier only selects segments, which are not needed here.
-    let found = tokio::task::spawn_blocking(move || left(&dir, 0, timeline, from))
+    let found = tokio::task::spawn_blocking(move || find_segments(&dir, 0, timeline, from))
         .await
         .map_err(Error::internal)??;
     Ok(found.map_or(u64::MAX, |(_, written)| written))
 }
 
-/// The segments of this history from a position on, without a gap, and where the last page begins
-/// that was written. `None` where the primary had gone on to another history.
-fn left(
+/// Returns the unbroken sequence of this timeline's segments from `from` on, and the LSN of the
+/// last written page. Returns `None` if `dir` has WAL of a later timeline.
+fn find_segments(
     dir: &Path,
     system: u64,
     timeline: u32,
@@ -105,38 +110,38 @@ fn left(
         let path = entry.path();
         let size = entry.metadata()?.len();
         let Ok(name) = entry.file_name().into_string() else { continue };
-        let Some(begin) = begin_of(&name, size).filter(|begin| begin + size > from) else {
+        let Some(begin) = segment_start_lsn(&name, size).filter(|begin| begin + size > from) else {
             continue;
         };
-        let Some(last) = last_page(&path, begin, size)? else { continue };
+        let Some(last) = last_written_page(&path, begin, size)? else { continue };
         match u32::from_str_radix(&name[..8], 16) {
             Ok(newer) if newer > timeline => return Ok(None),
             Ok(same) if same == timeline => {}
             _ => continue,
         }
         written = written.max(last);
-        if system_of(&path)? == Some(system) {
+        if read_system_id(&path)? == Some(system) {
             segments.push(Segment { name, path, begin, end: begin + size });
         }
     }
     segments.sort_by_key(|s| s.begin);
     let mut next = segments.first().map_or(0, |s| s.begin).min(from);
-    let whole =
+    let contiguous =
         segments.iter().take_while(|s| s.begin <= std::mem::replace(&mut next, s.end)).count();
-    segments.truncate(whole);
+    segments.truncate(contiguous);
     Ok(Some((segments, written)))
 }
 
-/// The last page that was written for its place in the log. A segment that waits to be used again
-/// is full of pages of earlier places.
-fn last_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u64>> {
+/// Returns the LSN of the last page whose header has its own address. The pages of a recycled
+/// segment have older addresses.
+fn last_written_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u64>> {
     let file = files::open(path)?;
     let mut block = vec![];
     for start in (0..size.div_ceil(READ_BYTES)).rev().map(|number| number * READ_BYTES) {
         block.resize(READ_BYTES.min(size - start) as usize, 0);
         file.read_exact_at(&mut block, start)?;
-        for (number, page) in block.chunks_exact(PAGE as usize).enumerate().rev() {
-            let address = begin + start + number as u64 * PAGE;
+        for (number, page) in block.chunks_exact(PAGE_BYTES as usize).enumerate().rev() {
+            let address = begin + start + number as u64 * PAGE_BYTES;
             if page[8..16] == address.to_ne_bytes() {
                 return Ok(Some(address));
             }
@@ -145,8 +150,8 @@ fn last_page(path: &Path, begin: u64, size: u64) -> io::Result<Option<u64>> {
     Ok(None)
 }
 
-/// The system identifier in the long header of a segment's first page.
-fn system_of(path: &Path) -> io::Result<Option<u64>> {
+/// Reads the system identifier from the long header of a segment's first page.
+fn read_system_id(path: &Path) -> io::Result<Option<u64>> {
     const LONG_HEADER: u16 = 2;
     let mut header = [0; 32];
     files::open(path)?.read_exact(&mut header)?;
@@ -154,8 +159,8 @@ fn system_of(path: &Path) -> io::Result<Option<u64>> {
     Ok(is_long.then(|| u64::from_ne_bytes(std::array::from_fn(|i| header[24 + i]))))
 }
 
-/// The end of the last whole record after `from`.
-pub(super) async fn readable(
+/// Returns the LSN at which the last complete record after `from` ends.
+pub(super) async fn end_of_valid_wal(
     node: &Node,
     dir: &Path,
     timeline: u32,
@@ -165,62 +170,79 @@ pub(super) async fn readable(
 ) -> Result<u64> {
     let mut args = vec!["--stats".to_string()];
     args.extend(waldump_range(dir, timeline, segment_bytes, from..to));
-    // It ends with an error where the log ends, and without numbers where nothing follows.
-    let out = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG }
+    // The tool always ends with an error at the end of the WAL. It prints no statistics if there is
+    // no record.
+    let out = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
         .run(node)
         .await?;
-    let end = end_in(&String::from_utf8_lossy(&out.stdout));
+    let end = parse_end_lsn(&String::from_utf8_lossy(&out.stdout));
     if end.is_none() {
         tracing::info!(
             node = node.plan.name,
             "there is no WAL after {}: {}",
-            lsn(from),
+            format_lsn(from),
             last_words(&out)
         );
     }
     Ok(end.unwrap_or(from))
 }
 
-/// `WAL statistics between 0/3018018 and 0/4894758:`
-fn end_in(text: &str) -> Option<u64> {
+/// Parses the end LSN from `WAL statistics between 0/3018018 and 0/4894758:`.
+fn parse_end_lsn(text: &str) -> Option<u64> {
     let line = text.lines().find(|line| line.starts_with("WAL statistics between"))?;
     parse_lsn(line.trim_end_matches(':').rsplit(' ').next()?)
 }
 
-/// Puts the segments up to `end` in place of the replica's own. They are complete, and the
-/// engine's, before it sees them.
-async fn lay(node: &Node, segments: Vec<Segment>, replayed: u64, end: u64) -> Result<()> {
-    let fresh = sibling(&node.paths.data, ".log");
-    let own = node.paths.data.join("pg_wal");
-    remove_dir(&fresh).await?;
-    node.put_dir(&fresh).await?;
-    let segments: Vec<Segment> = segments.into_iter().filter(|s| s.begin < end).collect();
-    let names: Vec<String> = segments.iter().map(|s| s.name.clone()).collect();
-    let to = fresh.clone();
-    let before = own.clone();
+/// Replaces the replica's segments up to `end` with the salvaged ones. They are complete and belong
+/// to the server's user before they are renamed into `pg_wal`.
+async fn install_segments(
+    node: &Node,
+    segments: Vec<Segment>,
+    replayed: u64,
+    end: u64,
+) -> Result<()> {
+    let staging = sibling(&node.paths.data, ".log");
+    let pg_wal = node.paths.data.join("pg_wal");
+    remove_dir(&staging).await?;
+    node.put_dir(&staging).await?;
+    let segments: Vec<Segment> =
+        segments.into_iter().filter(|segment| segment.begin < end).collect();
+    let names: Vec<String> = segments.iter().map(|segment| segment.name.clone()).collect();
+    let target_dir = staging.clone();
+    let replica_wal = pg_wal.clone();
     let copying = move || {
-        segments
-            .iter()
-            .try_for_each(|s| copy(s, &before.join(&s.name), replayed, &to.join(&s.name)))
+        segments.iter().try_for_each(|segment| {
+            copy_segment(
+                segment,
+                &replica_wal.join(&segment.name),
+                replayed,
+                &target_dir.join(&segment.name),
+            )
+        })
     };
     tokio::task::spawn_blocking(copying).await.map_err(Error::internal)??;
-    give_to(node, &fresh).await?;
+    give_to(node, &staging).await?;
     for name in names {
-        unblocked::rename(fresh.join(&name), own.join(&name)).await?;
+        unblocked::rename(staging.join(&name), pg_wal.join(&name)).await?;
     }
-    files::open(&own)?.sync_all()?;
-    remove_dir(&fresh).await
+    files::open(&pg_wal)?.sync_all()?;
+    remove_dir(&staging).await
 }
 
-/// What was replayed already is the replica's own: it needs it whole for its next start, and the
-/// lost primary's may be damaged there.
-fn copy(segment: &Segment, own: &Path, replayed: u64, to: &Path) -> io::Result<()> {
+/// Copies a segment, but takes the part that is already replayed from the replica's own file. The
+/// replica needs that part for its next start, and the failed primary's copy of it may be damaged.
+fn copy_segment(
+    segment: &Segment,
+    replica_file: &Path,
+    replayed: u64,
+    to: &Path,
+) -> io::Result<()> {
     let mut file = files::create(to)?;
     io::copy(&mut files::open(&segment.path)?, &mut file)?;
     if segment.begin < replayed {
-        let mut mine = vec![0; (replayed - segment.begin) as usize];
-        files::open(own)?.read_exact(&mut mine)?;
-        file.write_all_at(&mine, 0)?;
+        let mut replayed_part = vec![0; (replayed - segment.begin) as usize];
+        files::open(replica_file)?.read_exact(&mut replayed_part)?;
+        file.write_all_at(&replayed_part, 0)?;
     }
     file.sync_all()
 }
@@ -234,11 +256,11 @@ mod tests {
     const SIZE: u64 = 1 << 20;
     const SYSTEM: u64 = 7;
 
-    /// A segment whose first `pages` were written for the place `begin`.
+    /// Creates a segment whose first `pages` have the addresses from `begin` on.
     fn segment(dir: &Path, name: &str, begin: u64, pages: u64, system: u64) {
         let file = File::create(dir.join(name)).unwrap();
         file.set_len(SIZE).unwrap();
-        for at in (0..pages).map(|n| n * PAGE) {
+        for at in (0..pages).map(|n| n * PAGE_BYTES) {
             file.write_all_at(&(begin + at).to_ne_bytes(), at + 8).unwrap();
         }
         file.write_all_at(&2u16.to_ne_bytes(), 2).unwrap();
@@ -249,8 +271,8 @@ mod tests {
     fn only_log_of_the_same_history_and_without_a_gap_is_taken() {
         let dir = tempfile::tempdir().unwrap();
         let names = |from| {
-            let left = left(dir.path(), SYSTEM, 1, from).unwrap();
-            left.map(|(all, written)| {
+            let found = find_segments(dir.path(), SYSTEM, 1, from).unwrap();
+            found.map(|(all, written)| {
                 (all.iter().map(|s| s.begin / SIZE).collect::<Vec<_>>(), written)
             })
         };
@@ -263,17 +285,17 @@ mod tests {
                 SYSTEM,
             );
         }
-        // Kept to be used again.
+        // This segment is recycled.
         segment(dir.path(), "000000010000000000000005", SIZE, 128, SYSTEM);
-        assert_eq!(names(3 * SIZE + 9), Some((vec![3, 4], 4 * SIZE + 4 * PAGE)));
-        assert_eq!(names(4 * SIZE), Some((vec![4], 4 * SIZE + 4 * PAGE)));
+        assert_eq!(names(3 * SIZE + 9), Some((vec![3, 4], 4 * SIZE + 4 * PAGE_BYTES)));
+        assert_eq!(names(4 * SIZE), Some((vec![4], 4 * SIZE + 4 * PAGE_BYTES)));
         segment(dir.path(), "000000010000000000000003", 3 * SIZE, 128, SYSTEM + 1);
         assert_eq!(
             names(2 * SIZE),
-            Some((vec![2], 4 * SIZE + 4 * PAGE)),
+            Some((vec![2], 4 * SIZE + 4 * PAGE_BYTES)),
             "what follows a foreign segment is not read, but counted"
         );
-        assert_eq!(names(3 * SIZE), Some((vec![], 4 * SIZE + 4 * PAGE)));
+        assert_eq!(names(3 * SIZE), Some((vec![], 4 * SIZE + 4 * PAGE_BYTES)));
         segment(dir.path(), "000000020000000000000004", 4 * SIZE, 1, SYSTEM);
         assert_eq!(names(2 * SIZE), None, "it went on to a timeline that the replica never saw");
     }
@@ -286,18 +308,20 @@ mod tests {
         let begin = 3 * size;
         let file = File::create(&path).unwrap();
         file.set_len(size).unwrap();
-        assert_eq!(last_page(&path, begin, size).unwrap(), None);
-        for at in [0, READ_BYTES - PAGE, READ_BYTES, 2 * READ_BYTES + PAGE, size - PAGE] {
+        assert_eq!(last_written_page(&path, begin, size).unwrap(), None);
+        for at in
+            [0, READ_BYTES - PAGE_BYTES, READ_BYTES, 2 * READ_BYTES + PAGE_BYTES, size - PAGE_BYTES]
+        {
             file.write_all_at(&(begin + at).to_ne_bytes(), at + 8).unwrap();
-            assert_eq!(last_page(&path, begin, size).unwrap(), Some(begin + at));
+            assert_eq!(last_written_page(&path, begin, size).unwrap(), Some(begin + at));
         }
     }
 
     #[test]
     fn the_end_is_read_from_the_statistics() {
         let text = "first record is after 0/3018000, at 0/3018018, skipping over 24 bytes\nWAL statistics between 0/3018018 and 0/4894758:\nType";
-        assert_eq!(end_in(text), Some(0x489_4758));
-        assert_eq!(end_in(""), None);
+        assert_eq!(parse_end_lsn(text), Some(0x489_4758));
+        assert_eq!(parse_end_lsn(""), None);
     }
 
     #[test]
@@ -307,9 +331,9 @@ mod tests {
         std::fs::write(at("theirs"), "bad!new").unwrap();
         std::fs::write(at("own"), "good000").unwrap();
         let segment = Segment { name: "x".into(), path: at("theirs"), begin: 100, end: 107 };
-        copy(&segment, &at("own"), 104, &at("to")).unwrap();
+        copy_segment(&segment, &at("own"), 104, &at("to")).unwrap();
         assert_eq!(std::fs::read_to_string(at("to")).unwrap(), "goodnew");
-        copy(&segment, &at("none"), 100, &at("to")).unwrap();
+        copy_segment(&segment, &at("none"), 100, &at("to")).unwrap();
         assert_eq!(std::fs::read_to_string(at("to")).unwrap(), "bad!new");
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     Postgres,
-    connect::{Session, as_owner_in, own_database, sql},
+    connect::{Session, as_owner_in, cluster_database, sql},
     console::Splitter,
     mask,
 };
@@ -25,28 +25,29 @@ use tokio_postgres::{
 #[async_trait]
 impl ScriptRunner for Postgres {
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
-        for section in split(script, own_database(node))? {
+        for section in split(script, cluster_database(node))? {
             section.run(&as_owner_in(node, section.database).await?).await?;
         }
         Ok(())
     }
 
     async fn mask(&self, node: &Node, masking: &Masking) -> Result<MaskReport> {
-        let own = own_database(node);
-        let source = masking.source_names.get("database").map_or(own, String::as_str);
-        // The restore has given the source's own database the name of the copy's.
-        let on_copy = |name: &str| String::from(if name == source { own } else { name });
-        let sections = split(&masking.script, source)?;
+        let copy_name = cluster_database(node);
+        let source_name = masking.source_names.get("database").map_or(copy_name, String::as_str);
+        // The restore has renamed the source's own database to that of the copy.
+        let name_on_copy =
+            |name: &str| String::from(if name == source_name { copy_name } else { name });
+        let sections = split(&masking.script, source_name)?;
         let mut masked: Vec<String> =
-            sections.iter().map(|section| on_copy(section.database)).collect();
+            sections.iter().map(|section| name_on_copy(section.database)).collect();
         masked.sort();
         masked.dedup();
-        let keep: Vec<String> =
-            masking.keep_databases.iter().map(|name| on_copy(name.as_str())).collect();
-        let mut notes = mask::before_script(node, &masked, &keep).await?;
+        let unmasked: Vec<String> =
+            masking.keep_databases.iter().map(|name| name_on_copy(name.as_str())).collect();
+        let mut notes = mask::before_script(node, &masked, &unmasked).await?;
         let mut changes = vec![];
         for section in &sections {
-            let session = as_owner_in(node, &on_copy(section.database)).await?;
+            let session = as_owner_in(node, &name_on_copy(section.database)).await?;
             if let Some(role) = masking.source_names.get("role") {
                 use_search_path_of(&session, role).await?;
             }
@@ -59,24 +60,25 @@ impl ScriptRunner for Postgres {
     }
 }
 
-/// The restore has renamed the source's user, so `$user` would no longer find that user's schema.
+/// Puts `role` in place of `$user` in the search path. The restore has renamed the source's user,
+/// so `$user` would no longer find that user's schema.
 async fn use_search_path_of(session: &Session, role: &str) -> Result<()> {
     const SET: &str = "SELECT pg_catalog.set_config('search_path', pg_catalog.replace(
         pg_catalog.current_setting('search_path'), '\"$user\"', pg_catalog.quote_ident($1)), false)";
     session.execute(SET, &[&role]).await.map(drop).map_err(sql("setting the search path"))
 }
 
-/// Returns how many rows of users' tables were written so far. The server moves its counts from
-/// the session to the totals at times of its own choice, so both are added.
+/// Returns how many rows of user tables were written so far. The server moves a session's counts to
+/// the totals at any time, so both are added.
 async fn written_rows(session: &Session) -> Result<i64> {
     const WRITTEN: &str = "
 SELECT coalesce(sum(pg_stat_get_tuples_inserted(oid) + pg_stat_get_xact_tuples_inserted(oid)
                   + pg_stat_get_tuples_updated(oid) + pg_stat_get_xact_tuples_updated(oid)
                   + pg_stat_get_tuples_deleted(oid) + pg_stat_get_xact_tuples_deleted(oid)), 0)::bigint
   FROM pg_catalog.pg_class WHERE relkind = 'r' AND relpersistence <> 't' AND oid >= 16384";
-    let doing = "counting the changed rows";
-    session.batch_execute("SELECT pg_stat_clear_snapshot()").await.map_err(sql(doing))?;
-    session.query_one_scalar(WRITTEN, &[]).await.map_err(sql(doing))
+    let action = "counting the changed rows";
+    session.batch_execute("SELECT pg_stat_clear_snapshot()").await.map_err(sql(action))?;
+    session.query_one_scalar(WRITTEN, &[]).await.map_err(sql(action))
 }
 
 /// Runs the statement, and returns the number of rows in the server's reply.
@@ -102,8 +104,8 @@ struct ScriptSection<'a> {
 }
 
 impl ScriptSection<'_> {
-    /// The statements are one transaction, unless the script ends it itself. A single statement
-    /// gets none, so that it can call a procedure that commits.
+    /// Runs the statements in one transaction, unless the script ends it itself. A single statement
+    /// runs without one, so that it can call a procedure that commits.
     async fn run(&self, session: &Session) -> Result<Vec<RowChange>> {
         let Some(last) = self.statements.last() else { return Ok(vec![]) };
         let mut changes = vec![];
@@ -112,7 +114,10 @@ impl ScriptSection<'_> {
         for statement in &self.statements {
             transaction.check(statement)?;
             if must_begin {
-                session.batch_execute("BEGIN").await.map_err(|e| self.failure(statement, &e))?;
+                session
+                    .batch_execute("BEGIN")
+                    .await
+                    .map_err(|e| self.statement_error(statement, &e))?;
             }
             must_begin = matches!(statement.keyword.as_str(), "COMMIT" | "END")
                 || statement.kind == StatementKind::RollsBack;
@@ -120,42 +125,44 @@ impl ScriptSection<'_> {
                 StatementKind::Calls => Some(written_rows(session).await?),
                 _ => None,
             };
-            let mut rows =
-                execute(session, &statement.sql).await.map_err(|e| self.failure(statement, &e))?;
+            let mut rows = execute(session, &statement.sql)
+                .await
+                .map_err(|e| self.statement_error(statement, &e))?;
             if let Some(before) = before {
                 rows = u64::try_from(written_rows(session).await? - before).unwrap_or(0);
             }
             transaction.record(statement, rows);
             changes.extend(statement.change(rows));
         }
-        session.batch_execute("COMMIT").await.map_err(|e| self.failure(last, &e))?;
+        session.batch_execute("COMMIT").await.map_err(|e| self.statement_error(last, &e))?;
         Ok(changes)
     }
 
-    fn failure(&self, statement: &Statement, e: &tokio_postgres::Error) -> Error {
-        let Some(refused) = e.as_db_error() else {
+    fn statement_error(&self, statement: &Statement, e: &tokio_postgres::Error) -> Error {
+        let Some(db_error) = e.as_db_error() else {
             return Error::unavailable(
                 ErrorCode::EngineLost,
                 format!("the connection was lost while the script ran: {e}"),
             );
         };
-        let code = refused.code().code();
-        let why = refused.message();
+        let code = db_error.code().code();
+        let reason = db_error.message();
         let database = sanitize(self.database);
-        let at = match refused.position() {
-            Some(ErrorPosition::Original(at)) => *at as usize,
+        let offset = match db_error.position() {
+            Some(ErrorPosition::Original(offset)) => *offset as usize,
             _ => 0,
         };
-        let line = statement.line + statement.sql.chars().take(at).filter(|c| *c == '\n').count();
+        let line =
+            statement.line + statement.sql.chars().take(offset).filter(|c| *c == '\n').count();
         let message = format!(
-            "the script failed in line {line} in database {database}, so the copied data is not used: {why} ({code})"
+            "the script failed in line {line} in database {database}, so the copied data is not used: {reason} ({code})"
         );
         let error = Error::failed(ErrorCode::ScriptFailed, message);
-        if refused.code() == &SqlState::UNDEFINED_TABLE {
+        if db_error.code() == &SqlState::UNDEFINED_TABLE {
             error.with_hint(
                 "if the table is in another database, select that database with a line \\c NAME",
             )
-        } else if refused.code() == &SqlState::SYNTAX_ERROR {
+        } else if db_error.code() == &SqlState::SYNTAX_ERROR {
             error.with_field("script")
         } else {
             error
@@ -163,16 +170,17 @@ impl ScriptSection<'_> {
     }
 }
 
-/// A script without `\c` is one part in the database `own`. Any other has to name all its
-/// databases, so that a preamble such as `SET …` cannot make `own` count as masked.
-fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<ScriptSection<'a>>> {
-    let refusal = |why: String| {
-        Error::failed(ErrorCode::ScriptFailed, format!("the script cannot run: {why}"))
+/// Splits the script into sections. A script without `\c` is one section in `default_database`. Any
+/// other must name all its databases, so that a preamble such as `SET …` cannot make the default
+/// database count as masked.
+fn split<'a>(script: &'a str, default_database: &'a str) -> Result<Vec<ScriptSection<'a>>> {
+    let refusal = |reason: String| {
+        Error::failed(ErrorCode::ScriptFailed, format!("the script cannot run: {reason}"))
             .with_field("script")
     };
     let mut splitter = Splitter::default();
-    let mut part = ScriptSection { database: own, statements: vec![] };
-    let mut parts: Vec<ScriptSection<'a>> = vec![];
+    let mut section = ScriptSection { database: default_database, statements: vec![] };
+    let mut sections: Vec<ScriptSection<'a>> = vec![];
     let mut first_line = 1;
     // The last statement may lack its semicolon.
     for (number, line) in (1..).zip(script.split('\n').chain([";"])) {
@@ -181,9 +189,10 @@ fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<ScriptSection<'a>>> {
         }
         if splitter.is_unfinished() || !line.trim_start().starts_with('\\') {
             for text in splitter.line(line) {
-                let words: Vec<&str> = splitter.tokens(&text).take(2).map(|at| &text[at]).collect();
+                let words: Vec<&str> =
+                    splitter.tokens(&text).take(2).map(|range| &text[range]).collect();
                 let code = words.join(" ");
-                part.statements.push(Statement::new(first_line, text, &code));
+                section.statements.push(Statement::new(first_line, text, &code));
                 first_line = number;
             }
             continue;
@@ -194,28 +203,29 @@ fn split<'a>(script: &'a str, own: &'a str) -> Result<Vec<ScriptSection<'a>>> {
             ))
         };
         let database = selected_database(line).ok_or_else(unsupported)?;
-        if parts.is_empty() && !part.statements.is_empty() {
+        if sections.is_empty() && !section.statements.is_empty() {
             return Err(refusal(format!(
                 "it has statements before its first \\c; if they mask database {0}, put \\c {0} first",
-                sanitize(own)
+                sanitize(default_database)
             )));
         }
-        parts.push(std::mem::replace(&mut part, ScriptSection { database, statements: vec![] }));
+        sections
+            .push(std::mem::replace(&mut section, ScriptSection { database, statements: vec![] }));
     }
     if splitter.is_unfinished() {
         return Err(refusal(format!(
             "the statement in line {first_line} has no end; close its quotes, comments and parentheses"
         )));
     }
-    if parts.is_empty() {
-        return Ok(vec![part]);
+    if sections.is_empty() {
+        return Ok(vec![section]);
     }
-    parts.push(part);
-    parts.retain(|part| !part.statements.is_empty());
-    if parts.is_empty() { Err(refusal("it has no statement".into())) } else { Ok(parts) }
+    sections.push(section);
+    sections.retain(|section| !section.statements.is_empty());
+    if sections.is_empty() { Err(refusal("it has no statement".into())) } else { Ok(sections) }
 }
 
-/// Only a name is accepted, and no user, host or connection string.
+/// Returns the database of a line `\c NAME`. It accepts no user, host or connection string.
 fn selected_database(line: &str) -> Option<&str> {
     let (command, name) = line.trim().trim_end_matches(';').split_once(char::is_whitespace)?;
     let name = name.trim();
@@ -257,8 +267,11 @@ mod tests {
     fn statements_keep_their_text() {
         let parts =
             split("/* a */ UPDATE t SET a = ';\n';\n\n-- b\nTRUNCATE t -- c", "shop").unwrap();
-        let found: Vec<_> =
-            parts[0].statements.iter().map(|one| (one.line, one.keyword.as_str())).collect();
+        let found: Vec<_> = parts[0]
+            .statements
+            .iter()
+            .map(|statement| (statement.line, statement.keyword.as_str()))
+            .collect();
         assert_eq!(found, [(1, "UPDATE"), (5, "TRUNCATE")]);
         assert_eq!(parts[0].statements[0].sql, "/* a */ UPDATE t SET a = ';\n';");
     }

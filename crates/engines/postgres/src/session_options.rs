@@ -4,11 +4,11 @@
 
 use mainstay_engine_support::version_key;
 
-/// A setting, and the first version that knows it.
-type Own = (&'static str, &'static str, u32);
+/// A setting's name, its value, and the first major version that has it.
+type StartupSetting = (&'static str, &'static str, u32);
 
-/// What any role may say at its login.
-const ANYBODY: [Own; 16] = [
+/// The settings that any role may send at its login.
+const FOR_ANY_ROLE: [StartupSetting; 16] = [
     ("role", "none", 0),
     ("default_transaction_isolation", "read committed", 0),
     ("default_transaction_read_only", "off", 0),
@@ -27,12 +27,13 @@ const ANYBODY: [Own; 16] = [
     ("local_preload_libraries", "", 0),
 ];
 
-/// Users may make functions with the names of PostgreSQL's own. Tools find their way by themselves.
-const PATH: Own = ("search_path", "pg_catalog", 0);
+/// Users can create functions with the names of built-in ones, so only `pg_catalog` is searched.
+/// The command-line tools set their search path themselves.
+const SEARCH_PATH: StartupSetting = ("search_path", "pg_catalog", 0);
 
-/// What only the administrator may say. Statements of ours may hold verifiers of passwords: no log
-/// has them, whatever is logged of others.
-const ADMINISTRATOR: [Own; 13] = [
+/// The settings that only a superuser may send. Mainstay's statements may contain password
+/// verifiers, so they are never logged, whatever is logged for other sessions.
+const FOR_SUPERUSER: [StartupSetting; 13] = [
     ("pg_stat_statements.track", "none", 0),
     ("session_replication_role", "origin", 0),
     ("session_preload_libraries", "", 0),
@@ -48,23 +49,23 @@ const ADMINISTRATOR: [Own; 13] = [
     ("log_error_verbosity", "default", 0),
 ];
 
-pub(super) fn administrator(version: &str) -> String {
-    options(version, ANYBODY.iter().chain([&PATH]).chain(&ADMINISTRATOR))
+pub(super) fn for_admin(version: &str) -> String {
+    format_options(version, FOR_ANY_ROLE.iter().chain([&SEARCH_PATH]).chain(&FOR_SUPERUSER))
 }
 
-pub(super) fn replication(version: &str) -> String {
-    options(version, ANYBODY.iter().chain([&PATH]))
+pub(super) fn for_replication(version: &str) -> String {
+    format_options(version, FOR_ANY_ROLE.iter().chain([&SEARCH_PATH]))
 }
 
-/// For tools, whoever they log in as.
-pub(super) fn tool(version: &str) -> String {
-    options(version, ANYBODY.iter())
+/// Returns the options for command-line tools, which are valid for any role.
+pub(super) fn for_tools(version: &str) -> String {
+    format_options(version, FOR_ANY_ROLE.iter())
 }
 
-fn options<'a>(version: &str, own: impl Iterator<Item = &'a Own>) -> String {
+fn format_options<'a>(version: &str, settings: impl Iterator<Item = &'a StartupSetting>) -> String {
     let major = version_key(version).first().copied().unwrap_or_default();
-    let known = own.filter(|(.., since)| *since <= major);
-    known
+    let supported = settings.filter(|(.., since)| *since <= major);
+    supported
         .map(|(name, value, _)| format!("-c {name}={}", value.replace(' ', "\\ ")))
         .collect::<Vec<_>>()
         .join(" ")
@@ -76,13 +77,13 @@ mod tests {
 
     #[test]
     fn a_server_is_told_what_it_knows() {
-        let old = administrator("15.18");
-        let new = administrator("17.2");
+        let old = for_admin("15.18");
+        let new = for_admin("17.2");
         assert!(old.contains("-c default_transaction_isolation=read\\ committed "));
         assert!(!old.contains("transaction_timeout"));
         assert!(new.contains("-c transaction_timeout=0"));
         assert!(new.contains("-c event_triggers=off"));
-        assert!(!replication("17.2").contains("log_"));
-        assert!(!tool("17.2").contains("search_path"));
+        assert!(!for_replication("17.2").contains("log_"));
+        assert!(!for_tools("17.2").contains("search_path"));
     }
 }

@@ -12,7 +12,7 @@ mod statements;
 use crate::{
     Postgres,
     cells::Cells,
-    connect::{admin, sql},
+    connect::{connect_admin, sql},
 };
 use async_trait::async_trait;
 use custom::{CustomParameters, LOOKAHEAD_BYTES, MOST_NAMES};
@@ -70,7 +70,7 @@ impl SessionHandover for Postgres {
     }
 
     async fn verifiers(&self, node: &Node) -> Result<PasswordVerifiers> {
-        let rows = admin(node)
+        let rows = connect_admin(node)
             .await?
             .query(login::STORED_KEYS, &[])
             .await

@@ -1,9 +1,10 @@
-//! `pg_receivewal` fills a new segment with zeros before it writes to it. If it dies meanwhile, it
-//! refuses that file for ever. An empty file it accepts.
+//! Repairs a segment that `pg_receivewal` left too short. The tool fills a new segment with zeros
+//! before it writes WAL to it. If it dies meanwhile, it refuses that file from then on, but it
+//! accepts an empty one.
 
 use crate::{
     connect::{Session, sql},
-    wal_names::PARTIAL,
+    wal_names::PARTIAL_SUFFIX,
 };
 use mainstay_drivers::{
     Result,
@@ -13,26 +14,29 @@ use mainstay_drivers::{
 };
 use std::{path::Path, time::Duration};
 
-/// The size of a segment, unless the log is being received.
-const SIZE: &str = "SELECT setting::int8 FROM pg_settings WHERE name = 'wal_segment_size'
+/// Selects the size of a WAL segment, unless `pg_receivewal` is connected.
+const SEGMENT_SIZE: &str = "SELECT setting::int8 FROM pg_settings WHERE name = 'wal_segment_size'
  AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = 'mainstay_log')";
 
-/// A file that was written to since may still be growing.
-const STILL: Duration = Duration::from_secs(5);
+/// A file that was modified more recently than this may still be growing.
+const MIN_AGE: Duration = Duration::from_secs(5);
 
-/// Before `pg_receivewal` connects.
-pub(super) async fn empty(node: &Node, session: &Session, spool: &Path) -> Result<()> {
+/// Truncates each partial segment that is too short and has only zeros. This must run before
+/// `pg_receivewal` connects.
+pub(super) async fn truncate_abandoned(node: &Node, session: &Session, spool: &Path) -> Result<()> {
     let size: Option<i64> = session
-        .query_opt_scalar(SIZE, &[])
+        .query_opt_scalar(SEGMENT_SIZE, &[])
         .await
         .map_err(sql("reading the size of a WAL segment"))?;
     let Some(size) = size.and_then(|size| u64::try_from(size).ok()) else { return Ok(()) };
     let is_short = |entry: &DirEntry| {
-        let is_still = |meta: &std::fs::Metadata| {
-            meta.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > STILL))
+        let is_abandoned = |meta: &std::fs::Metadata| {
+            meta.modified().is_ok_and(|modified| modified.elapsed().is_ok_and(|age| age > MIN_AGE))
         };
-        entry.file_name().to_string_lossy().ends_with(PARTIAL)
-            && entry.metadata().is_ok_and(|meta| (1..size).contains(&meta.len()) && is_still(&meta))
+        entry.file_name().to_string_lossy().ends_with(PARTIAL_SUFFIX)
+            && entry
+                .metadata()
+                .is_ok_and(|meta| (1..size).contains(&meta.len()) && is_abandoned(&meta))
             && files::read(entry.path()).is_ok_and(|bytes| bytes.iter().all(|byte| *byte == 0))
     };
     let short = files::read_dir(spool)?.flatten().filter(is_short);

@@ -12,14 +12,15 @@ use std::collections::BTreeMap;
 const MB: u64 = 1 << 20;
 const GB: u64 = 1 << 30;
 
-/// Shared memory that the server reserves for one session, for one lock of it, and for one lock of
-/// a serializable transaction: measured with `postgres -C shared_memory_size`.
-const SESSION: u64 = 8 << 10;
-const LOCK: u64 = 420;
-const SERIALIZABLE_LOCK: u64 = 250;
+/// The bytes of shared memory that the server reserves for one session, for one lock, and for one
+/// predicate lock. They were measured with `postgres -C shared_memory_size`.
+const SESSION_BYTES: u64 = 8 << 10;
+const LOCK_BYTES: u64 = 420;
+const PREDICATE_LOCK_BYTES: u64 = 250;
 
-/// What one session, or the log, may take by a single setting.
-const ALONE: [(&str, Resource); 8] = [
+/// The settings whose value is by itself an amount of memory or disk that a session or the WAL may
+/// use.
+const SIZE_SETTINGS: [(&str, Resource); 8] = [
     ("work_mem", Resource::Memory),
     ("maintenance_work_mem", Resource::Memory),
     ("temp_buffers", Resource::Memory),
@@ -31,27 +32,31 @@ const ALONE: [(&str, Resource); 8] = [
 ];
 
 pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<ResourceNeed> {
-    let all = parameters::all(version);
-    let text = |name: &str| {
+    let known = parameters::all(version);
+    let value = |name: &str| {
         settings
             .get(name)
             .cloned()
-            .or_else(|| Some(all.iter().find(|p| p.name == name)?.default.clone()))
+            .or_else(|| Some(known.iter().find(|p| p.name == name)?.default.clone()))
     };
-    let bytes = |name: &str| text(name).and_then(|v| parse_size(&v)).unwrap_or_default();
-    let count = |name: &str| text(name).and_then(|v| v.parse::<u64>().ok()).unwrap_or_default();
-    let alone = ALONE.iter().filter(|(name, _)| settings.contains_key(*name));
-    let mut needs: Vec<ResourceNeed> = alone
-        .map(|(name, of)| ResourceNeed { bytes: bytes(name), resource: *of, settings: vec![*name] })
+    let bytes = |name: &str| value(name).and_then(|v| parse_size(&v)).unwrap_or_default();
+    let count = |name: &str| value(name).and_then(|v| v.parse::<u64>().ok()).unwrap_or_default();
+    let chosen_sizes = SIZE_SETTINGS.iter().filter(|(name, _)| settings.contains_key(*name));
+    let mut needs: Vec<ResourceNeed> = chosen_sizes
+        .map(|(name, resource)| ResourceNeed {
+            bytes: bytes(name),
+            resource: *resource,
+            settings: vec![*name],
+        })
         .collect();
     let sessions = count("max_connections")
         + count("max_worker_processes")
         + count("max_prepared_transactions");
-    let each = SESSION
-        + LOCK * count("max_locks_per_transaction")
-        + SERIALIZABLE_LOCK * count("max_pred_locks_per_transaction");
+    let bytes_per_session = SESSION_BYTES
+        + LOCK_BYTES * count("max_locks_per_transaction")
+        + PREDICATE_LOCK_BYTES * count("max_pred_locks_per_transaction");
     let buffers = bytes("shared_buffers");
-    let limits = sessions.saturating_mul(each);
+    let session_bytes = sessions.saturating_mul(bytes_per_session);
     let mut names = vec![
         "shared_buffers",
         "max_connections",
@@ -60,65 +65,66 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<R
         "max_worker_processes",
         "max_prepared_transactions",
     ];
-    if limits > buffers {
+    if session_bytes > buffers {
         names.rotate_left(1);
     }
     needs.push(ResourceNeed {
-        bytes: buffers.saturating_add(limits),
+        bytes: buffers.saturating_add(session_bytes),
         resource: Resource::Memory,
         settings: names,
     });
     needs
 }
 
-/// A quarter of the share for cached pages, as PostgreSQL's manual has it; sessions share the rest
-/// with the system's page cache.
+/// Recommends a quarter of the share for `shared_buffers`, as PostgreSQL's manual does. Sessions
+/// and the system's page cache use the rest.
 pub(super) fn recommended(version: &str, share: &ResourceShare) -> Vec<RecommendedSetting> {
     let memory = share.memory_bytes;
-    let within =
-        |bytes: u64, least: u64, most: u64| format_size((bytes / MB * MB).clamp(least, most));
+    let clamped = |bytes: u64, min: u64, max: u64| format_size((bytes / MB * MB).clamp(min, max));
     let connections = (memory / (40 * MB) / 50 * 50).clamp(50, 300);
-    let of = format!("of the {} of memory available to one node here", approximate_size(memory));
-    let mut all = vec![
+    let of_memory =
+        format!("of the {} of memory available to one node here", approximate_size(memory));
+    let mut settings = vec![
         (
             "shared_buffers",
-            within(memory / 4 / (64 * MB) * (64 * MB), 32 * MB, 8 * GB),
-            format!("a quarter {of}"),
+            clamped(memory / 4 / (64 * MB) * (64 * MB), 32 * MB, 8 * GB),
+            format!("a quarter {of_memory}"),
         ),
         (
             "effective_cache_size",
-            within(memory / 4 * 3, 64 * MB, 1024 * GB),
-            format!("three quarters {of}"),
+            clamped(memory / 4 * 3, 64 * MB, 1024 * GB),
+            format!("three quarters {of_memory}"),
         ),
         (
             "maintenance_work_mem",
-            within(memory / 16, 32 * MB, GB),
-            format!("a sixteenth {of}, at most 1GB"),
+            clamped(memory / 16, 32 * MB, GB),
+            format!("a sixteenth {of_memory}, at most 1GB"),
         ),
         (
             "work_mem",
-            within(memory / 4 / connections, 4 * MB, 64 * MB),
-            format!("a quarter {of}, for {connections} sessions"),
+            clamped(memory / 4 / connections, 4 * MB, 64 * MB),
+            format!("a quarter {of_memory}, for {connections} sessions"),
         ),
         (
             "max_connections",
             connections.to_string(),
-            format!("40MB for each session {of}, at most 300"),
+            format!("40MB for each session {of_memory}, at most 300"),
         ),
-        (crate::monitoring::TRACK, "top".into(), "to show top queries".into()),
+        (crate::monitoring::TRACK_SETTING, "top".into(), "to show top queries".into()),
         ("log_min_duration_statement", "1000".into(), "to find slow queries in the log".into()),
         ("log_lock_waits", "on".into(), "to find long waits for locks in the log".into()),
     ];
     if share.cpus > 8 {
         let reason = format!("one for each of the {} CPUs", share.cpus);
-        all.push(("max_worker_processes", share.cpus.min(1024).to_string(), reason.clone()));
-        all.push(("max_parallel_workers", share.cpus.min(1024).to_string(), reason));
+        settings.push(("max_worker_processes", share.cpus.min(1024).to_string(), reason.clone()));
+        settings.push(("max_parallel_workers", share.cpus.min(1024).to_string(), reason));
     }
     let defaults = parameters::all(version);
     let is_default =
         |name: &str, value: &str| defaults.iter().any(|p| p.name == name && p.default == value);
-    all.retain(|(name, value, _)| !is_default(name, value));
-    all.into_iter()
+    settings.retain(|(name, value, _)| !is_default(name, value));
+    settings
+        .into_iter()
         .map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
         .collect()
 }

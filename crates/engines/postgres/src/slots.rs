@@ -1,15 +1,15 @@
-//! The replication slots that users have made. From version 17 on, replicas copy the logical slots
-//! that are marked for failover.
+//! Manages the replication slots that users have created. From version 17 on, replicas copy the
+//! logical slots that are marked for failover.
 
 use crate::{
     Postgres,
     access::{ADMIN, port},
     cells::Cells,
-    config::{ARCHIVE_SLOT, auto_conf, read_auto_conf, slot_name},
-    connect::{Session, admin, ident, literal, sql},
+    config::{ARCHIVE_SLOT, auto_conf_path, read_auto_conf, slot_name},
+    connect::{Session, connect_admin, ident, literal, sql},
     names::Name,
     replicate::drop_slot,
-    slot_sync::{has_failover, syncs},
+    slot_sync::{is_enabled, supports_failover},
     tools::Tool,
 };
 use async_trait::async_trait;
@@ -18,9 +18,9 @@ use mainstay_engine_support::{arg, private_file, remove_dir};
 use mainstay_model::db_user::ReplicationSlot;
 use std::{path::Path, time::Duration};
 
-/// The column `failover` is read through JSON, as older versions lack it. Slots that copy a table
-/// of a subscription are short-lived.
-const ALL: &str = "
+/// Lists the slots. The column `failover` is read through JSON, as older versions lack it. The
+/// short-lived slots of a subscription's table copy are left out.
+const SLOTS: &str = "
 SELECT slot_name::text, textsend(database::text), active, wal_status IS NOT DISTINCT FROM 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
        greatest(pg_wal_lsn_diff(coalesce(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn),
                                 restart_lsn), 0)::bigint,
@@ -35,24 +35,24 @@ impl SlotManager for Postgres {
     }
 
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>> {
-        list(&admin(node).await?, node).await
+        list_user_slots(&connect_admin(node).await?, node).await
     }
 
     async fn enable_failover(&self, node: &Node) -> Result<()> {
-        if !has_failover(node) {
+        if !supports_failover(node) {
             return Ok(());
         }
-        let session = admin(node).await?;
-        let mut slots = list(&session, node).await?;
+        let session = connect_admin(node).await?;
+        let mut slots = list_user_slots(&session, node).await?;
         slots.retain(|slot| !slot.is_physical());
         for slot in slots.iter().filter(|slot| !slot.failover && !slot.lost) {
             mark_for_failover(node, &slot.name).await?;
         }
-        wait_for_replicas(&session).await?;
+        set_synchronized_slots(&session).await?;
         if slots.is_empty() {
             return Ok(());
         }
-        // A copy is complete only when the slot has moved past such a record.
+        // A replica's copy of a slot is complete only when the slot has moved past such a record.
         session
             .batch_execute("SELECT pg_log_standby_snapshot()")
             .await
@@ -60,8 +60,8 @@ impl SlotManager for Postgres {
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
-        let session = admin(node).await?;
-        if list(&session, node).await?.iter().any(|slot| slot.name == name) {
+        let session = connect_admin(node).await?;
+        if list_user_slots(&session, node).await?.iter().any(|slot| slot.name == name) {
             drop_slot(&session, name).await
         } else {
             Ok(())
@@ -69,8 +69,8 @@ impl SlotManager for Postgres {
     }
 
     async fn list_synced(&self, node: &Node) -> Result<Vec<String>> {
-        let session = admin(node).await?;
-        // The process that copies them sleeps for up to 30 s, or until a reload.
+        let session = connect_admin(node).await?;
+        // The slot sync worker sleeps for up to 30 s, or until a reload.
         const WAKE: &str =
             "SELECT pg_reload_conf() FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
         session.batch_execute(WAKE).await.map_err(sql("copying the replication slots"))?;
@@ -79,7 +79,7 @@ impl SlotManager for Postgres {
             .query_scalar(COPIED, &[])
             .await
             .map_err(sql("listing the copies of replication slots"))?;
-        Ok(list(&session, node)
+        Ok(list_user_slots(&session, node)
             .await?
             .into_iter()
             .filter(|slot| !slot.lost && copied.contains(&slot.name))
@@ -88,24 +88,26 @@ impl SlotManager for Postgres {
     }
 }
 
-/// Copying needs a database in the address of the primary, which earlier versions of Mainstay did
-/// not write.
+/// Adds `dbname` to `primary_conninfo`. Slot synchronization needs it, and earlier versions of
+/// Mainstay did not write it.
 pub(super) async fn prepare_start(node: &Node) -> Result<()> {
-    let written = if syncs(node) { read_auto_conf(&node.paths.data).await? } else { String::new() };
-    if !written.contains(" connect_timeout=") || written.contains(" dbname=") {
+    let current =
+        if is_enabled(node) { read_auto_conf(&node.paths.data).await? } else { String::new() };
+    if !current.contains(" connect_timeout=") || current.contains(" dbname=") {
         return Ok(());
     }
-    let content = written.replace(" connect_timeout=", " dbname=postgres connect_timeout=");
-    node.put_files(vec![private_file(auto_conf(&node.paths.data), content)]).await
+    let content = current.replace(" connect_timeout=", " dbname=postgres connect_timeout=");
+    node.put_files(vec![private_file(auto_conf_path(&node.paths.data), content)]).await
 }
 
-/// Whether Mainstay has made a physical slot with this name, for a replica or for the WAL archive.
-pub(super) fn is_own(cluster: &str, slot: &str) -> bool {
+/// Whether Mainstay has created a physical slot with this name, for a replica or for the WAL
+/// archive.
+pub(super) fn is_managed(cluster: &str, slot: &str) -> bool {
     let number = slot.strip_prefix(&slot_name(cluster)).and_then(|rest| rest.strip_prefix('_'));
     slot == ARCHIVE_SLOT || number.is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-async fn list(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
+async fn list_user_slots(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
     let slot = |row: &tokio_postgres::Row| {
         let lost: bool = row.cell(3)?;
         Ok(ReplicationSlot {
@@ -118,18 +120,18 @@ async fn list(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
             failover: row.cell(6)?,
         })
     };
-    let rows = session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?;
+    let rows = session.query(SLOTS, &[]).await.map_err(sql("listing the replication slots"))?;
     let mut slots = rows.iter().map(slot).collect::<Result<Vec<ReplicationSlot>>>()?;
     slots.retain(|slot| {
-        !(slot.is_physical() && is_own(node.plan.cluster_name.as_str(), &slot.name))
+        !(slot.is_physical() && is_managed(node.plan.cluster_name.as_str(), &slot.name))
     });
     Ok(slots)
 }
 
-/// Only the replication protocol can do this, and only with a slot that is not in use: its consumer
-/// has to connect again.
+/// Marks a slot for failover. Only the replication protocol can do this, and only while the slot is
+/// not in use, so its consumer has to reconnect.
 async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
-    let end = format!(
+    let terminate = format!(
         "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = {}",
         literal(slot)
     );
@@ -148,7 +150,7 @@ async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
         "-d",
         "dbname=postgres replication=database",
         "-c",
-        &end,
+        &terminate,
         "-c",
         &mark,
     ];
@@ -160,21 +162,21 @@ async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
         stdin: vec![],
         timeout: Duration::from_secs(30),
     };
-    tool.succeed(node).await.map(drop)
+    tool.run_checked(node).await.map(drop)
 }
 
-/// Consumers get a change only when the connected replicas have it, so that none is ahead of a
-/// replica that takes over.
-async fn wait_for_replicas(session: &Session) -> Result<()> {
+/// Sets `synchronized_standby_slots` to the connected replicas. Consumers then get a change only
+/// when those replicas have it, so that none is ahead of a replica that is promoted.
+async fn set_synchronized_slots(session: &Session) -> Result<()> {
     const CHANGED: &str = "
 SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') AS wanted
                       FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
                      WHERE slot_type = 'physical' AND NOT temporary AND state = 'streaming' AND slot_name <> $1
                        AND slot_name = replace(application_name, '-', '_')) connected
  WHERE wanted <> current_setting('synchronized_standby_slots')";
-    let doing = "changing which replicas the replication slots wait for";
+    let action = "changing which replicas the replication slots wait for";
     let changed: Option<String> =
-        session.query_opt_scalar(CHANGED, &[&ARCHIVE_SLOT]).await.map_err(sql(doing))?;
+        session.query_opt_scalar(CHANGED, &[&ARCHIVE_SLOT]).await.map_err(sql(action))?;
     let Some(slots) = changed else { return Ok(()) };
     session
         .batch_execute(&format!(
@@ -182,20 +184,20 @@ SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name
             literal(&slots)
         ))
         .await
-        .map_err(sql(doing))?;
-    session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))
+        .map_err(sql(action))?;
+    session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(action))
 }
 
 pub(super) async fn remove_all(session: &Session, node: &Node) -> Result<()> {
-    for slot in list(session, node).await? {
+    for slot in list_user_slots(session, node).await? {
         drop_slot(session, &slot.name).await?;
     }
     Ok(())
 }
 
-/// From the data of a stopped server that will not be a primary: they would hold WAL back, and be
-/// in the way of their copies.
-pub(super) async fn remove_stopped(data: &Path) -> Result<()> {
+/// Deletes the slots in the data directory of a stopped server that will not be a primary, except
+/// that of the WAL archive. They would retain WAL, and block synchronized slots of the same names.
+pub(super) async fn remove_from_data_dir(data: &Path) -> Result<()> {
     for entry in files::read_dir(data.join("pg_replslot")).into_iter().flatten().flatten() {
         if entry.file_name() != ARCHIVE_SLOT {
             remove_dir(&entry.path()).await?;
@@ -211,10 +213,10 @@ mod tests {
     #[test]
     fn only_the_slots_of_nodes_and_of_the_archive_are_own() {
         for slot in ["my_shop_2", "my_shop_14", "mainstay_log"] {
-            assert!(is_own("my-shop", slot), "{slot}");
+            assert!(is_managed("my-shop", slot), "{slot}");
         }
         for slot in ["my_shop", "my_shop_", "my_shop_copy", "my_shop2", "standby_1"] {
-            assert!(!is_own("my-shop", slot), "{slot}");
+            assert!(!is_managed("my-shop", slot), "{slot}");
         }
     }
 }

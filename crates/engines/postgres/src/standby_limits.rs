@@ -6,54 +6,59 @@
 //! works whatever happened after a limit was lowered: restarts in any order, a power failure, or a
 //! new copy of the data.
 
-use crate::{parameters, tools::control_file};
+use crate::{parameters, tools::read_control_data};
 use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
     files,
 };
 
-/// What `pg_controldata` calls them.
+/// Each setting, with its label in the output of `pg_controldata`.
 const LIMITS: [(&str, &str); 5] = [
     ("max_connections", "max_connections setting"),
     ("max_worker_processes", "max_worker_processes setting"),
-    (SENDERS, "max_wal_senders setting"),
-    (PREPARED, "max_prepared_xacts setting"),
+    (WAL_SENDERS_SETTING, "max_wal_senders setting"),
+    (PREPARED_SETTING, "max_prepared_xacts setting"),
     ("max_locks_per_transaction", "max_locks_per_xact setting"),
 ];
 
-pub(super) const SENDERS: &str = "max_wal_senders";
-pub(super) const PREPARED: &str = "max_prepared_transactions";
+pub(super) const WAL_SENDERS_SETTING: &str = "max_wal_senders";
+pub(super) const PREPARED_SETTING: &str = "max_prepared_transactions";
 
-/// Twice what PostgreSQL's own walsenders need for a deploy with two replicas and two backups.
-const MAX_WAL_SENDERS: i64 = 16;
+/// The default, which is twice the WAL senders that two replicas and two backups need.
+const DEFAULT_WAL_SENDERS: i64 = 16;
 
-pub(super) fn is_one(name: &str) -> bool {
+pub(super) fn is_limit(name: &str) -> bool {
     LIMITS.iter().any(|(limit, _)| *limit == name)
 }
 
-/// The connections for replicas and backups that this node allows.
+/// Returns the node's value of `max_wal_senders`.
 pub(super) fn wal_senders(node: &Node) -> String {
-    node.plan.settings.get(SENDERS).cloned().unwrap_or_else(|| MAX_WAL_SENDERS.to_string())
+    node.plan
+        .settings
+        .get(WAL_SENDERS_SETTING)
+        .cloned()
+        .unwrap_or_else(|| DEFAULT_WAL_SENDERS.to_string())
 }
 
-/// The node with its limits raised to what its data demand. A primary's data demand nothing.
-pub(super) async fn startable(node: &Node) -> Result<Node> {
+/// Returns the node with its limits raised to those in its control file. A served primary needs no
+/// change.
+pub(super) async fn with_required_limits(node: &Node) -> Result<Node> {
     let mut node = node.clone();
     let is_replica = files::is_file(node.paths.data.join("standby.signal"));
     if !is_replica && node.exposure == Exposure::Served {
         return Ok(node);
     }
-    let text = control_file(&node).await?;
-    let wanted = parameters::wanted(&node.plan);
+    let control = read_control_data(&node).await?;
+    let planned = parameters::planned_settings(&node.plan);
     for (name, label) in LIMITS {
-        let Some(demanded) = number_after(&text, label) else { continue };
-        let listed = wanted.iter().find(|w| w.name == name);
-        let now = listed
-            .and_then(|w| w.value.as_deref().unwrap_or(w.default).parse().ok())
-            .unwrap_or(MAX_WAL_SENDERS);
-        if demanded > now {
-            node.plan.settings.insert(name.into(), demanded.to_string());
+        let Some(required) = number_after(&control, label) else { continue };
+        let listed = planned.iter().find(|setting| setting.name == name);
+        let configured = listed
+            .and_then(|setting| setting.value.as_deref().unwrap_or(setting.default).parse().ok())
+            .unwrap_or(DEFAULT_WAL_SENDERS);
+        if required > configured {
+            node.plan.settings.insert(name.into(), required.to_string());
         }
     }
     Ok(node)

@@ -3,7 +3,7 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin_in, databases, sql},
+    connect::{Session, connect_admin_to, list_databases, sql},
     edition,
     names::Name,
     unlogged,
@@ -12,14 +12,15 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::UnloggedTable;
 use std::collections::BTreeMap;
 
-/// Tables whose rows are recorded one by one, the largest of each database.
+/// The number of tables in each database whose rows are recorded. The largest ones are chosen.
 const TABLES_LISTED: usize = 200;
 
-/// Rows as the planner expects them: as dense as they were when the table was last looked through,
-/// in the file as it is now. That is as true right after a restore, a crash or on a replica, where
-/// the server's own counters begin anew; where a table was never looked through, or is unlogged, it
-/// is unknown (NULL). Sizes are asked of the file, not of the table, which may be locked for hours;
-/// beyond its first gigabyte the last count of pages has to do.
+/// Lists the tables with their estimated rows: the rows per page at the last `ANALYZE` or `VACUUM`,
+/// times the current pages. Unlike the server's counters, this also works after a restore, after a
+/// crash and on a replica. The estimate is NULL for a table that is unlogged or was never analyzed.
+///
+/// The size is that of the file, as the table may be locked for hours. For a table above 1 GB,
+/// `relpages` is used.
 const TABLES: &str = "
 SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages = 0 THEN 0 WHEN relpages > 0 AND reltuples >= 0 THEN (reltuples / relpages * pages)::bigint END AS rows
   FROM (SELECT n.nspname::text || '.' || c.relname::text AS name, c.reltuples::float8 AS reltuples, c.relpages, c.relpersistence = 'u' AS is_unlogged,
@@ -33,14 +34,14 @@ SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages
 
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct DatabaseSurvey {
-    /// `tables.<database>`.
+    /// The number of tables, under the key `tables.<database>`.
     pub tables: BTreeMap<String, u64>,
-    /// `live_rows.<database>.<schema>.<table>` where that is known, and the number of `databases`:
-    /// that one may grow by what a restore adds. Earlier versions wrote `rows.`, with 0 for what
-    /// was unknown.
+    /// The known row estimates, under the key `live_rows.<database>.<schema>.<table>`, and the
+    /// number of `databases`, which a restore may raise. Earlier versions used the prefix `rows.`,
+    /// with 0 for an unknown number.
     pub rows: BTreeMap<String, u64>,
     pub unlogged: Vec<UnloggedTable>,
-    /// Every role but PostgreSQL's own.
+    /// All roles except the predefined ones.
     pub roles: Vec<String>,
     /// The edition's extension and its version.
     pub extension: BTreeMap<String, String>,
@@ -56,15 +57,15 @@ impl DatabaseSurvey {
             .map(|row| Ok(Name::new(row.cell(0)?).to_string()))
             .collect::<Result<_>>()?;
         let mut survey = DatabaseSurvey { roles, ..DatabaseSurvey::default() };
-        for (_, database) in databases(session).await? {
-            survey.database(node, &database).await?;
+        for (_, database) in list_databases(session).await? {
+            survey.add_database(node, &database).await?;
         }
         survey.rows.insert("databases".into(), survey.tables.len() as u64);
         Ok(survey)
     }
 
-    async fn database(&mut self, node: &Node, database: &Name) -> Result<()> {
-        let Some(session) = admin_in(node, database).await? else { return Ok(()) };
+    async fn add_database(&mut self, node: &Node, database: &Name) -> Result<()> {
+        let Some(session) = connect_admin_to(node, database).await? else { return Ok(()) };
         let tables = session
             .query(TABLES, &[])
             .await
@@ -77,7 +78,7 @@ impl DatabaseSurvey {
                 rows.unsigned_abs(),
             );
         }
-        if let Some(edition) = edition::of(node) {
+        if let Some(edition) = edition::for_node(node) {
             self.extension.extend(
                 edition
                     .version(&session)
@@ -85,17 +86,17 @@ impl DatabaseSurvey {
                     .map(|version| (edition.extension.to_string(), version)),
             );
         }
-        self.unlogged.extend(unlogged::of_database(node, &session, database).await?);
+        self.unlogged.extend(unlogged::list_in_database(node, &session, database).await?);
         Ok(())
     }
 
-    /// Counts that both surveys agree on: those hold at every moment between them too, as far as
-    /// counting can tell.
-    pub fn unchanged(&self, later: &DatabaseSurvey) -> BTreeMap<String, u64> {
+    /// Returns the table counts that are equal in both surveys, and so presumably at every moment
+    /// between them.
+    pub fn unchanged_counts(&self, later: &DatabaseSurvey) -> BTreeMap<String, u64> {
         self.tables
             .iter()
             .filter(|(key, count)| later.tables.get(*key) == Some(count))
-            .map(|(k, c)| (k.clone(), *c))
+            .map(|(key, count)| (key.clone(), *count))
             .collect()
     }
 }

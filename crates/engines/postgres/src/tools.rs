@@ -1,4 +1,4 @@
-//! PostgreSQL's own programs, run next to the data, and what `pg_controldata` says.
+//! Runs PostgreSQL's own programs, and parses LSNs and the output of `pg_controldata`.
 
 use crate::{session_options, wal_names::segment_name};
 use mainstay_drivers::{
@@ -10,12 +10,12 @@ use mainstay_engine_support::{arg, environment, host_files, last_words};
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{ops::Range, path::Path, time::Duration};
 
-/// How long a tool may do nothing that waits for another server, which may write down all of a
-/// large cache first. What moves is waited for, however long all of it takes.
-pub(super) const LONG: Duration = Duration::from_secs(30 * 60);
-pub(super) const SHORT: Duration = Duration::from_secs(60);
+/// How long a tool may make no progress while it waits for another server, which may first have to
+/// flush a large cache. A tool that makes progress has no time limit.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One run of a program from the node's own version.
+/// One run of a program of the node's PostgreSQL version.
 pub(super) struct Tool<'a> {
     pub name: &'a str,
     pub args: Vec<String>,
@@ -25,29 +25,29 @@ pub(super) struct Tool<'a> {
 }
 
 impl Tool<'_> {
-    /// Runs it to its end, whatever the end is.
+    /// Runs the tool, and returns its output with any exit status.
     pub async fn run(self, node: &Node) -> Result<ToolOutput> {
-        node.runtime.exec(self.exec(node)?).await
+        node.runtime.exec(self.command(node)?).await
     }
 
-    /// The same for data of any size.
-    pub async fn run_on(self, node: &Node, files: ToolStreams) -> Result<ToolOutput> {
-        node.runtime.exec_with_streams(self.exec(node)?, files).await
+    /// Like `run`, but with files as input and output, for data of any size.
+    pub async fn run_with_streams(self, node: &Node, streams: ToolStreams) -> Result<ToolOutput> {
+        node.runtime.exec_with_streams(self.command(node)?, streams).await
     }
 
-    /// The run, for callers that connect its input and output.
-    pub fn exec(self, node: &Node) -> Result<ToolCommand> {
+    /// Builds the command, for callers that connect its input and output themselves.
+    pub fn command(self, node: &Node) -> Result<ToolCommand> {
         let program = node.installed.bin_dir.join(self.name);
         if !host_files::is_file(&program) {
-            let sentence = format!(
+            let message = format!(
                 "{} is missing in {}; reinstall the server package",
                 self.name,
                 node.installed.bin_dir.display()
             );
-            return Err(Error::failed(ErrorCode::ToolMissing, sentence));
+            return Err(Error::failed(ErrorCode::ToolMissing, message));
         }
         let mut env = environment(node);
-        env.insert("PGOPTIONS".into(), session_options::tool(&node.installed.version));
+        env.insert("PGOPTIONS".into(), session_options::for_tools(&node.installed.version));
         env.extend(self.env.into_iter().map(|(k, v)| (k.to_string(), v)));
         Ok(ToolCommand {
             env,
@@ -57,26 +57,26 @@ impl Tool<'_> {
         })
     }
 
-    /// Runs it and turns every end but 0 into an error with the tool's own last words.
-    pub async fn succeed(self, node: &Node) -> Result<ToolOutput> {
+    /// Runs the tool. An exit status other than 0 becomes an error with the tool's last lines.
+    pub async fn run_checked(self, node: &Node) -> Result<ToolOutput> {
         let name = self.name.to_string();
         let out = self.run(node).await?;
         if out.status == 0 {
             return Ok(out);
         }
-        let said = last_words(&out);
+        let detail = last_words(&out);
         Err(Error::failed(
             ErrorCode::ToolFailed,
             format!(
-                "{name} for node {} failed (exit status {}): {said}",
+                "{name} for node {} failed (exit status {}): {detail}",
                 node.plan.name, out.status
             ),
         ))
     }
 }
 
-/// The last arguments of `pg_waldump`, which select a `range` of the WAL in `dir`. The range must
-/// not be empty.
+/// Returns the last arguments of `pg_waldump`, which select a `range` of the WAL in `dir`. The
+/// range must not be empty.
 ///
 /// Without the name of a segment, the tool takes the segment size from the first file that the
 /// directory lists. It fails if that is one which the server has filled with zeros for later use.
@@ -86,26 +86,27 @@ pub(super) fn waldump_range(
     segment_bytes: u64,
     range: Range<u64>,
 ) -> Vec<String> {
-    let segment = |at: u64| segment_name(timeline, at / segment_bytes, segment_bytes);
+    let segment = |lsn: u64| segment_name(timeline, lsn / segment_bytes, segment_bytes);
     vec![
         format!("--path={}", arg(dir)),
-        format!("--start={}", lsn(range.start)),
-        format!("--end={}", lsn(range.end)),
+        format!("--start={}", format_lsn(range.start)),
+        format!("--end={}", format_lsn(range.end)),
         segment(range.start),
         segment(range.end - 1),
     ]
 }
 
-/// A data directory's control file as text, whether its server runs or not.
-pub(super) async fn control_file(node: &Node) -> Result<String> {
+/// Returns the output of `pg_controldata`, whether the server runs or not.
+pub(super) async fn read_control_data(node: &Node) -> Result<String> {
     let args = vec!["-D".into(), arg(&node.paths.data)];
-    let out = Tool { name: "pg_controldata", args, env: vec![], stdin: vec![], timeout: SHORT }
-        .succeed(node)
-        .await?;
+    let out =
+        Tool { name: "pg_controldata", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT }
+            .run_checked(node)
+            .await?;
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())
 }
 
-/// What a stopped data directory says of itself.
+/// The fields of `pg_control` that Mainstay uses.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ControlData {
     pub state: String,
@@ -117,7 +118,7 @@ pub(super) struct ControlData {
 
 impl ControlData {
     pub async fn read(node: &Node) -> Result<ControlData> {
-        ControlData::parse(&control_file(node).await?).ok_or_else(|| {
+        ControlData::parse(&read_control_data(node).await?).ok_or_else(|| {
             Error::integrity(format!(
                 "the control file in {} is not readable",
                 node.paths.data.display()
@@ -127,7 +128,7 @@ impl ControlData {
 
     fn parse(text: &str) -> Option<ControlData> {
         let value = |key: &str| {
-            text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':')).map(str::trim)
+            text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':')).map(str::trim)
         };
         Some(ControlData {
             state: value("Database cluster state")?.into(),
@@ -142,14 +143,14 @@ impl ControlData {
         self.state == "shut down" || self.state == "shut down in recovery"
     }
 
-    /// One past the start of the last checkpoint record: records are replayed whole, so a replica
-    /// whose replay position reached this holds the record to its end.
+    /// Returns the position one byte after the start of the last checkpoint record. Records are
+    /// replayed whole, so a replica that has reached this position has the complete record.
     pub fn position(&self) -> WalPosition {
-        position(&self.system_identifier, self.timeline, self.checkpoint + 1)
+        wal_position(&self.system_identifier, self.timeline, self.checkpoint + 1)
     }
 }
 
-/// `0/6000028` -> bytes since the beginning of the log.
+/// Parses an LSN such as `0/6000028`.
 pub(super) fn parse_lsn(text: &str) -> Option<u64> {
     let (high, low) = text.trim().split_once('/')?;
     Some(
@@ -158,14 +159,14 @@ pub(super) fn parse_lsn(text: &str) -> Option<u64> {
     )
 }
 
-pub(super) fn lsn(bytes: u64) -> String {
+pub(super) fn format_lsn(bytes: u64) -> String {
     format!("{:X}/{:X}", bytes >> 32, bytes & 0xffff_ffff)
 }
 
-/// A position's history is system identifier and timeline: after a promotion an old primary's
-/// further writes must not compare with those of the new one.
-pub(super) fn position(system: &str, timeline: u32, bytes: u64) -> WalPosition {
-    WalPosition::from_bytes(format!("{system}/{timeline}"), lsn(bytes), bytes)
+/// Builds a WAL position whose history is the system identifier and the timeline. After a
+/// promotion, the old primary's later positions are then not comparable with the new primary's.
+pub(super) fn wal_position(system: &str, timeline: u32, bytes: u64) -> WalPosition {
+    WalPosition::from_bytes(format!("{system}/{timeline}"), format_lsn(bytes), bytes)
 }
 
 #[cfg(test)]
@@ -176,7 +177,7 @@ mod tests {
     fn log_positions_read_back() {
         for (text, bytes) in [("0/6000028", 0x600_0028), ("16/B374D848", 0x16_b374_d848)] {
             assert_eq!(parse_lsn(text), Some(bytes));
-            assert_eq!(lsn(bytes), text);
+            assert_eq!(format_lsn(bytes), text);
         }
         assert_eq!(parse_lsn("6000028"), None);
     }
@@ -202,10 +203,10 @@ mod tests {
                     Latest checkpoint location:           0/1752D30\n\
                     Latest checkpoint's TimeLineID:       3\n\
                     Data page checksum version:           1\n";
-        let c = ControlData::parse(text).unwrap();
-        assert!(c.is_shut_down());
-        assert!(c.data_checksums);
-        assert_eq!(c.position(), position("7710355847522381633", 3, 0x175_2d31));
+        let control = ControlData::parse(text).unwrap();
+        assert!(control.is_shut_down());
+        assert!(control.data_checksums);
+        assert_eq!(control.position(), wal_position("7710355847522381633", 3, 0x175_2d31));
         assert_eq!(ControlData::parse("nothing"), None);
     }
 }

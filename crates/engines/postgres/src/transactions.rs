@@ -1,4 +1,4 @@
-//! Transactions of clients that are prepared, last long, or wait long for a lock.
+//! Finds the client transactions that are prepared, last long, or wait long for a lock.
 
 use crate::{
     cells::Cells,
@@ -12,12 +12,12 @@ use mainstay_model::{
 };
 use tokio_postgres::Row;
 
-const DOING: &str = "reading the open transactions";
-const OF_CLIENTS: &str =
+const ACTION: &str = "reading the open transactions";
+const IS_CLIENT: &str =
     "backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
 pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<PreparedTransaction>> {
-    let all = format!(
+    let query = format!(
         "SELECT textsend(gid), textsend(owner::text), textsend(database::text), extract(epoch FROM now() - prepared)::bigint
            FROM pg_prepared_xacts ORDER BY prepared LIMIT {MAX_PREPARED}"
     );
@@ -37,43 +37,43 @@ pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<Prepa
             rollback,
         })
     };
-    session.query(&all, &[]).await.map_err(sql(DOING))?.iter().map(transaction).collect()
+    session.query(&query, &[]).await.map_err(sql(ACTION))?.iter().map(transaction).collect()
 }
 
 pub(super) async fn longest(session: &Session) -> Result<Option<SlowSession>> {
-    earliest(
+    oldest_slow_session(
         session,
-        &format!("SELECT pid, xact_start AS since FROM pg_stat_activity WHERE {OF_CLIENTS}"),
+        &format!("SELECT pid, xact_start AS since FROM pg_stat_activity WHERE {IS_CLIENT}"),
     )
     .await
 }
 
-/// Applications wait for advisory locks on purpose, for example to elect a leader.
+/// Ignores advisory locks, for which applications wait on purpose, for example to elect a leader.
 pub(super) async fn longest_lock_wait(session: &Session) -> Result<Option<SlowSession>> {
-    let waits = format!(
+    let waiting_sessions = format!(
         "SELECT pid, waitstart AS since FROM pg_locks JOIN pg_stat_activity USING (pid)
-          WHERE NOT granted AND locktype <> 'advisory' AND {OF_CLIENTS}"
+          WHERE NOT granted AND locktype <> 'advisory' AND {IS_CLIENT}"
     );
-    earliest(session, &waits).await
+    oldest_slow_session(session, &waiting_sessions).await
 }
 
-/// Pairs of a session that waits and one that it waits for.
-pub(super) async fn waits(session: &Session) -> Result<Vec<(u64, u64)>> {
+/// Returns pairs of a waiting session and a session that blocks it.
+pub(super) async fn blocking_pairs(session: &Session) -> Result<Vec<(u64, u64)>> {
     const WAITS: &str = "SELECT pid::bigint, unnest(pg_blocking_pids(pid))::bigint FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
     let mut pairs = vec![];
-    for row in session.query(WAITS, &[]).await.map_err(sql(DOING))? {
+    for row in session.query(WAITS, &[]).await.map_err(sql(ACTION))? {
         pairs.extend(row.count(0)?.zip(row.count(1)?));
     }
     Ok(pairs)
 }
 
-/// `sessions` selects `pid` and `since`.
-async fn earliest(session: &Session, sessions: &str) -> Result<Option<SlowSession>> {
-    let first = format!(
+/// Returns the oldest slow session. The query `sessions` selects `pid` and `since`.
+async fn oldest_slow_session(session: &Session, sessions: &str) -> Result<Option<SlowSession>> {
+    let query = format!(
         "SELECT pid::bigint, extract(epoch FROM now() - since)::bigint FROM ({sessions}) sessions
           WHERE since < now() - interval '{SLOW_SESSION_SECONDS} seconds' ORDER BY since LIMIT 1"
     );
-    let Some(row) = session.query_opt(&first, &[]).await.map_err(sql(DOING))? else {
+    let Some(row) = session.query_opt(&query, &[]).await.map_err(sql(ACTION))? else {
         return Ok(None);
     };
     Ok(row.count(0)?.zip(row.count(1)?).map(|(session, seconds)| SlowSession {

@@ -11,7 +11,8 @@ use mainstay_model::Error;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
-/// The offered extensions that their makers do not mark as trusted.
+/// The offered extensions that their authors do not mark as trusted. Mainstay marks its copies of
+/// them.
 pub(super) const MARKED: [&str; 9] = [
     "earthdistance",
     "hypopg",
@@ -21,25 +22,27 @@ pub(super) const MARKED: [&str; 9] = [
     "postgis",
     "postgis_topology",
     "rum",
-    DECLARATIVE,
+    UNGUARDED,
 ];
 
-/// Its script only declares types and functions in C, like those of PostgreSQL's own trusted
-/// extensions.
-const DECLARATIVE: &str = "vector";
+/// The extension that needs no guard. Its script only declares types and C functions, like those of
+/// PostgreSQL's own trusted extensions.
+const UNGUARDED: &str = "vector";
 
-/// For the administrator while clients are kept away: the guard then does not wait for the
+/// The administrator sets this while no client is connected. The guard then does not wait for the
 /// transaction that loads a dump.
 pub(super) const NO_CLIENTS: &str = "SET mainstay.no_clients = 'on'";
 
 const CONTROL_PATH_SINCE: u32 = 18;
-/// Debian's packages have it before that.
+/// The setting that Debian's packages have before version 18.
 const DESTDIR: &str = "extension_destdir";
 
-/// The locks keep others from adding or renaming anything until the transaction ends. What they
-/// have written before is not seen until they commit, so those transactions are waited for. The
-/// guard itself must not look for names in the script's schemas. It refuses the functions,
-/// operators and domains of users there, and their types that hide one of a required extension.
+/// Refuses to run an extension's script if its schemas have functions, operators or domains of
+/// users, or types of users that hide one of a required extension.
+///
+/// The locks keep other sessions from adding or renaming objects until the transaction ends. Their
+/// earlier changes are invisible until they commit, so the guard waits for those transactions. The
+/// guard itself must not look up names in the script's schemas.
 const GUARD: &str = "
 DO $guard$
 DECLARE
@@ -97,8 +100,8 @@ BEGIN
 END $guard$;
 ";
 
-/// Dumps have the rows that users added to the tables of an extension, such as PostGIS'
-/// `spatial_ref_sys`.
+/// Lets the owner write to the extension's configuration tables, such as PostGIS'
+/// `spatial_ref_sys`. Dumps have the rows that users added to those.
 const GRANT_TABLES: &str = "
 ;DO $grant$ DECLARE found pg_catalog.regclass; BEGIN
     FOR found IN SELECT c.oid FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig) WHERE e.extname = '{name}' AND c.relkind = 'r'
@@ -108,15 +111,15 @@ const GRANT_TABLES: &str = "
 END $grant$;
 ";
 
-/// Which files tell whether the copies are up to date. The scripts have megabytes, and change with
-/// the version in the control file.
+/// Selects the files that are compared to tell whether the copies are up to date. The scripts have
+/// megabytes, and change only with the version in the control file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compare {
     Controls,
     All,
 }
 
-/// Where the copies are, and the setting that makes the server look there.
+/// The directory of the copies, and the setting that makes the server look there.
 struct TrustedDirectory {
     setting: (&'static str, String),
     root: PathBuf,
@@ -125,10 +128,10 @@ struct TrustedDirectory {
 }
 
 impl TrustedDirectory {
-    /// `None` for a server that has no such setting.
+    /// Returns `None` for a server that has no such setting.
     fn find(node: &Node) -> Option<TrustedDirectory> {
         let bin_dir = host_files::canonicalize(&node.installed.bin_dir).ok()?;
-        let originals = edition::control(&bin_dir, DECLARATIVE)?.parent()?.to_owned();
+        let originals = edition::control_path(&bin_dir, UNGUARDED)?.parent()?.to_owned();
         let root = node.paths.run.join("trusted");
         if version_key(&node.installed.version)
             .first()
@@ -147,16 +150,16 @@ impl TrustedDirectory {
             host_files::read_to_string(originals.with_file_name("postgresql.conf.sample")).ok()?;
         sample.contains(DESTDIR).then(|| TrustedDirectory {
             setting: (DESTDIR, arg(&root)),
-            copies: below(&root, &originals),
+            copies: under_root(&root, &originals),
             root,
             originals,
         })
     }
 
-    /// With [`DESTDIR`], the server fails unless every directory of scripts is also below the root.
-    /// That of the copies comes last.
+    /// Returns the directories to create, with that of the copies last. With [`DESTDIR`], the
+    /// server fails unless every script directory also exists below the root.
     fn directories(&self) -> Vec<PathBuf> {
-        let mut all = vec![];
+        let mut directories = vec![];
         if self.setting.0 == DESTDIR {
             let originals = host_files::read_dir(&self.originals)
                 .into_iter()
@@ -165,25 +168,27 @@ impl TrustedDirectory {
                 .map(|entry| entry.path());
             let controls =
                 originals.filter(|path| path.extension().is_some_and(|ending| ending == "control"));
-            let named = controls.filter_map(|path| {
-                parameter(&host_files::read_to_string(path).ok()?, "directory").map(String::from)
+            let script_dirs = controls.filter_map(|path| {
+                control_parameter(&host_files::read_to_string(path).ok()?, "directory")
+                    .map(String::from)
             });
             let share = self.originals.parent().unwrap_or(&self.originals);
-            all.extend(
-                named
+            directories.extend(
+                script_dirs
                     .map(|dir| share.join(dir))
                     .chain([self.copies.clone()])
-                    .map(|dir| below(&self.root, &dir)),
+                    .map(|dir| under_root(&self.root, &dir)),
             );
         }
-        all.push(self.copies.clone());
-        all
+        directories.push(self.copies.clone());
+        directories
     }
 
     fn trusted_control(&self, name: &str) -> Option<String> {
         let control =
             host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;
-        // Without it, Debian's server would also find the original scripts of other versions.
+        // Without `directory`, Debian's server would also find the original scripts of other
+        // versions.
         let directory = arg(&self.copies).replace('\\', "\\\\").replace('\'', "''");
         Some(format!("{control}\ntrusted = true\ndirectory = '{directory}'\n"))
     }
@@ -195,22 +200,24 @@ impl TrustedDirectory {
         })
     }
 
-    /// The control file comes last, as it makes the others count. There are none for an extension
-    /// that is not installed.
+    /// Returns the copies of an extension's files, or `None` if it is not installed. The control
+    /// file comes last, as it makes the server use the scripts.
     fn copies_of(&self, name: &str) -> Option<Vec<FileSpec>> {
         let control = self.trusted_control(name)?;
-        let version = parameter(&control, "default_version")?;
+        let version = control_parameter(&control, "default_version")?;
         let copy = |script: String| {
             let original = host_files::read(self.originals.join(&script)).ok()?;
-            Some(private_file(self.copies.join(script), guarded(name, original)))
+            Some(private_file(self.copies.join(script), add_guard(name, original)))
         };
-        let mut all: Vec<FileSpec> =
-            scripts(&self.originals, name, version).into_iter().map(copy).collect::<Option<_>>()?;
-        all.push(private_file(self.copies.join(format!("{name}.control")), control));
-        Some(all)
+        let mut copies: Vec<FileSpec> = install_scripts(&self.originals, name, version)
+            .into_iter()
+            .map(copy)
+            .collect::<Option<_>>()?;
+        copies.push(private_file(self.copies.join(format!("{name}.control")), control));
+        Some(copies)
     }
 
-    /// The files to write, and those to remove.
+    /// Returns the files to write, and those to remove.
     fn changes(&self, compare: Compare) -> (Vec<FileSpec>, Vec<PathBuf>) {
         if compare == Compare::Controls && self.has_current_controls() {
             return (vec![], vec![]);
@@ -228,9 +235,9 @@ impl TrustedDirectory {
     }
 }
 
-/// The script that creates this version. Without one, the server creates an earlier version and
-/// updates it.
-fn scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
+/// Returns the script that creates this version. If there is none, it returns all scripts, as the
+/// server then creates an earlier version and updates it.
+fn install_scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
     let direct = format!("{name}--{version}.sql");
     if host_files::is_file(dir.join(&direct)) {
         return vec![direct];
@@ -243,8 +250,8 @@ fn scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
     names.filter(|file| file.starts_with(&format!("{name}--")) && file.ends_with(".sql")).collect()
 }
 
-fn guarded(name: &str, script: Vec<u8>) -> Vec<u8> {
-    if name == DECLARATIVE {
+fn add_guard(name: &str, script: Vec<u8>) -> Vec<u8> {
+    if name == UNGUARDED {
         return script;
     }
     let [before, after] =
@@ -252,32 +259,32 @@ fn guarded(name: &str, script: Vec<u8>) -> Vec<u8> {
     [before, script, after].concat()
 }
 
-fn below(root: &Path, absolute: &Path) -> PathBuf {
+fn under_root(root: &Path, absolute: &Path) -> PathBuf {
     root.join(absolute.strip_prefix("/").unwrap_or(absolute))
 }
 
-/// A quoted value of a control file.
-fn parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
+/// Returns a quoted value of a control file.
+fn control_parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
     control.lines().find_map(|line| line.strip_prefix(name)?.split('\'').nth(1))
 }
 
-/// The line for the configuration of a served node, once [`copy_files`] has created the
+/// Returns the line for the configuration of a served node, once [`copy_files`] has created the
 /// directories.
 pub(super) fn setting(node: &Node) -> Option<(&'static str, String)> {
     TrustedDirectory::find(node)
-        .filter(|place| files::is_dir(&place.copies))
-        .map(|place| place.setting)
+        .filter(|directory| files::is_dir(&directory.copies))
+        .map(|directory| directory.setting)
 }
 
-/// Brings the copies up to date with what is installed.
+/// Updates the copies to match the installed extensions.
 pub(super) async fn copy_files(node: &Node, compare: Compare) -> Result<()> {
-    /// The upkeep of a server begins while its start ends.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-    let Some(place) = TrustedDirectory::find(node) else { return Ok(()) };
-    let _held = ONE_AT_A_TIME.lock().await;
-    let looking =
-        tokio::task::spawn_blocking(move || (place.directories(), place.changes(compare)));
-    let (directories, (missing, outdated)) = looking.await.map_err(Error::internal)?;
+    /// The maintenance of a server may begin before its start has finished.
+    static LOCK: Mutex<()> = Mutex::const_new(());
+    let Some(directory) = TrustedDirectory::find(node) else { return Ok(()) };
+    let _guard = LOCK.lock().await;
+    let comparing =
+        tokio::task::spawn_blocking(move || (directory.directories(), directory.changes(compare)));
+    let (directories, (missing, outdated)) = comparing.await.map_err(Error::internal)?;
     for dir in directories.iter().filter(|dir| !files::is_dir(dir)) {
         node.put_dir(dir).await?;
     }

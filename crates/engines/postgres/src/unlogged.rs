@@ -3,16 +3,16 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin, admin_in, databases, sql},
+    connect::{Session, connect_admin, connect_admin_to, list_databases, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node, files};
 use mainstay_model::{Error, backup::UnloggedTable};
 use std::path::Path;
 
-/// Sizes are looked up on the disk: the server would wait for whoever holds a table. On a replica
-/// there is nothing of them on it, and the catalogue knows what the last VACUUM saw; on a primary
-/// it may know of rows that are gone.
+/// Lists each unlogged table with its files. Sizes are read from the disk, as the size functions
+/// would wait for a lock on the table. A replica has no such files, so it uses the pages that the
+/// last `VACUUM` counted. On a primary, that count may include rows that are gone.
 const TABLES: &str = "
 SELECT textsend(n.nspname::text || '.' || c.relname::text),
        array_remove(ARRAY[pg_relation_filepath(c.oid), pg_relation_filepath(nullif(c.reltoastrelid, 0))], NULL),
@@ -21,20 +21,20 @@ SELECT textsend(n.nspname::text || '.' || c.relname::text),
  WHERE c.relkind = 'r' AND c.relpersistence = 'u'
  ORDER BY n.nspname, c.relname";
 
-/// Those of all databases that hold anything.
-pub(super) async fn all(node: &Node) -> Result<Vec<UnloggedTable>> {
-    let session = admin(node).await?;
-    let mut all = vec![];
-    for (_, database) in databases(&session).await? {
-        if let Some(session) = admin_in(node, &database).await? {
-            all.extend(of_database(node, &session, &database).await?);
+/// Lists the unlogged tables of all databases, except the empty ones.
+pub(super) async fn list_all(node: &Node) -> Result<Vec<UnloggedTable>> {
+    let session = connect_admin(node).await?;
+    let mut tables = vec![];
+    for (_, database) in list_databases(&session).await? {
+        if let Some(session) = connect_admin_to(node, &database).await? {
+            tables.extend(list_in_database(node, &session, &database).await?);
         }
     }
-    Ok(all)
+    Ok(tables)
 }
 
-/// One that is empty loses nothing and is not named.
-pub(super) async fn of_database(
+/// Lists the unlogged tables of one database, except the empty ones, which have nothing to lose.
+pub(super) async fn list_in_database(
     node: &Node,
     session: &Session,
     database: &Name,
@@ -53,11 +53,11 @@ pub(super) async fn of_database(
     let data = node.paths.data.clone();
     let database = database.clone();
     let measure = move || {
-        let sized = found.into_iter().map(|(name, files, known)| {
-            let seen: u64 = files.iter().map(|file| on_disk(&data.join(file))).sum();
+        let sized = found.into_iter().map(|(name, files, catalogue_bytes)| {
+            let file_bytes: u64 = files.iter().map(|file| size_on_disk(&data.join(file))).sum();
             UnloggedTable {
                 name: format!("{database}.{name}"),
-                bytes: seen.max(known.unsigned_abs()),
+                bytes: file_bytes.max(catalogue_bytes.unsigned_abs()),
             }
         });
         sized.filter(|table| table.bytes > 0).collect()
@@ -65,17 +65,17 @@ pub(super) async fn of_database(
     tokio::task::spawn_blocking(measure).await.map_err(Error::internal)
 }
 
-/// All segments of a relation's main fork.
-fn on_disk(file: &Path) -> u64 {
-    let segment = |n: u32| {
-        if n == 0 {
+/// Returns the size of all segments of a relation's main fork.
+fn size_on_disk(file: &Path) -> u64 {
+    let segment = |number: u32| {
+        if number == 0 {
             file.to_owned()
         } else {
             file.with_file_name(format!(
-                "{}.{n}",
+                "{}.{number}",
                 file.file_name().unwrap_or_default().to_string_lossy()
             ))
         }
     };
-    (0..).map_while(|n| files::metadata(segment(n)).ok()).map(|m| m.len()).sum()
+    (0..).map_while(|number| files::metadata(segment(number)).ok()).map(|m| m.len()).sum()
 }

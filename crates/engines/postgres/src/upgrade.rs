@@ -5,11 +5,11 @@ use crate::{
     Postgres,
     access::{ADMIN, port},
     bootstrap::initdb,
-    collations::{self, Scope, databases},
+    collations::{self, Scope, databases_and_templates},
     config::config_files,
-    connect::{Session, admin_in, literal, sql},
+    connect::{Session, connect_admin_to, literal, sql},
     edition, icu, roles, session_options,
-    tools::{ControlData, LONG, Tool},
+    tools::{ControlData, LONG_TIMEOUT, Tool},
     views,
 };
 use async_trait::async_trait;
@@ -29,19 +29,21 @@ use mainstay_engine_support::{
 use mainstay_model::{Error, ErrorCode, backup::Check, error::sanitize};
 use std::{collections::BTreeSet, path::Path};
 
-/// The usual reason why a function works in queries, but not in an upgrade or with version 17.
-const QUALIFY: &str = "if a function names an object without its schema, add the schema, or run ALTER FUNCTION … SET search_path";
-/// A fix may add a parameter to all major versions at once.
-const LATER_MINOR: &str = "the cluster's minor version was probably released after the new version's; use a later minor version of that";
+/// A hint about the usual reason why a function works in queries, but not in an upgrade or with
+/// version 17.
+const QUALIFY_HINT: &str = "if a function names an object without its schema, add the schema, or run ALTER FUNCTION … SET search_path";
+/// A hint for an unknown parameter, which a minor release may have added to all major versions at
+/// once.
+const LATER_MINOR_HINT: &str = "the cluster's minor version was probably released after the new version's; use a later minor version of that";
 
 #[async_trait]
 impl Upgrades for Postgres {
-    async fn obstacles(&self, node: &Node, to: &Node) -> Result<Vec<String>> {
+    async fn obstacles(&self, node: &Node, target: &Node) -> Result<Vec<String>> {
         const CREATED: &str = "SELECT extname::text FROM pg_extension";
-        icu::check_upgrade(node, to).await?;
+        icu::check_upgrade(node, target).await?;
         let mut created: BTreeSet<String> = BTreeSet::new();
-        for database in databases(node).await? {
-            let Some(session) = admin_in(node, &database).await? else { continue };
+        for database in databases_and_templates(node).await? {
+            let Some(session) = connect_admin_to(node, &database).await? else { continue };
             created.extend(
                 session
                     .query_scalar::<String, _>(CREATED, &[])
@@ -50,10 +52,10 @@ impl Upgrades for Postgres {
             );
         }
         let is_missing = |name: &String| {
-            !edition::control(&to.installed.bin_dir, name)
+            !edition::control_path(&target.installed.bin_dir, name)
                 .is_some_and(|file| host_files::is_file(&file))
         };
-        let version = &to.installed.version;
+        let version = &target.installed.version;
         let warning = |name: String| {
             format!(
                 "extension {name} is not installed for version {version}; install its package first"
@@ -66,50 +68,50 @@ impl Upgrades for Postgres {
             .into_iter()
             .filter(is_missing)
             .map(warning)
-            .chain(roles::lost_by_upgrade(node, to).await?)
+            .chain(roles::upgrade_warnings(node, target).await?)
             .chain(slots)
             .collect())
     }
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
-        let source = copied(old, new, progress).await?;
-        let password = new.paths.run.join("initdb.password");
-        let made = initdb(new, &new.paths.data, &password).await;
-        remove_file(&password).await?;
-        made?;
+        let source = copy_old_data(old, new, progress).await?;
+        let password_file = new.paths.run.join("initdb.password");
+        let initialized = initdb(new, &new.paths.data, &password_file).await;
+        remove_file(&password_file).await?;
+        initialized?;
         for node in [&source, new] {
             node.put_files(config_files(node)).await?;
         }
-        let upgrading = new.runtime.exec(pg_upgrade(&source, new));
+        let upgrading = new.runtime.exec(pg_upgrade_command(&source, new));
         let out = unless_cancelled(upgrading, &new.paths.data, progress).await?;
         if out.status != 0 {
-            return Err(refused(new, &out));
+            return Err(upgrade_error(new, &out));
         }
         remove_dir(&source.paths.root).await
     }
 
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>> {
-        roles::keep_manageable(node).await?;
+        roles::ensure_manageable(node).await?;
         collations::reindex(node, Scope::AfterUpgrade, progress).await?;
         let mut checks = vec![];
-        for database in databases(node).await? {
-            let Some(session) = admin_in(node, &database).await? else { continue };
+        for database in databases_and_templates(node).await? {
+            let Some(session) = connect_admin_to(node, &database).await? else { continue };
             checks.extend(update_extensions(node, &session).await);
         }
         progress.start_phase("gathering statistics");
-        checks.push(statistics(node).await?);
+        checks.push(gather_statistics(node).await?);
         Ok(checks)
     }
 
     async fn test_compatibility(&self, node: &Node) -> Result<Vec<Check>> {
         let mut checks = vec![];
-        for database in databases(node).await? {
-            let Some(session) = admin_in(node, &database).await? else { continue };
-            for (view, why) in views::refill(&session).await? {
+        for database in databases_and_templates(node).await? {
+            let Some(session) = connect_admin_to(node, &database).await? else { continue };
+            for (view, reason) in views::refill(&session).await? {
                 let database = sanitize(&database.to_string());
                 let version = &node.installed.version;
                 let detail = format!(
-                    "version {version} cannot refresh the materialized view {view} in database {database}: {why}; {QUALIFY}"
+                    "version {version} cannot refresh the materialized view {view} in database {database}: {reason}; {QUALIFY_HINT}"
                 );
                 checks.push(Check::skipped(BROKEN_BY_UPGRADE, detail));
             }
@@ -118,8 +120,8 @@ impl Upgrades for Postgres {
     }
 }
 
-/// The old version on a copy of its data.
-async fn copied(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
+/// Copies the old data, and returns a node of the old version that uses the copy.
+async fn copy_old_data(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
     let root = new.paths.run.join("old");
     let paths = NodePaths {
         data: root.join("data"),
@@ -130,35 +132,36 @@ async fn copied(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
     let source = Node { paths, exposure: Exposure::Isolated, ..old.clone() };
     old.put_dir(&root).await?;
     copy_data(old, &source.paths.data, progress).await?;
-    crate::slots::remove_stopped(&source.paths.data).await?;
-    with_checksums(&source).await?;
+    crate::slots::remove_from_data_dir(&source.paths.data).await?;
+    enable_checksums(&source).await?;
     Ok(source)
 }
 
-/// Both versions must have them or lack them, and a new directory has them.
-async fn with_checksums(source: &Node) -> Result<()> {
+/// Enables data checksums. `pg_upgrade` needs the same setting in both versions, and a new
+/// directory has them.
+async fn enable_checksums(source: &Node) -> Result<()> {
     let control = ControlData::read(source).await?;
     if !control.is_shut_down() {
         let name = &source.plan.name;
         let state = &control.state;
-        let sentence = format!(
+        let message = format!(
             "the data of {name} was not shut down cleanly ({state}); start the cluster and try again"
         );
-        return Err(Error::conflict(ErrorCode::NotClean, sentence));
+        return Err(Error::conflict(ErrorCode::NotClean, message));
     }
     if control.data_checksums {
         return Ok(());
     }
     let args = vec!["--enable".into(), "--no-sync".into(), "-D".into(), arg(&source.paths.data)];
-    Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }
-        .succeed(source)
+    Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
+        .run_checked(source)
         .await
         .map(drop)
 }
 
-fn pg_upgrade(old: &Node, new: &Node) -> ToolCommand {
-    let text = |args: &[&str]| args.iter().map(|a| a.to_string()).collect::<Vec<_>>();
-    let mut args = text(&[
+fn pg_upgrade_command(old: &Node, new: &Node) -> ToolCommand {
+    let strings = |args: &[&str]| args.iter().map(|a| a.to_string()).collect::<Vec<_>>();
+    let mut args = strings(&[
         "--link",
         "--no-sync",
         "--jobs=2",
@@ -167,129 +170,138 @@ fn pg_upgrade(old: &Node, new: &Node) -> ToolCommand {
         "--socketdir",
         &arg(&new.paths.sockets),
     ]);
-    args.extend(text(&[
+    args.extend(strings(&[
         "--old-bindir",
         &arg(&old.installed.bin_dir),
         "--new-bindir",
         &arg(&new.installed.bin_dir),
     ]));
-    args.extend(text(&[
+    args.extend(strings(&[
         "--old-datadir",
         &arg(&old.paths.data),
         "--new-datadir",
         &arg(&new.paths.data),
     ]));
-    args.extend(text(&["--old-options", &configured(old), "--new-options", &configured(new)]));
+    args.extend(strings(&[
+        "--old-options",
+        &config_option(old),
+        "--new-options",
+        &config_option(new),
+    ]));
     let mut env = environment(new);
-    // It starts programs of both versions, and each knows the settings of the older one.
-    env.insert("PGOPTIONS".into(), session_options::tool(&old.installed.version));
+    // The tool starts programs of both versions, and both know the settings of the older one.
+    env.insert("PGOPTIONS".into(), session_options::for_tools(&old.installed.version));
     for (name, value) in &old.installed.env {
         env.entry(name.clone()).or_insert_with(|| value.clone());
     }
     ToolCommand {
         env,
-        // It writes files of its own there.
+        // The tool writes files into its working directory.
         working_dir: new.paths.run.clone(),
-        timeout: LONG,
+        timeout: LONG_TIMEOUT,
         ..new.tool_command("pg_upgrade", args)
     }
 }
 
-/// The isolated configuration that was written for the node. The tool hands this to a shell of its
-/// own.
-fn configured(node: &Node) -> String {
+/// Returns the server option for the node's isolated configuration. It is quoted, as `pg_upgrade`
+/// passes it to a shell.
+fn config_option(node: &Node) -> String {
     let file = arg(&node.paths.run.join("isolated.conf"));
     format!("-c config_file='{}'", file.replace('\'', r"'\''"))
 }
 
-/// It writes what it objects to into files of its own, and what it does on standard output.
-fn refused(new: &Node, out: &ToolOutput) -> Error {
-    let said = String::from_utf8_lossy(&out.stdout);
-    let lines: Vec<&str> = said
+/// Builds the error of a failed `pg_upgrade`. The tool writes its objections into files, and its
+/// progress to standard output.
+fn upgrade_error(new: &Node, out: &ToolOutput) -> Error {
+    let stdout = String::from_utf8_lossy(&out.stdout);
+    let lines: Vec<&str> = stdout
         .lines()
         .chain(out.stderr.lines())
         .map(str::trim)
         .filter(|line| !line.is_empty())
         .collect();
-    let end = lines[lines.len().saturating_sub(4)..].join("; ");
+    let last_lines = lines[lines.len().saturating_sub(4)..].join("; ");
     let mut lists = vec![];
     let mut errors = vec![];
-    objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
-    let why = match cause(errors) {
-        _ if !lists.is_empty() => format!("{end}; it lists: {}", lists.join("; ")),
+    collect_objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
+    let reason = match root_cause(errors) {
+        _ if !lists.is_empty() => format!("{last_lines}; it lists: {}", lists.join("; ")),
         Some(error) if error.contains("unrecognized parameter") => {
-            format!("{error}; {LATER_MINOR}")
+            format!("{error}; {LATER_MINOR_HINT}")
         }
-        Some(error) if error.contains(STATEMENT_FAILED) => format!("{error}; {QUALIFY}"),
+        Some(error) if error.contains(STATEMENT_FAILED) => format!("{error}; {QUALIFY_HINT}"),
         Some(error) => error,
-        None => end,
+        None => last_lines,
     };
     upgrade_failed(format!(
-        "pg_upgrade could not upgrade the data (exit status {}): {why}",
+        "pg_upgrade could not upgrade the data (exit status {}): {reason}",
         out.status
     ))
 }
 
 const STATEMENT_FAILED: &str = "ERROR:  ";
 
-/// When one job fails, the others lose their connections. The log of a tool says more than that of
-/// the server.
-fn cause(errors: Vec<String>) -> Option<String> {
+/// Picks the most useful error. When one job fails, the others lose their connections, and the log
+/// of a tool says more than that of the server.
+fn root_cause(errors: Vec<String>) -> Option<String> {
     errors
         .into_iter()
         .min_by_key(|error| (!error.contains(STATEMENT_FAILED), !error.starts_with("pg_")))
 }
 
-/// The first error in the log of a tool or of the server, with the object and the statement that it
-/// is about.
+/// Returns the first error in the log of a tool or of the server, with the object and the statement
+/// that it is about.
 fn first_error(log: &str) -> Option<String> {
-    const LINES: usize = 12;
-    const CHARS: usize = 800;
-    const FAILED: [&str; 4] = [": error: ", STATEMENT_FAILED, "FATAL:  ", "PANIC:  "];
-    // The server refuses the logins with which the tool waits for it.
+    const MAX_LINES: usize = 12;
+    const MAX_CHARS: usize = 800;
+    const ERROR_MARKERS: [&str; 4] = [": error: ", STATEMENT_FAILED, "FATAL:  ", "PANIC:  "];
+    // A starting server refuses the logins with which the tool polls it.
     let is_error = |line: &&str| {
-        FAILED.iter().any(|mark| line.contains(mark)) && !line.contains("the database system is")
+        ERROR_MARKERS.iter().any(|mark| line.contains(mark))
+            && !line.contains("the database system is")
     };
     let lines: Vec<&str> = log
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty() && !line.starts_with("--"))
         .collect();
-    let at = lines.iter().position(is_error)?;
-    let object = at
+    let index = lines.iter().position(is_error)?;
+    let object = index
         .checked_sub(1)
         .map(|before| lines[before])
         .filter(|line| line.contains("from TOC entry"));
-    let said = object
+    let excerpt = object
         .into_iter()
-        .chain(lines[at..].iter().copied().take(LINES))
+        .chain(lines[index..].iter().copied().take(MAX_LINES))
         .filter(|line| !line.contains("binary_upgrade_"));
     Some(
-        said.collect::<Vec<_>>()
+        excerpt
+            .collect::<Vec<_>>()
             .join(" ")
             .chars()
             .filter(|c| !c.is_control())
-            .take(CHARS)
+            .take(MAX_CHARS)
             .collect(),
     )
 }
 
-/// The first lines of its lists, such as `loadable_libraries.txt`, and the errors in its logs.
-fn objections(dir: &Path, found: &mut Vec<String>, errors: &mut Vec<String>) {
-    const LINES: usize = 5;
+/// Collects the first lines of the tool's lists, such as `loadable_libraries.txt`, and the errors
+/// in its logs.
+fn collect_objections(dir: &Path, lists: &mut Vec<String>, errors: &mut Vec<String>) {
+    const MAX_LINES: usize = 5;
     for path in files::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if files::is_dir(&path) {
-            objections(&path, found, errors);
-        } else if path.extension().is_some_and(|e| e == "txt") {
+            collect_objections(&path, lists, errors);
+        } else if path.extension().is_some_and(|extension| extension == "txt") {
             let text = files::read_to_string(&path).unwrap_or_default();
-            found.extend(
+            lists.extend(
                 text.lines()
                     .map(str::trim)
                     .filter(|line| !line.is_empty())
-                    .take(LINES)
+                    .take(MAX_LINES)
                     .map(String::from),
             );
-        } else if path.extension().is_some_and(|e| e == "log")
+        } else if path.extension().is_some_and(|extension| extension == "log")
             && !path.ends_with("pg_upgrade_internal.log")
         {
             errors.extend(first_error(&String::from_utf8_lossy(
@@ -299,12 +311,14 @@ fn objections(dir: &Path, found: &mut Vec<String>, errors: &mut Vec<String>) {
     }
 }
 
-/// An extension that is not updated works as before. That of an edition is updated at every start.
+/// Updates the extensions, and returns a warning if that fails; they then work as before. An
+/// edition's extension is left out, as it is updated at every start.
 async fn update_extensions(node: &Node, session: &Session) -> Option<Check> {
-    let other = literal(edition::of(node).map_or("", |edition| edition.extension));
+    let edition_extension =
+        literal(edition::for_node(node).map_or("", |edition| edition.extension));
     let update = format!(
         "DO $$ DECLARE found text; BEGIN
-           FOR found IN SELECT name FROM pg_available_extensions WHERE installed_version <> default_version AND name <> {other} LOOP
+           FOR found IN SELECT name FROM pg_available_extensions WHERE installed_version <> default_version AND name <> {edition_extension} LOOP
              EXECUTE format('ALTER EXTENSION %I UPDATE', found);
            END LOOP; END $$"
     );
@@ -315,9 +329,9 @@ async fn update_extensions(node: &Node, session: &Session) -> Option<Check> {
     ))
 }
 
-/// Without them the first queries take the wrong way. A function in an index may fail: that is no
-/// reason to go back.
-async fn statistics(node: &Node) -> Result<Check> {
+/// Runs `ANALYZE` in every database, without which the first queries get bad plans. A failure, such
+/// as that of a function in an index, does not undo the upgrade.
+async fn gather_statistics(node: &Node) -> Result<Check> {
     let args = [
         "--all",
         "--analyze-only",
@@ -329,9 +343,9 @@ async fn statistics(node: &Node) -> Result<Check> {
         "--host",
     ]
     .map(String::from);
-    let place = [arg(&node.paths.sockets), "--port".into(), port(node).to_string()];
-    let args = args.into_iter().chain(place).collect();
-    let out = Tool { name: "vacuumdb", args, env: vec![], stdin: vec![], timeout: LONG }
+    let address = [arg(&node.paths.sockets), "--port".into(), port(node).to_string()];
+    let args = args.into_iter().chain(address).collect();
+    let out = Tool { name: "vacuumdb", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
         .run(node)
         .await?;
     Ok(match out.status {
@@ -375,8 +389,8 @@ mod tests {
         }
         let mut found = vec![];
         let mut errors = vec![];
-        objections(dir.path(), &mut found, &mut errors);
-        let error = cause(errors).unwrap();
+        collect_objections(dir.path(), &mut found, &mut errors);
+        let error = root_cause(errors).unwrap();
         assert!(error.starts_with("pg_restore: from TOC entry 3; 1259 5 INDEX i shop"), "{error}");
         assert!(
             error.ends_with("does not exist Command was: CREATE INDEX i ON t (f(s));"),

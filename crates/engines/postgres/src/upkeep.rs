@@ -2,7 +2,7 @@
 //! collations.
 
 use crate::{
-    Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles,
+    Postgres, collations, configure, connect::connect_admin, grants, monitoring, privileges, roles,
     trusted::Compare,
 };
 use async_trait::async_trait;
@@ -12,19 +12,19 @@ use mainstay_drivers::{Result, engine::Node, maintenance::ServerMaintenance, pro
 impl ServerMaintenance for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
         monitoring::repair(node).await?;
-        grants::update_earlier_users(&admin(node).await?, node).await?;
+        grants::update_earlier_users(&connect_admin(node).await?, node).await?;
         privileges::keep_or_warn(node).await;
-        roles::keep_manageable(node).await?;
+        roles::ensure_manageable(node).await?;
         configure::trust_extensions(node, Compare::All).await
     }
 
     async fn maintain(&self, node: &Node) -> Result<()> {
-        let kept = privileges::keep(node).await;
-        kept.and(configure::trust_extensions(node, Compare::Controls).await)
+        let granted = privileges::keep(node).await;
+        granted.and(configure::trust_extensions(node, Compare::Controls).await)
     }
 
     async fn changed_collations(&self, node: &Node) -> Result<Vec<String>> {
-        collations::changed(node).await
+        collations::describe_changes(node).await
     }
 
     async fn reindex(&self, node: &Node, progress: &Progress) -> Result<u64> {

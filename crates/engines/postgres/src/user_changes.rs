@@ -3,7 +3,7 @@
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin_in, databases, sql},
+    connect::{Session, connect_admin_to, list_databases, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -13,11 +13,11 @@ use mainstay_model::{
     error::sanitize,
 };
 
-/// A plan names at most so many policies.
-const NAMED_POLICIES: usize = 50;
+/// The maximum number of policies that a plan names.
+const MAX_NAMED_POLICIES: usize = 50;
 
-/// Who owns the user's tables after the change. An owner of all databases acts as the cluster's
-/// user, and owns nothing itself.
+/// Returns a note on who owns the user's tables after the change. An owner of all databases acts as
+/// the cluster's user, and owns nothing itself.
 pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Option<String> {
     if before.access != DbAccess::Owner {
         return None;
@@ -26,10 +26,10 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
     let name = sanitize(&after.name);
     let owned: &[String] = if after.access == DbAccess::Owner { &after.databases } else { &[] };
     if before.databases.is_empty() {
-        let sentence = format!(
+        let message = format!(
             "the tables that {name} has created belong to {owner}, so {name} can no longer alter or drop them"
         );
-        return (!owned.is_empty()).then_some(sentence);
+        return (!owned.is_empty()).then_some(message);
     }
     let lost = Vec::from_iter(
         before
@@ -43,47 +43,51 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
     })
 }
 
-/// For the last replication user. Without one, slots would keep WAL and nothing would watch them.
+/// Refuses to change the last replication user while there are slots. They would retain WAL, and
+/// nothing would monitor them.
 pub(super) fn check_no_slots(name: &str, slots: &[ReplicationSlot]) -> Result<()> {
     if slots.is_empty() {
         return Ok(());
     }
     let names = Vec::from_iter(slots.iter().map(|slot| slot.name.as_str())).join(", ");
-    let sentence = format!(
+    let message = format!(
         "{} is the last replication user, and the cluster has replication slots: {names}",
         sanitize(name)
     );
-    Err(Error::conflict(ErrorCode::UserInUse, sentence)
+    Err(Error::conflict(ErrorCode::UserInUse, message)
         .with_hint("delete them first; see `mainstay cluster slots --help`"))
 }
 
-/// What happens to each policy of row-level security that names the user, when the user is deleted.
+/// Describes what deleting the user does to each row-level security policy that names it.
 pub(super) async fn lost_policies(
     session: &Session,
     node: &Node,
     name: &str,
 ) -> Result<Vec<String>> {
-    const PLACES: &str = "SELECT DISTINCT d.dbid, r.oid FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'r' AND r.rolname = $1";
+    const DATABASES_WITH_POLICIES: &str = "SELECT DISTINCT d.dbid, r.oid FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'r' AND r.rolname = $1";
     const POLICIES: &str = "
 SELECT textsend(format('%I on %s', polname, polrelid::regclass)), cardinality(polroles) = 1 FROM pg_policy
  WHERE $1::oid = ANY (polroles) ORDER BY 1";
-    let doing = "looking for the policies of the user";
-    let rows = session.query(PLACES, &[&name]).await.map_err(sql(doing))?;
-    let places: Vec<(u32, u32)> =
+    let action = "looking for the policies of the user";
+    let rows = session.query(DATABASES_WITH_POLICIES, &[&name]).await.map_err(sql(action))?;
+    let references: Vec<(u32, u32)> =
         rows.iter().map(|row| Ok((row.cell(0)?, row.cell(1)?))).collect::<Result<_>>()?;
     let mut notes = vec![];
-    for (oid, database) in databases(session).await? {
-        let Some((_, role)) = places.iter().find(|(place, _)| *place == oid) else { continue };
-        let Some(there) = admin_in(node, &database).await? else { continue };
-        for row in there.query(POLICIES, &[role]).await.map_err(sql(doing))? {
+    for (oid, database) in list_databases(session).await? {
+        let Some((_, role)) = references.iter().find(|(database_oid, _)| *database_oid == oid)
+        else {
+            continue;
+        };
+        let Some(database_session) = connect_admin_to(node, &database).await? else { continue };
+        for row in database_session.query(POLICIES, &[role]).await.map_err(sql(action))? {
             let policy = Name::new(row.cell(0)?);
             let outcome =
                 if row.cell::<bool>(1)? { "is deleted" } else { "no longer names the user" };
             notes.push(format!("the policy {policy} in database {database} {outcome}"));
         }
     }
-    let others = notes.len().saturating_sub(NAMED_POLICIES);
-    notes.truncate(NAMED_POLICIES);
+    let others = notes.len().saturating_sub(MAX_NAMED_POLICIES);
+    notes.truncate(MAX_NAMED_POLICIES);
     notes.extend((others > 0).then(|| {
         format!("the same happens to further policies ({others}); the view pg_policies lists them")
     }));

@@ -16,53 +16,57 @@ use mainstay_model::{
 
 const SUFFIX: &str = "_alt";
 
-/// The comment on a second login. Restored data may have one that the cluster's accounts do not
-/// know, with a password of its time.
-const MARK: &str = "Second login of a database user, managed by Mainstay";
+/// The comment that marks a role as a second login. Restored data may have such a role that the
+/// cluster's accounts do not know, with an old password.
+const SECOND_LOGIN_COMMENT: &str = "Second login of a database user, managed by Mainstay";
 
-/// The user with its rights, logins and limits.
+/// Creates or updates the user with its rights, logins and limits.
 pub(super) async fn ensure(session: &Session, node: &Node, account: &DbAccount) -> Result<()> {
     let user = &account.user;
-    let existing = existing_second(session, node, &user.name).await?;
+    let existing = existing_second_login(session, node, &user.name).await?;
     if let Some(second) = &existing {
         revoke_from_cluster_user(session, node, second).await?;
     }
     let password = account.password_of(&user.name).unwrap_or(&account.password).clone();
     grants::ensure(session, node, &DbAccount { password, ..account.clone() }).await?;
-    limit(session, account, &user.name).await?;
+    set_limits(session, account, &user.name).await?;
     set_statement_timeout(session, user).await?;
     match account.second_login.as_ref().or(existing.as_ref()) {
-        Some(second) => ensure_second(session, account, second).await,
+        Some(second) => ensure_second_login(session, account, second).await,
         None => Ok(()),
     }
 }
 
-/// The name of the user's second login, or an error if it cannot have one.
-pub(super) async fn name_second(session: &Session, node: &Node, name: &str) -> Result<String> {
+/// Returns the name for the user's second login, or an error if it cannot have one.
+pub(super) async fn second_login_name(
+    session: &Session,
+    node: &Node,
+    name: &str,
+) -> Result<String> {
     let second = format!("{name}{SUFFIX}");
     if second.len() > 63 {
-        let sentence = format!(
+        let message = format!(
             "an overlap needs the second login \"{}\", which is longer than 63 bytes",
             sanitize(&second)
         );
-        return Err(Error::invalid("name", sentence)
+        return Err(Error::invalid("name", message)
             .with_hint("rotate without an overlap, or create a user with a shorter name"));
     }
     if node.plan.accounts.find(&second).is_some()
         || is_marked(session, &second).await? == Some(false)
     {
-        let sentence = format!(
+        let message = format!(
             "an overlap needs the second login \"{}\", but another role has that name",
             sanitize(&second)
         );
-        return Err(Error::conflict(ErrorCode::UserTaken, sentence)
+        return Err(Error::conflict(ErrorCode::UserTaken, message)
             .with_hint("delete that role, or rotate without an overlap"));
     }
     Ok(second)
 }
 
-/// The user's second login, if the data has one.
-pub(super) async fn existing_second(
+/// Returns the user's second login, if the server has that role.
+pub(super) async fn existing_second_login(
     session: &Session,
     node: &Node,
     name: &str,
@@ -73,40 +77,40 @@ pub(super) async fn existing_second(
     Ok(exists.then_some(second))
 }
 
-/// `None` if there is no such role.
+/// Whether the role is marked as a second login. `None` if there is no such role.
 async fn is_marked(session: &Session, role: &str) -> Result<Option<bool>> {
     const MARKED: &str = "SELECT coalesce(shobj_description(oid, 'pg_authid') = $2, false) FROM pg_roles WHERE rolname::text = $1";
     session
-        .query_opt_scalar(MARKED, &[&role, &MARK])
+        .query_opt_scalar(MARKED, &[&role, &SECOND_LOGIN_COMMENT])
         .await
         .map_err(sql("looking for the second login of a user"))
 }
 
-/// The cluster's user is made a member of the roles that it manages. The user could then not become
-/// a member of the cluster's user.
+/// Revokes the second login from the cluster's user, which is made a member of the roles that it
+/// manages. Otherwise the user could not become a member of the cluster's user.
 async fn revoke_from_cluster_user(session: &Session, node: &Node, second: &str) -> Result<()> {
     const REVOKES: &str = "
 SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
   JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
  WHERE r.rolname = $1 AND m.rolname = $2";
-    let doing = format!("setting up login {}", sanitize(second));
+    let action = format!("setting up login {}", sanitize(second));
     let revokes: Vec<String> = session
         .query_scalar(REVOKES, &[&second, &node.plan.accounts.user.user])
         .await
-        .map_err(sql(&doing))?;
+        .map_err(sql(&action))?;
     for revoke in revokes {
-        session.batch_execute(&revoke).await.map_err(sql(&doing))?;
+        session.batch_execute(&revoke).await.map_err(sql(&action))?;
     }
     Ok(())
 }
 
-async fn ensure_second(session: &Session, account: &DbAccount, second: &str) -> Result<()> {
+async fn ensure_second_login(session: &Session, account: &DbAccount, second: &str) -> Result<()> {
     let user = &account.user;
     let role = ident(second);
     let mut statements = Vec::from_iter(
         is_marked(session, second).await?.is_none().then(|| format!("CREATE ROLE {role}")),
     );
-    statements.push(format!("COMMENT ON ROLE {role} IS {}", literal(MARK)));
+    statements.push(format!("COMMENT ON ROLE {role} IS {}", literal(SECOND_LOGIN_COMMENT)));
     statements.push(format!("GRANT {} TO {role}", ident(&user.name)));
     statements.extend(copy_settings(&user.name, second));
     if !acts_as_another_role(session, &user.name).await? {
@@ -117,19 +121,19 @@ async fn ensure_second(session: &Session, account: &DbAccount, second: &str) -> 
         .await
         .map_err(sql(&format!("setting up login {}", sanitize(second))))?;
     let password = account.password_of(second);
-    let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
+    let prefix = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     let may_log_in = password.is_some() && !user.disabled;
-    let rights = format!(
+    let attributes = format!(
         "{0}LOGIN {1}REPLICATION {1}BYPASSRLS INHERIT NOSUPERUSER NOCREATEDB NOCREATEROLE",
-        no(may_log_in),
-        no(user.is_replication_user())
+        prefix(may_log_in),
+        prefix(user.is_replication_user())
     );
-    ensure_role(session, second, &rights, password.unwrap_or(&account.password)).await?;
-    limit(session, account, second).await
+    ensure_role(session, second, &attributes, password.unwrap_or(&account.password)).await?;
+    set_limits(session, account, second).await
 }
 
-/// A session gets the settings of the role that logs in. They are copied in the catalogue, as
-/// `ALTER ROLE` would quote lists again.
+/// Returns the statements that copy a role's settings, as a session gets those of the role that
+/// logs in. They write to the catalogue, because `ALTER ROLE` would quote lists again.
 fn copy_settings(from: &str, to: &str) -> [String; 2] {
     let oid = |role: &str| format!("(SELECT oid FROM pg_roles WHERE rolname = {})", literal(role));
     [
@@ -143,7 +147,7 @@ fn copy_settings(from: &str, to: &str) -> [String; 2] {
     ]
 }
 
-/// As an owner of all databases does.
+/// Whether the role's sessions begin with `SET role`, as those of an owner of all databases do.
 async fn acts_as_another_role(session: &Session, role: &str) -> Result<bool> {
     const HAS_ROLE: &str = "
 SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_roles r ON r.oid = s.setrole, unnest(s.setconfig) AS setting
@@ -154,8 +158,9 @@ SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_roles r ON r.oid = s.set
         .map_err(sql("reading the settings of a user"))
 }
 
-/// The server ends an old password by itself, also while Mainstay does not run.
-async fn limit(session: &Session, account: &DbAccount, login: &str) -> Result<()> {
+/// Sets the connection limit and the expiry of a login. The server expires an old password by
+/// itself, also while Mainstay is stopped.
+async fn set_limits(session: &Session, account: &DbAccount, login: &str) -> Result<()> {
     let user = &account.user;
     let mut options =
         Vec::from_iter(user.connection_limit.map(|limit| format!("CONNECTION LIMIT {limit}")));
@@ -183,9 +188,9 @@ async fn set_statement_timeout(session: &Session, user: &DbUser) -> Result<()> {
         Some(0) => "RESET statement_timeout".to_string(),
         Some(milliseconds) => format!("SET statement_timeout = {milliseconds}"),
     };
-    let doing = format!("setting the statement timeout of user {}", sanitize(&user.name));
+    let action = format!("setting the statement timeout of user {}", sanitize(&user.name));
     session
         .batch_execute(&format!("ALTER ROLE {} {change}", ident(&user.name)))
         .await
-        .map_err(sql(&doing))
+        .map_err(sql(&action))
 }

@@ -2,9 +2,9 @@
 
 use crate::{
     Postgres,
-    accounts::reload_rules,
-    config::access_spec,
-    connect::{Session, admin, admin_in, databases, ident, sql},
+    accounts::reload_access_rules,
+    config::hba_file,
+    connect::{Session, connect_admin, connect_admin_to, ident, list_databases, sql},
     grants, names, privileges, slots, user_changes, user_logins,
 };
 use async_trait::async_trait;
@@ -24,11 +24,11 @@ fn refuse_replication_on_masked(node: &Node, user: &DbUser) -> Result<()> {
     if !node.plan.masked || !user.is_replication_user() || user.disabled {
         return Ok(());
     }
-    let sentence = format!(
+    let message = format!(
         "{} is a masked copy, and a replication user could read the original values in its files; use the access read-only",
         node.plan.cluster_name
     );
-    Err(Error::conflict(ErrorCode::NotAllowed, sentence))
+    Err(Error::conflict(ErrorCode::NotAllowed, message))
 }
 
 #[async_trait]
@@ -44,7 +44,7 @@ impl UserManager for Postgres {
         names::check_length(name)?;
         refuse_replication_on_masked(node, user)?;
         check_scope(user, &DatabaseManager::list(self, node).await?)?;
-        match replicates(&admin(node).await?, name).await? {
+        match has_replication(&connect_admin(node).await?, name).await? {
             Some(_) => Err(made_by_hand(name)),
             None => Ok(()),
         }
@@ -60,20 +60,22 @@ impl UserManager for Postgres {
             refuse_replication_on_masked(node, after)?;
         }
         check_changed_scope(before, after, &DatabaseManager::list(self, node).await?)?;
-        let session = admin(node).await?;
-        if !after.is_replication_user() && is_last_replicating(&session, node, &after.name).await? {
+        let session = connect_admin(node).await?;
+        if !after.is_replication_user()
+            && is_last_replication_user(&session, node, &after.name).await?
+        {
             user_changes::check_no_slots(&after.name, &SlotManager::list(self, node).await?)?;
         }
         Ok(Vec::from_iter(user_changes::ownership_note(node, before, after)))
     }
 
     async fn second_login(&self, node: &Node, name: &str) -> Result<Option<String>> {
-        user_logins::name_second(&admin(node).await?, node, name).await.map(Some)
+        user_logins::second_login_name(&connect_admin(node).await?, node, name).await.map(Some)
     }
 
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
         const OWNED: &str = "SELECT count(*) FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'o' AND r.rolname = $1";
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         let owned: i64 = session
             .query_one_scalar(OWNED, &[&name])
             .await
@@ -83,7 +85,7 @@ impl UserManager for Postgres {
             Vec::from_iter((owned > 0).then(|| {
                 format!("{owner} becomes the owner of its {}", pluralize(owned, "object"))
             }));
-        if is_last_replicating(&session, node, name).await? {
+        if is_last_replication_user(&session, node, name).await? {
             notes.extend(
                 SlotManager::list(self, node)
                     .await?
@@ -96,10 +98,10 @@ impl UserManager for Postgres {
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         match node.plan.accounts.find(name) {
             Some(account) => {
-                // Its sessions could hold a lock that the following statements wait for.
+                // The user's sessions could hold a lock that the following statements wait for.
                 if account.user.disabled {
                     self.enforce(node, name).await?;
                 }
@@ -107,24 +109,26 @@ impl UserManager for Postgres {
                 privileges::keep(node).await
             }
             None => {
-                if let Some(second) = user_logins::existing_second(&session, node, name).await? {
-                    remove(&session, node, &second).await?;
+                if let Some(second) =
+                    user_logins::existing_second_login(&session, node, name).await?
+                {
+                    drop_role(&session, node, &second).await?;
                 }
-                remove(&session, node, name).await
+                drop_role(&session, node, name).await
             }
         }
     }
 
     async fn update_replication_rights(&self, node: &Node, name: &str) -> Result<()> {
-        grants::update_replication_rights(&admin(node).await?, name).await
+        grants::update_replication_rights(&connect_admin(node).await?, name).await
     }
 
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
-        node.put_files(vec![access_spec(node, true)]).await?;
-        if unless_stopped(node, admin(node).await).await?.is_none() {
+        node.put_files(vec![hba_file(node, true)]).await?;
+        if unless_stopped(node, connect_admin(node).await).await?.is_none() {
             return Ok(());
         }
-        reload_rules(node).await?;
+        reload_access_rules(node).await?;
         match node.plan.accounts.find(name) {
             Some(account) if account.user.disabled => self.disconnect(node, name).await,
             _ => Ok(()),
@@ -132,7 +136,9 @@ impl UserManager for Postgres {
     }
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
-        let Some(session) = unless_stopped(node, admin(node).await).await? else { return Ok(()) };
+        let Some(session) = unless_stopped(node, connect_admin(node).await).await? else {
+            return Ok(());
+        };
         for login in
             node.plan.accounts.find(name).map(|account| account.logins()).unwrap_or_default()
         {
@@ -142,53 +148,58 @@ impl UserManager for Postgres {
     }
 }
 
-/// `None` if there is no such role.
-async fn replicates(session: &Session, name: &str) -> Result<Option<bool>> {
+/// Whether the role has the `REPLICATION` attribute. `None` if there is no such role.
+async fn has_replication(session: &Session, name: &str) -> Result<Option<bool>> {
     session
         .query_opt_scalar("SELECT rolreplication FROM pg_roles WHERE rolname = $1", &[&name])
         .await
         .map_err(sql("looking for a role"))
 }
 
-async fn is_last_replicating(session: &Session, node: &Node, name: &str) -> Result<bool> {
+async fn is_last_replication_user(session: &Session, node: &Node, name: &str) -> Result<bool> {
     let has_other = node
         .plan
         .accounts
         .users
         .iter()
         .any(|other| other.user.name != name && other.user.is_replication_user());
-    Ok(!has_other && replicates(session, name).await? == Some(true))
+    Ok(!has_other && has_replication(session, name).await? == Some(true))
 }
 
 async fn end_sessions(session: &Session, name: &str) -> Result<()> {
-    let end = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = $1";
-    session.execute(end, &[&name]).await.map(drop).map_err(sql("ending the sessions of the user"))
+    let terminate =
+        "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = $1";
+    session
+        .execute(terminate, &[&name])
+        .await
+        .map(drop)
+        .map_err(sql("ending the sessions of the user"))
 }
 
-/// What the user owns goes to the cluster's user, in the same transaction that takes its
-/// privileges.
-async fn remove(session: &Session, node: &Node, name: &str) -> Result<()> {
-    if replicates(session, name).await?.is_none() {
+/// Drops a role. In each database, one transaction gives its objects to the cluster's user and
+/// revokes its privileges.
+async fn drop_role(session: &Session, node: &Node, name: &str) -> Result<()> {
+    if has_replication(session, name).await?.is_none() {
         return Ok(());
     }
     let role = ident(name);
     let owner = ident(&node.plan.accounts.user.user);
-    let doing = format!("deleting user {}", sanitize(name));
-    session.batch_execute(&format!("ALTER ROLE {role} NOLOGIN")).await.map_err(sql(&doing))?;
+    let action = format!("deleting user {}", sanitize(name));
+    session.batch_execute(&format!("ALTER ROLE {role} NOLOGIN")).await.map_err(sql(&action))?;
     end_sessions(session, name).await?;
     // Clients queue behind a statement that waits for a lock.
-    let hand_over = format!(
+    let reassign = format!(
         "BEGIN; SET LOCAL lock_timeout = '5s'; REASSIGN OWNED BY {role} TO {owner}; DROP OWNED BY {role}; COMMIT"
     );
-    for (_, database) in databases(session).await? {
-        let Some(there) = admin_in(node, &database).await? else { continue };
-        there
-            .batch_execute(&hand_over)
+    for (_, database) in list_databases(session).await? {
+        let Some(database_session) = connect_admin_to(node, &database).await? else { continue };
+        database_session
+            .batch_execute(&reassign)
             .await
-            .map_err(sql(&format!("{doing} in database {database}")))?;
+            .map_err(sql(&format!("{action} in database {database}")))?;
     }
-    if is_last_replicating(session, node, name).await? {
+    if is_last_replication_user(session, node, name).await? {
         slots::remove_all(session, node).await?;
     }
-    session.batch_execute(&format!("DROP ROLE {role}")).await.map_err(sql(&doing))
+    session.batch_execute(&format!("DROP ROLE {role}")).await.map_err(sql(&action))
 }

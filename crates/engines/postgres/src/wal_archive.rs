@@ -9,15 +9,17 @@
 use crate::{
     Postgres,
     access::REPLICATION,
-    config::{ARCHIVE_SLOT, auto_conf, pass_file, pass_file_spec, quoted, read_auto_conf},
-    connect::{admin, sql},
+    config::{
+        ARCHIVE_SLOT, auto_conf_path, pass_file, pass_file_spec, quote_value, read_auto_conf,
+    },
+    connect::{connect_admin, sql},
     next_timeline,
     probe::ServerStatus,
     replicate::{drop_slot, ensure_slot},
-    restore::recovered,
+    restore::wait_for_recovery,
     short_segment,
-    tools::{SHORT, Tool, lsn, parse_lsn, position},
-    wal_names::{HISTORY, PARTIAL, begin_of, is_hex},
+    tools::{SHORT_TIMEOUT, Tool, format_lsn, parse_lsn, wal_position},
+    wal_names::{HISTORY_SUFFIX, PARTIAL_SUFFIX, is_hex, segment_start_lsn},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -25,6 +27,7 @@ use mainstay_drivers::{
     engine::Node,
     files,
     runtime::{InstanceSpec, Signal},
+    wait::Wait,
     wal_archive::{
         ReplayTarget, SEGMENTS_DIR, SpoolEnd, WalArchiveEnd, WalArchiver, WalReceiver, WalSegment,
     },
@@ -36,16 +39,17 @@ use std::{
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
-use tokio::time::{Instant, sleep};
 
-/// How long a look waits for the keeper to come to where the server is.
+/// How long `spool_end` waits for `pg_receivewal` to reach the server's position.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The keeper tries again every five seconds, and says each time why it could not.
-const FRESH_WORDS: Duration = Duration::from_secs(12);
+/// An older error in the log of `pg_receivewal` is out of date. The tool retries every five
+/// seconds, and logs each failure.
+const MAX_ERROR_AGE: Duration = Duration::from_secs(12);
 
-/// What the server says when the log cannot go on from where the spool ends.
-const BROKEN: [(&str, &str); 3] = [
+/// The server's errors that mean that the WAL cannot continue from the end of the spool, each with
+/// an explanation.
+const PERMANENT_ERRORS: [(&str, &str); 3] = [
     (
         "has already been removed",
         "the server deleted WAL before it was archived, because the WAL was larger than allowed",
@@ -66,51 +70,50 @@ impl WalArchiver for Postgres {
         &self,
         node: &Node,
         spool: &Path,
-        fresh: bool,
+        is_fresh: bool,
     ) -> Result<Option<WalReceiver>> {
-        let session = admin(node).await?;
-        if fresh {
+        let session = connect_admin(node).await?;
+        if is_fresh {
             drop_slot(&session, ARCHIVE_SLOT).await?;
         }
         ensure_slot(&session, ARCHIVE_SLOT).await?;
-        if !fresh {
-            short_segment::empty(node, &session, spool).await?;
-            next_timeline::lead(node, &session, spool).await?;
+        if !is_fresh {
+            short_segment::truncate_abandoned(node, &session, spool).await?;
+            next_timeline::advance_spool(node, &session, spool).await?;
         }
         let mut files = vec![pass_file_spec(node)];
-        if fresh {
-            // What an earlier keeper said is no word about this one.
-            files.push(private_file(log_file(node), String::new()));
+        if is_fresh {
+            // The log is emptied, so that no error of an earlier `pg_receivewal` counts for this
+            // one.
+            files.push(private_file(receiver_log(node), String::new()));
         }
-        Ok(Some(WalReceiver { files, spec: keeper(node, spool) }))
+        Ok(Some(WalReceiver { files, spec: receiver_spec(node, spool) }))
     }
 
     async fn spool_end(&self, node: &Node, _spool: &Path) -> Result<SpoolEnd> {
-        let session = admin(node).await?;
-        let at = super::capture::now();
-        let standing =
-            ServerStatus::look(&session).await.map_err(sql("reading the WAL position"))?;
-        let (Some(timeline), Some(wanted)) = (standing.timeline, standing.held) else {
+        let session = connect_admin(node).await?;
+        let asked_at = super::capture::now();
+        let status = ServerStatus::read(&session).await.map_err(sql("reading the WAL position"))?;
+        let (Some(timeline), Some(wanted)) = (status.timeline, status.end_lsn) else {
             return Err(Error::unavailable(
                 ErrorCode::PositionUnknown,
                 format!("{} does not report its WAL position yet", node.plan.name),
             ));
         };
-        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let mut wait = Wait::new(CATCH_UP_TIMEOUT, Duration::from_millis(20));
         loop {
-            let kept = kept(&session).await?;
-            let late = Instant::now() >= deadline;
-            if kept.is_some_and(|k| k >= wanted) || late {
-                let broken = if kept.is_none() { broken(node) } else { None };
-                let bytes = kept.unwrap_or(0);
-                let at = kept.filter(|k| *k >= wanted).map(|_| at);
+            let flushed = receiver_flush_lsn(&session).await?;
+            let has_caught_up = flushed.is_some_and(|flush_lsn| flush_lsn >= wanted);
+            if has_caught_up || !wait.tick().await {
+                let broken = if flushed.is_none() { permanent_error(node) } else { None };
+                let bytes = flushed.unwrap_or(0);
+                let at = has_caught_up.then_some(asked_at);
                 return Ok(SpoolEnd {
-                    position: position(&standing.system, timeline, bytes),
+                    position: wal_position(&status.system, timeline, bytes),
                     at,
                     broken,
                 });
             }
-            sleep(Duration::from_millis(20)).await;
         }
     }
 
@@ -119,79 +122,84 @@ impl WalArchiver for Postgres {
         for entry in files::read_dir(spool)? {
             names.extend(entry?.file_name().into_string().ok());
         }
-        let complete =
-            |name: &str| name.strip_suffix(PARTIAL).is_some_and(|whole| names.contains(whole));
-        let mut pieces: Vec<WalSegment> = Vec::new();
-        for name in names.iter().filter(|n| !complete(n)) {
-            pieces.extend(
-                piece(spool, name, to)?.filter(|p| p.range.is_none_or(|(_, end)| end > from)),
+        let is_superseded = |name: &str| {
+            name.strip_suffix(PARTIAL_SUFFIX).is_some_and(|final_name| names.contains(final_name))
+        };
+        let mut segments: Vec<WalSegment> = Vec::new();
+        for name in names.iter().filter(|n| !is_superseded(n)) {
+            segments.extend(
+                spool_segment(spool, name, to)?
+                    .filter(|segment| segment.range.is_none_or(|(_, end)| end > from)),
             );
         }
-        pieces.sort_by(|a, b| (a.range, &a.name).cmp(&(b.range, &b.name)));
-        Ok(pieces)
+        segments.sort_by(|a, b| (a.range, &a.name).cmp(&(b.range, &b.name)));
+        Ok(segments)
     }
 
     async fn retain_wal(&self, node: &Node, from: u64) -> Result<()> {
         const ADVANCE: &str = "SELECT pg_replication_slot_advance(slot_name, least($2::text::pg_lsn, pg_last_wal_replay_lsn()))::text
             FROM pg_replication_slots WHERE slot_name = $1 AND NOT active AND pg_is_in_recovery()
              AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         ensure_slot(&session, ARCHIVE_SLOT).await?;
         session
-            .execute(ADVANCE, &[&ARCHIVE_SLOT, &lsn(from)])
+            .execute(ADVANCE, &[&ARCHIVE_SLOT, &format_lsn(from)])
             .await
             .map(drop)
             .map_err(sql("releasing WAL that was archived"))
     }
 
-    /// With an empty spool, `pg_receivewal` begins with the segment in which the slot is.
+    /// With an empty spool, `pg_receivewal` begins with the segment that has the slot's
+    /// `restart_lsn`.
     async fn resume_archiving(
         &self,
         node: &Node,
         _spool: &Path,
         after: &WalArchiveEnd,
     ) -> Result<Option<String>> {
-        const HOLDS: &str = "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_control_init()
+        const SLOT_HAS_WAL: &str = "SELECT EXISTS (SELECT FROM pg_replication_slots, pg_control_init()
             WHERE slot_name = $1 AND wal_status <> 'lost' AND restart_lsn - (restart_lsn - '0/0') % bytes_per_wal_segment <= $2::text::pg_lsn)";
-        let session = admin(node).await?;
-        let standing =
-            ServerStatus::look(&session).await.map_err(sql("reading the WAL position"))?;
-        let Some(current) = standing.timeline.filter(|_| !standing.recovering) else {
+        let session = connect_admin(node).await?;
+        let status = ServerStatus::read(&session).await.map_err(sql("reading the WAL position"))?;
+        let Some(current) = status.timeline.filter(|_| !status.is_in_recovery) else {
             return Err(Error::unavailable(
                 ErrorCode::PositionUnknown,
                 format!("{} is not promoted yet", node.plan.name),
             ));
         };
-        let ends = next_timeline::ends(&next_timeline::history(node, current).await);
-        let continues = |(timeline, until): &(u32, u64)| {
-            position(&standing.system, *timeline, 0).history == after.position.history
-                && *until >= after.position.bytes
+        let switches =
+            next_timeline::switch_points(&next_timeline::read_history(node, current).await);
+        let continues = |(timeline, switch_lsn): &(u32, u64)| {
+            wal_position(&status.system, *timeline, 0).history == after.position.history
+                && *switch_lsn >= after.position.bytes
         };
-        if !ends.iter().any(continues) {
+        if !switches.iter().any(continues) {
             return Ok(Some("the new primary lacks WAL that was archived already".into()));
         }
-        let holds: bool = session
-            .query_one_scalar(HOLDS, &[&ARCHIVE_SLOT, &lsn(after.position.bytes)])
+        let slot_has_wal: bool = session
+            .query_one_scalar(SLOT_HAS_WAL, &[&ARCHIVE_SLOT, &format_lsn(after.position.bytes)])
             .await
             .map_err(sql("looking for WAL"))?;
-        // What an earlier keeper said is no word about the next one.
-        node.put_files(vec![private_file(log_file(node), String::new())]).await?;
-        Ok((!holds)
+        // The log is emptied, so that no error of an earlier `pg_receivewal` counts for the next
+        // one.
+        node.put_files(vec![private_file(receiver_log(node), String::new())]).await?;
+        Ok((!slot_has_wal)
             .then(|| "the new primary no longer has the WAL that follows the archive".into()))
     }
 
     async fn release_wal(&self, node: &Node) -> Result<()> {
-        drop_slot(&admin(node).await?, ARCHIVE_SLOT).await
+        drop_slot(&connect_admin(node).await?, ARCHIVE_SLOT).await
     }
 
     async fn prepare_replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         let from = fetched.to_owned();
         let to = node.paths.data.join("pg_wal");
-        let laid = tokio::task::spawn_blocking(move || lay(&from, &to))
+        let segments = tokio::task::spawn_blocking(move || install_segments(&from, &to))
             .await
             .map_err(Error::internal)??;
         remove_dir(fetched).await?;
-        let timeline = laid.last().and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok());
+        let timeline =
+            segments.last().and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok());
         let timeline = timeline.ok_or_else(|| {
             Error::integrity("the downloaded part of the WAL archive has no segment")
                 .with_code(ErrorCode::LogMissing)
@@ -200,20 +208,20 @@ impl WalArchiver for Postgres {
         settings.push_str(&format!(
             "recovery_target_timeline = '{timeline}'\nrecovery_target_action = 'promote'\n"
         ));
-        // A server that comes to the end of the log before it saw anything younger than its target
-        // gives up; then all there is belongs to the moment that is wanted.
-        if goes_beyond(node, &laid, until).await? {
+        // Recovery fails if the WAL ends before a transaction after the target time. Without such a
+        // transaction, all WAL belongs to the wanted moment and needs no target.
+        if has_transaction_after(node, &segments, until).await? {
             settings.push_str(&format!(
                 "recovery_target_time = {}\nrecovery_target_inclusive = on\n",
-                quoted(&in_words(until))
+                quote_value(&format_target_time(until))
             ));
         }
-        node.put_files(vec![private_file(auto_conf(&node.paths.data), settings)]).await
+        node.put_files(vec![private_file(auto_conf_path(&node.paths.data), settings)]).await
     }
 
     async fn finish_replay(&self, node: &Node, goal: ReplayTarget) -> Result<Check> {
         const LAST: &str = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::float8";
-        let session = recovered(node).await?;
+        let session = wait_for_recovery(node).await?;
         let last: Option<f64> = session
             .query_one_scalar(LAST, &[])
             .await
@@ -227,12 +235,12 @@ impl WalArchiver for Postgres {
     }
 }
 
-fn log_file(node: &Node) -> PathBuf {
+fn receiver_log(node: &Node) -> PathBuf {
     node.paths.log.join("log-keeper.log")
 }
 
-fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
-    let link = format!(
+fn receiver_spec(node: &Node, spool: &Path) -> InstanceSpec {
+    let connection = format!(
         "host={} port={} user={REPLICATION} application_name={ARCHIVE_SLOT} passfile='{}' connect_timeout=5 gssencmode=disable",
         node.plan.address,
         node.plan.port,
@@ -244,7 +252,7 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
         "-S".into(),
         ARCHIVE_SLOT.into(),
         "-d".into(),
-        link,
+        connection,
         "--synchronous".into(),
         "-s".into(),
         "1".into(),
@@ -253,7 +261,7 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
     InstanceSpec {
         env: environment(node),
         working_dir: node.paths.root.clone(),
-        log_file: log_file(node),
+        log_file: receiver_log(node),
         stop_signal: Signal::Int,
         grace: Duration::from_secs(5),
         offline: false,
@@ -261,39 +269,42 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
     }
 }
 
-/// Up to where the connected keeper has the log on its disk.
-async fn kept(session: &super::connect::Session) -> Result<Option<u64>> {
-    const KEPT: &str = "SELECT flush_lsn::text FROM pg_stat_replication WHERE application_name = 'mainstay_log' AND flush_lsn IS NOT NULL";
+/// Returns the LSN up to which the connected `pg_receivewal` has flushed the WAL.
+async fn receiver_flush_lsn(session: &super::connect::Session) -> Result<Option<u64>> {
+    const FLUSH_LSN: &str = "SELECT flush_lsn::text FROM pg_stat_replication WHERE application_name = 'mainstay_log' AND flush_lsn IS NOT NULL";
     let text: Option<String> = session
-        .query_opt_scalar(KEPT, &[])
+        .query_opt_scalar(FLUSH_LSN, &[])
         .await
         .map_err(sql("reading how much WAL was archived"))?;
     Ok(text.as_deref().and_then(parse_lsn))
 }
 
-/// What the keeper said last, where that is final and just now.
-fn broken(node: &Node) -> Option<String> {
-    let file = log_file(node);
-    let written = files::metadata(&file).ok()?.modified().ok()?;
-    if SystemTime::now().duration_since(written).is_ok_and(|age| age > FRESH_WORDS) {
+/// Explains the last error of `pg_receivewal`, if it is recent and permanent.
+fn permanent_error(node: &Node) -> Option<String> {
+    let file = receiver_log(node);
+    let modified = files::metadata(&file).ok()?.modified().ok()?;
+    if SystemTime::now().duration_since(modified).is_ok_and(|age| age > MAX_ERROR_AGE) {
         return None;
     }
     let text = files::read(&file).ok()?;
     let text = String::from_utf8_lossy(&text[text.len().saturating_sub(4096)..]).into_owned();
     let last = text.lines().rfind(|line| line.contains("ERROR"))?;
-    BROKEN.iter().find(|(said, _)| last.contains(said)).map(|(_, meaning)| (*meaning).to_string())
+    PERMANENT_ERRORS
+        .iter()
+        .find(|(pattern, _)| last.contains(pattern))
+        .map(|(_, meaning)| (*meaning).to_string())
 }
 
-/// A file of the spool, with what of it is before `to`.
-fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<WalSegment>> {
+/// Describes a file of the spool, limited to the WAL before the LSN `to`.
+fn spool_segment(spool: &Path, name: &str, to: u64) -> Result<Option<WalSegment>> {
     let path = spool.join(name);
     let size = match files::metadata(&path) {
         Ok(meta) if meta.is_file() => meta.len(),
-        // Completed meanwhile: it comes under its other name the next time.
+        // The segment was completed meanwhile, and the next listing has it under its final name.
         _ => return Ok(None),
     };
-    let whole = name.strip_suffix(PARTIAL).unwrap_or(name);
-    if is_hex(name.strip_suffix(HISTORY).unwrap_or_default(), 8) {
+    let final_name = name.strip_suffix(PARTIAL_SUFFIX).unwrap_or(name);
+    if is_hex(name.strip_suffix(HISTORY_SUFFIX).unwrap_or_default(), 8) {
         return Ok(Some(WalSegment {
             name: name.into(),
             path,
@@ -303,9 +314,11 @@ fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<WalSegment>> {
             size,
         }));
     }
-    let Some(begin) = begin_of(whole, size).filter(|begin| *begin < to) else { return Ok(None) };
+    let Some(begin) = segment_start_lsn(final_name, size).filter(|begin| *begin < to) else {
+        return Ok(None);
+    };
     let end = (begin + size).min(to);
-    let completed = (whole != name).then(|| spool.join(whole));
+    let completed = (final_name != name).then(|| spool.join(final_name));
     Ok(Some(WalSegment {
         name: name.into(),
         path,
@@ -316,9 +329,10 @@ fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<WalSegment>> {
     }))
 }
 
-/// Moves the newest state of each segment into `pg_wal`, over what the backup brought: its last one
-/// ends where the backup did. Answers the names that lie there now, in the order they are replayed.
-fn lay(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
+/// Moves the newest version of each fetched segment into `pg_wal`. It replaces those of the backup,
+/// whose last segment ends at the backup's stop LSN. Returns the names of the segments, with those
+/// of the newest timeline last.
+fn install_segments(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
     let mut newest: BTreeMap<String, PathBuf> = BTreeMap::new();
     for part in 0.. {
         let dir = fetched.join(part.to_string());
@@ -328,8 +342,8 @@ fn lay(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
         for entry in files::read_dir(dir.join(SEGMENTS_DIR))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let whole = name.strip_suffix(PARTIAL).unwrap_or(&name).to_string();
-            newest.insert(whole, entry.path());
+            let final_name = name.strip_suffix(PARTIAL_SUFFIX).unwrap_or(&name).to_string();
+            newest.insert(final_name, entry.path());
         }
     }
     for (name, path) in &newest {
@@ -337,25 +351,27 @@ fn lay(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
     }
     let mut segments: Vec<String> = newest.into_keys().filter(|name| is_hex(name, 24)).collect();
     let newest_timeline = segments.iter().map(|name| name[..8].to_string()).max();
-    // The last of the newest history is what is replayed to, whatever an older one has beside it.
+    // Replay ends with the last segment of the newest timeline, even if an older timeline has later
+    // ones.
     segments.sort_by_key(|name| {
         (Some(&name[..8]) == newest_timeline.as_deref(), name[8..].to_string())
     });
     Ok(segments)
 }
 
-/// Whether a transaction ended after `until` anywhere in the log. Looked for from its end: the
-/// first segment that holds any end tells.
-async fn goes_beyond(node: &Node, segments: &[String], until: Time) -> Result<bool> {
+/// Whether any transaction in the WAL ended after `until`. The search goes backwards, and the first
+/// segment with a commit or abort decides.
+async fn has_transaction_after(node: &Node, segments: &[String], until: Time) -> Result<bool> {
     for name in segments.iter().rev() {
         let file = node.paths.data.join("pg_wal").join(name);
         let args = vec!["--rmgr=Transaction".into(), arg(&file)];
-        // It ends with an error where the log ends within the file.
-        let out = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT }
-            .run(node)
-            .await?;
+        // The tool's exit status is ignored, as it fails if the WAL ends within the file.
+        let out =
+            Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT_TIMEOUT }
+                .run(node)
+                .await?;
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
-        let newest = text.lines().filter_map(ended_at).max();
+        let newest = text.lines().filter_map(transaction_end_time).max();
         if let Some(newest) = newest {
             return Ok(newest > until);
         }
@@ -363,20 +379,21 @@ async fn goes_beyond(node: &Node, segments: &[String], until: Time) -> Result<bo
     Ok(false)
 }
 
-/// As the server reads a time before it has loaded names of zones: `2026-11-30 09:00:00.123456+00`.
-fn in_words(time: Time) -> String {
+/// Formats a time as `2026-11-30 09:00:00.123456+00`, which the server can read before it has
+/// loaded the names of time zones.
+fn format_target_time(time: Time) -> String {
     let text = time.to_string();
     format!("{}+00", text.strip_suffix('Z').unwrap_or(&text).replacen('T', " ", 1))
 }
 
-/// `... desc: COMMIT 2026-11-30 09:00:00.123456 UTC`; words of a two-phase commit come before the
-/// time.
-fn ended_at(line: &str) -> Option<Time> {
-    let (_, what) = line.split_once("desc: ")?;
-    if !what.starts_with("COMMIT") && !what.starts_with("ABORT") {
+/// Parses the time from `... desc: COMMIT 2026-11-30 09:00:00.123456 UTC`. A two-phase commit has
+/// more words before the time.
+fn transaction_end_time(line: &str) -> Option<Time> {
+    let (_, description) = line.split_once("desc: ")?;
+    if !description.starts_with("COMMIT") && !description.starts_with("ABORT") {
         return None;
     }
-    let words: Vec<&str> = what.split([' ', ';']).collect();
+    let words: Vec<&str> = description.split([' ', ';']).collect();
     let zone = words.iter().position(|w| *w == "UTC").filter(|at| *at >= 2)?;
     Time::parse(&format!("{}T{}Z", words[zone - 2], words[zone - 1]))
 }
@@ -390,18 +407,24 @@ mod tests {
 
     #[test]
     fn segments_know_their_place() {
-        assert_eq!(begin_of("000000010000000000000003", SIZE), Some(3 * SIZE));
-        assert_eq!(begin_of("0000000A00000001000000FF", SIZE), Some((1 << 32) + 255 * SIZE));
+        assert_eq!(segment_start_lsn("000000010000000000000003", SIZE), Some(3 * SIZE));
+        assert_eq!(
+            segment_start_lsn("0000000A00000001000000FF", SIZE),
+            Some((1 << 32) + 255 * SIZE)
+        );
         for no in ["000000010000000000000003", "00000001000000000000000g", "archive_status"] {
-            assert_eq!(begin_of(no, if no.ends_with('3') { 5 } else { SIZE }), None);
+            assert_eq!(segment_start_lsn(no, if no.ends_with('3') { 5 } else { SIZE }), None);
         }
-        assert_eq!(lsn(begin_of("0000000A00000001000000FF", SIZE).unwrap()), "1/FF000000");
+        assert_eq!(
+            format_lsn(segment_start_lsn("0000000A00000001000000FF", SIZE).unwrap()),
+            "1/FF000000"
+        );
     }
 
     #[test]
     fn times_are_written_as_the_server_reads_them() {
         assert_eq!(
-            in_words(Time::parse("2026-11-30T09:00:01.25Z").unwrap()),
+            format_target_time(Time::parse("2026-11-30T09:00:01.25Z").unwrap()),
             "2026-11-30 09:00:01.250000+00"
         );
     }
@@ -409,12 +432,12 @@ mod tests {
     #[test]
     fn ends_of_transactions_are_read() {
         let line = "rmgr: Transaction len (rec/tot): 34/34, tx: 735, lsn: 0/01, prev 0/00, desc: COMMIT 2026-11-30 09:00:01.250000 UTC; inval msgs: x";
-        assert_eq!(ended_at(line), Time::parse("2026-11-30T09:00:01.25Z"));
+        assert_eq!(transaction_end_time(line), Time::parse("2026-11-30T09:00:01.25Z"));
         assert_eq!(
-            ended_at(&line.replace("COMMIT ", "COMMIT_PREPARED 735: ")),
+            transaction_end_time(&line.replace("COMMIT ", "COMMIT_PREPARED 735: ")),
             Time::parse("2026-11-30T09:00:01.25Z")
         );
-        assert_eq!(ended_at(&line.replace("COMMIT", "ASSIGNMENT")), None);
+        assert_eq!(transaction_end_time(&line.replace("COMMIT", "ASSIGNMENT")), None);
     }
 
     #[test]
@@ -433,8 +456,8 @@ mod tests {
         let wal = dir.path().join("pg_wal");
         std::fs::create_dir(&wal).unwrap();
         std::fs::write(wal.join("000000010000000000000003"), "of the backup").unwrap();
-        let laid = lay(&dir.path().join("fetched"), &wal).unwrap();
-        assert_eq!(laid.last().map(String::as_str), Some("000000020000000000000004"));
+        let segments = install_segments(&dir.path().join("fetched"), &wal).unwrap();
+        assert_eq!(segments.last().map(String::as_str), Some("000000020000000000000004"));
         assert_eq!(std::fs::read_to_string(wal.join("000000010000000000000003")).unwrap(), "whole");
         assert_eq!(std::fs::read_to_string(wal.join("00000002.history")).unwrap(), "h");
     }

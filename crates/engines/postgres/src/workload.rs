@@ -1,10 +1,10 @@
-//! Sessions, top queries and sizes. Texts are read as bytes, as each database has them in its own
+//! Reads sessions, top queries and sizes. Text is read as bytes, as each database has its own
 //! encoding.
 
 use crate::{
     Postgres,
     cells::Cells,
-    connect::{admin, admin_in, databases, sql},
+    connect::{connect_admin, connect_admin_to, list_databases, sql},
     monitoring,
 };
 use async_trait::async_trait;
@@ -19,21 +19,23 @@ use mainstay_model::workload::{
 };
 use tokio_postgres::Row;
 
-const CLIENTS: &str = "FROM pg_stat_activity
+const FROM_CLIENTS: &str = "FROM pg_stat_activity
  WHERE backend_type IN ('client backend', 'walsender') AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
 /// The ID of a row of `pg_stat_statements`. It is the same on a replica.
 pub(super) const QUERY_ID: &str = "concat_ws('-', queryid, dbid, userid)";
 
-/// Bytes of the table `c` with its indexes and long values. The size functions would wait behind an
-/// `ALTER TABLE`; the planner's figure may be old, and the first file has at most 1 GB.
+/// An expression for the bytes of the table `c` with its indexes and TOAST data. The size functions
+/// would wait behind an `ALTER TABLE`, so it takes the larger of `relpages`, which may be old, and
+/// the first file, which has at most 1 GB.
 pub(super) const TABLE_BYTES: &str = "
 (SELECT sum(greatest(p.relpages::bigint * 8192, (pg_stat_file(pg_relation_filepath(p.oid), true)).size))::bigint FROM pg_class p
   WHERE p.oid = ANY(ARRAY[c.oid, c.reltoastrelid] || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid))))";
 
-fn text(row: &Row, at: usize) -> Result<Option<String>> {
+/// Reads a column of bytes as text. Returns `None` if it is NULL or empty.
+fn lossy_text(row: &Row, column: usize) -> Result<Option<String>> {
     Ok(row
-        .cell::<Option<&[u8]>>(at)?
+        .cell::<Option<&[u8]>>(column)?
         .filter(|bytes| !bytes.is_empty())
         .map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
@@ -41,12 +43,12 @@ fn text(row: &Row, at: usize) -> Result<Option<String>> {
 #[async_trait]
 impl WorkloadInspector for Postgres {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
-        let all = format!(
+        let query = format!(
             "SELECT pid::bigint, textsend(usename::text), textsend(datname::text), textsend(application_name), state,
                     textsend(CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END),
                     extract(epoch FROM now() - coalesce(state_change, backend_start))::float8, extract(epoch FROM now() - xact_start)::float8,
                     substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END,
-                    host(client_addr) || ':' || client_port {CLIENTS}"
+                    host(client_addr) || ':' || client_port {FROM_CLIENTS}"
         );
         let session = |row: &Row| {
             let blocked_by: Vec<u64> = row
@@ -58,9 +60,9 @@ impl WorkloadInspector for Postgres {
             Ok(DbSession {
                 node: node.plan.name.clone(),
                 id: row.count(0)?.unwrap_or_default(),
-                user: text(row, 1)?.unwrap_or_default(),
-                database: text(row, 2)?,
-                application: text(row, 3)?,
+                user: lossy_text(row, 1)?.unwrap_or_default(),
+                database: lossy_text(row, 2)?,
+                application: lossy_text(row, 3)?,
                 client: None,
                 peer: row.cell(10)?,
                 state: match row.cell::<Option<&str>>(4)? {
@@ -71,17 +73,17 @@ impl WorkloadInspector for Postgres {
                     }
                     Some(_) => DbSessionState::Active,
                 },
-                wait: text(row, 5)?,
+                wait: lossy_text(row, 5)?,
                 seconds: row.cell::<Option<f64>>(6)?.unwrap_or_default().max(0.0),
                 transaction_seconds: row.cell::<Option<f64>>(7)?.map(|seconds| seconds.max(0.0)),
-                query: text(row, 8)?,
+                query: lossy_text(row, 8)?,
                 blocked_by_prepared: blocked_by.contains(&0),
                 blocked_by: blocked_by.into_iter().filter(|pid| *pid != 0).collect(),
             })
         };
-        admin(node)
+        connect_admin(node)
             .await?
-            .query(&all, &[])
+            .query(&query, &[])
             .await
             .map_err(sql("listing the sessions"))?
             .iter()
@@ -90,10 +92,12 @@ impl WorkloadInspector for Postgres {
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
-        let end =
+        let call =
             if terminates { "pg_terminate_backend(pid, 5000)" } else { "pg_cancel_backend(pid)" };
-        let rows =
-            admin(node).await?.query(&format!("SELECT {end} {CLIENTS} AND pid = {id}"), &[]).await;
+        let rows = connect_admin(node)
+            .await?
+            .query(&format!("SELECT {call} {FROM_CLIENTS} AND pid = {id}"), &[])
+            .await;
         Ok(!rows.map_err(sql("ending the session"))?.is_empty())
     }
 
@@ -101,17 +105,16 @@ impl WorkloadInspector for Postgres {
         const UPTIME: &str = "
 SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_settings
  WHERE name = 'pg_stat_statements.track' AND current_setting('shared_preload_libraries') LIKE '%pg_stat_statements%'";
-        let session = admin(node).await?;
-        let doing = "reading the statistics of queries";
-        let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(doing))?;
+        let session = connect_admin(node).await?;
+        let action = "reading the statistics of queries";
+        let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(action))?;
         let Some(uptime_seconds) = uptime.filter(|_| {
-            node.plan.settings.get(monitoring::TRACK).is_none_or(|track| track != "none")
+            node.plan.settings.get(monitoring::TRACK_SETTING).is_none_or(|track| track != "none")
         }) else {
             return Ok(StatementStats::Off { setting: "pg_stat_statements.track=top" });
         };
         monitoring::ensure(&session, node).await?;
-        let all = format!(
-            "SELECT {QUERY_ID}, substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), textsend(datname::text),
+        let query = format!("SELECT {QUERY_ID}, substr(textsend(query), 1, {MAX_QUERY_CHARS} * 4), textsend(datname::text),
                     textsend(rolname::text), calls, total_exec_time / 1000, rows
                FROM public.pg_stat_statements LEFT JOIN pg_database d ON d.oid = dbid LEFT JOIN pg_roles r ON r.oid = userid
               WHERE toplevel AND coalesce(rolname, '') NOT IN ('mainstay', 'mainstay_replication')"
@@ -119,18 +122,18 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         let stats = |row: &Row| {
             Ok(QueryStats {
                 id: row.cell(0)?,
-                query: text(row, 1)?,
-                database: text(row, 2)?,
-                user: text(row, 3)?,
+                query: lossy_text(row, 1)?,
+                database: lossy_text(row, 2)?,
+                user: lossy_text(row, 3)?,
                 calls: row.count(4)?.unwrap_or_default(),
                 total_seconds: row.cell(5)?,
                 rows: row.count(6)?,
             })
         };
         let all = session
-            .query(&all, &[])
+            .query(&query, &[])
             .await
-            .map_err(sql(doing))?
+            .map_err(sql(action))?
             .iter()
             .map(stats)
             .collect::<Result<_>>()?;
@@ -145,8 +148,8 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
               ORDER BY bytes DESC NULLS LAST LIMIT {MAX_LARGEST_ITEMS}"
         );
         let mut largest = LargestItems::default();
-        for (_, database) in databases(&admin(node).await?).await? {
-            let Some(session) = admin_in(node, &database).await? else { continue };
+        for (_, database) in list_databases(&connect_admin(node).await?).await? {
+            let Some(session) = connect_admin_to(node, &database).await? else { continue };
             for row in &session
                 .query(&tables, &[])
                 .await
@@ -156,7 +159,7 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
                 let size_bytes = row.count(1)?.unwrap_or_default();
                 largest.items.push(LargeItem {
                     database: database.to_string(),
-                    name: text(row, 0)?,
+                    name: lossy_text(row, 0)?,
                     kind,
                     size_bytes,
                     rows: row.count(2)?,
@@ -167,12 +170,12 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         Ok(largest)
     }
 
-    /// Mainstay's own queries run in the database `postgres`.
+    /// The database `postgres` is left out, as Mainstay's own queries run there.
     async fn counters(&self, node: &Node) -> Result<ActivityCounters> {
         const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint,
                                      sum(xact_rollback)::bigint, sum(deadlocks)::bigint, sum(temp_bytes)::bigint
                                 FROM pg_stat_database WHERE datname <> 'postgres'";
-        let row = admin(node)
+        let row = connect_admin(node)
             .await?
             .query_one(TOTALS, &[])
             .await
@@ -192,7 +195,7 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
 
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
         const TOTAL: &str = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres'";
-        Ok(admin(node)
+        Ok(connect_admin(node)
             .await?
             .query_one(TOTAL, &[])
             .await

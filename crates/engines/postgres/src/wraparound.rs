@@ -1,5 +1,5 @@
-//! How many transaction IDs, multixact IDs and multixact members are in use, and what keeps vacuum
-//! from freeing them.
+//! Measures how many transaction IDs, multixact IDs and multixact members are in use, and finds
+//! what keeps vacuum from freeing them.
 
 use crate::{
     cells::Cells,
@@ -14,20 +14,21 @@ use mainstay_model::{
 
 /// The server assigns no more IDs when three million are left.
 const USABLE_IDS: u64 = (1 << 31) - 1 - 3_000_000;
-/// A file of 32 pages has 1,636 members on each. There is room for 82,040 files, of which the last
-/// may be out of reach.
-const MEMBERS_A_FILE: u64 = 32 * 1636;
-const USABLE_MEMBERS: u64 = 82_000 * MEMBERS_A_FILE;
-const DOING: &str = "reading the age of its transaction IDs";
+/// A file has 32 pages of 1,636 members each. There is room for 82,040 files, but the last ones may
+/// not be usable.
+const MEMBERS_PER_FILE: u64 = 32 * 1636;
+const USABLE_MEMBERS: u64 = 82_000 * MEMBERS_PER_FILE;
+const ACTION: &str = "reading the age of its transaction IDs";
 
-/// A replica has the numbers of its primary, and cannot do anything about them. Only the files tell
-/// how many members are in use, and from version 19 on these have no limit.
+/// Selects the ages on a primary. A replica has the same numbers, and cannot change them. Only the
+/// number of files tells how many members are in use, and from version 19 on they have no limit.
 const AGES: &str = "
 SELECT max(age(datfrozenxid))::bigint, max(mxid_age(datminmxid))::bigint,
        CASE WHEN current_setting('server_version_num')::int < 190000 THEN (SELECT count(*) FROM pg_ls_dir('pg_multixact/members')) END
   FROM pg_database HAVING NOT pg_is_in_recovery()";
 
-/// Vacuum itself leaves the last 50 million IDs alone, so nothing younger holds it back.
+/// Selects the slot, prepared transaction or session with the oldest ID. Vacuum does not freeze the
+/// last 50 million IDs anyway, so nothing younger holds it back.
 const OLDEST_HOLDER: &str = "
 SELECT kind, textsend(name) FROM (
     SELECT slot_type AS kind, slot_name::text AS name, greatest(age(xmin), age(catalog_xmin)) AS age FROM pg_replication_slots
@@ -37,32 +38,35 @@ SELECT kind, textsend(name) FROM (
  WHERE age > 50000000 ORDER BY age DESC, kind = 'session' LIMIT 1";
 
 pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLimit>> {
-    let Some(ages) = session.query_opt(AGES, &[]).await.map_err(sql(DOING))? else {
+    let Some(ages) = session.query_opt(AGES, &[]).await.map_err(sql(ACTION))? else {
         return Ok(vec![]);
     };
-    let advice = match session.query_opt(OLDEST_HOLDER, &[]).await.map_err(sql(DOING))? {
-        Some(row) => release(node, row.cell(0)?, &sanitize(&Name::new(row.cell(1)?).to_string())),
+    let advice = match session.query_opt(OLDEST_HOLDER, &[]).await.map_err(sql(ACTION))? {
+        Some(row) => {
+            release_advice(node, row.cell(0)?, &sanitize(&Name::new(row.cell(1)?).to_string()))
+        }
         None => {
             "run VACUUM in each database, and look for errors of autovacuum in `mainstay node logs`"
                 .into()
         }
     };
-    let all = [
+    let counters = [
         (LimitName::TransactionIds, ages.count(0)?, USABLE_IDS),
         (LimitName::MultixactIds, ages.count(1)?, USABLE_IDS),
         (
             LimitName::MultixactMembers,
-            ages.count(2)?.map(|files| files * MEMBERS_A_FILE),
+            ages.count(2)?.map(|files| files * MEMBERS_PER_FILE),
             USABLE_MEMBERS,
         ),
     ];
     let limit = |(name, used, max): (LimitName, Option<u64>, u64)| {
         Some(NodeLimit::new(name, used?, max, LimitEffect::RefusesWrites, advice.clone()))
     };
-    Ok(all.into_iter().filter_map(limit).collect())
+    Ok(counters.into_iter().filter_map(limit).collect())
 }
 
-fn release(node: &Node, kind: &str, name: &str) -> String {
+/// Returns the advice on how to release the IDs that this holder retains.
+fn release_advice(node: &Node, kind: &str, name: &str) -> String {
     let cluster = &node.plan.cluster_name;
     let holder = match kind {
         "logical" => format!(

@@ -13,7 +13,7 @@ use crate::{
     Postgres,
     capture::source::capture,
     cells::{Cells, first_column},
-    connect::{Session, admin, admin_in, databases, ident, sql},
+    connect::{Session, connect_admin, connect_admin_to, ident, list_databases, sql},
     names::Name,
 };
 use async_trait::async_trait;
@@ -33,10 +33,10 @@ use std::{
 };
 use tokio_postgres::error::SqlState;
 
-/// How long writers that are in the middle of something are waited for, while new ones queue up.
+/// How long open write transactions are waited for. New writers queue meanwhile.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// DDL needs a stronger lock on it than this leaves.
+/// Blocks DDL, which needs a conflicting lock on `pg_class`.
 const NO_NEW_TABLES: &str = "LOCK TABLE pg_catalog.pg_class IN SHARE MODE";
 
 const TABLES: &str = "
@@ -46,8 +46,9 @@ SELECT textsend(n.nspname::text), textsend(c.relname::text)
    AND n.nspname NOT IN ('pg_catalog', 'information_schema') AND n.nspname NOT LIKE 'pg\\_toast%'
  ORDER BY n.nspname, c.relname";
 
-/// The same where a name is no UTF-8, which no statement of this client's can hold.
-const LOCK_IN_THE_SERVER: &str = "
+/// Locks all tables without naming them. This is for names that are not valid UTF-8, which this
+/// client cannot send.
+const LOCK_ALL_TABLES: &str = "
 DO LANGUAGE plpgsql $lock$
 DECLARE tables text;
 BEGIN
@@ -58,25 +59,26 @@ BEGIN
   EXECUTE 'LOCK TABLE ' || tables || ' IN EXCLUSIVE MODE';
 END $lock$";
 
-/// Databases in which somebody could write now.
-const ENTERED: &str = "
+/// Selects the databases with a session that could write.
+const ACTIVE_DATABASES: &str = "
 SELECT DISTINCT datid FROM pg_stat_activity
  WHERE datid <> 0 AND pid <> pg_backend_pid() AND backend_type NOT IN ('autovacuum worker', 'walsender')";
 
-/// Nobody enters a database without having read this list. Who wants to meanwhile waits behind this
-/// lock, so it is not waited for long.
-const CLOSE: &str = "SAVEPOINT open; SET LOCAL lock_timeout = 300; LOCK TABLE pg_catalog.pg_database IN ACCESS EXCLUSIVE MODE";
-const OPEN: &str = "ROLLBACK TO SAVEPOINT open";
+/// Blocks new logins, as each login reads `pg_database`. Logins also queue behind this lock while
+/// it waits, so its timeout is short.
+const BLOCK_LOGINS: &str = "SAVEPOINT open; SET LOCAL lock_timeout = 300; LOCK TABLE pg_catalog.pg_database IN ACCESS EXCLUSIVE MODE";
+const ALLOW_LOGINS: &str = "ROLLBACK TO SAVEPOINT open";
 
-const OWN: &str = "SELECT oid FROM pg_database WHERE datname = current_database()";
+const CURRENT_DATABASE: &str = "SELECT oid FROM pg_database WHERE datname = current_database()";
 
-/// How often the databases without clients are tried to be closed, before each is entered.
-const TRIES: u32 = 3;
+/// How often blocking the logins is tried, before every database gets a session that locks its
+/// tables.
+const MAX_ATTEMPTS: u32 = 3;
 
-/// Large objects are no user's table and are written like one.
-const LARGE_OBJECTS: &str = "LOCK TABLE pg_catalog.pg_largeobject IN EXCLUSIVE MODE";
+/// Blocks writes to large objects, which are in no user table.
+const LOCK_LARGE_OBJECTS: &str = "LOCK TABLE pg_catalog.pg_largeobject IN EXCLUSIVE MODE";
 
-/// Who has written and not ended, longest first.
+/// Describes the transactions with uncommitted writes, oldest first.
 const WRITERS: &str = "
 SELECT string_agg(format('%s (process %s, %s s)', coalesce(nullif(application_name, ''), 'a client'), pid,
                          extract(epoch FROM now() - xact_start)::bigint), ', ' ORDER BY xact_start)
@@ -89,12 +91,12 @@ impl WriteBarrier for Postgres {
         true
     }
 
-    async fn hold_writes(&self, node: &Node, at_most: Duration) -> Result<Box<dyn WriteHold>> {
-        let first = admin(node).await?;
-        match TableLocks::new(node, first, at_most).await {
+    async fn hold_writes(&self, node: &Node, max_duration: Duration) -> Result<Box<dyn WriteHold>> {
+        let main_session = connect_admin(node).await?;
+        match TableLocks::new(node, main_session, max_duration).await {
             Ok(locked) => Ok(Box::new(locked)),
             Err(e) if e.code == ErrorCode::WritersBusy => {
-                Err(busy(node, &admin(node).await?).await)
+                Err(busy_error(node, &connect_admin(node).await?).await)
             }
             Err(e) => Err(e),
         }
@@ -110,167 +112,196 @@ impl WriteBarrier for Postgres {
     }
 }
 
-/// A session in one database, holding its writes; `None` where the database is gone.
-async fn hold_database(node: &Node, database: &Name, at_most: Duration) -> Result<Option<Session>> {
-    let Some(session) = admin_in(node, database).await? else { return Ok(None) };
-    hold_writes(&session, database, at_most).await?;
+/// Opens a session that blocks the writes to one database. Returns `None` if the database was
+/// dropped.
+async fn lock_database(
+    node: &Node,
+    database: &Name,
+    max_duration: Duration,
+) -> Result<Option<Session>> {
+    let Some(session) = connect_admin_to(node, database).await? else { return Ok(None) };
+    lock_tables(&session, database, max_duration).await?;
     Ok(Some(session))
 }
 
-async fn hold_writes(session: &Session, database: &Name, at_most: Duration) -> Result<()> {
+async fn lock_tables(session: &Session, database: &Name, max_duration: Duration) -> Result<()> {
     let limits = format!(
         "SET lock_timeout = {}; SET idle_in_transaction_session_timeout = {}; BEGIN; {NO_NEW_TABLES}",
         LOCK_TIMEOUT.as_millis(),
-        at_most.as_millis()
+        max_duration.as_millis()
     );
-    let doing = format!("pausing writes to {database}");
-    session.batch_execute(&limits).await.map_err(refusal(&doing))?;
-    let rows = session.query(TABLES, &[]).await.map_err(sql(&doing))?;
+    let action = format!("pausing writes to {database}");
+    session.batch_execute(&limits).await.map_err(lock_error(&action))?;
+    let rows = session.query(TABLES, &[]).await.map_err(sql(&action))?;
     let tables: Vec<_> = rows
         .iter()
-        .map(|t| Ok((Name::new(t.cell(0)?), Name::new(t.cell(1)?))))
+        .map(|row| Ok((Name::new(row.cell(0)?), Name::new(row.cell(1)?))))
         .collect::<Result<_>>()?;
-    let named: Option<Vec<String>> = tables
+    let quoted_names: Option<Vec<String>> = tables
         .iter()
         .map(|(schema, table)| {
             Some(format!("{}.{}", ident(schema.as_str()?), ident(table.as_str()?)))
         })
         .collect();
-    let lock = match named {
-        Some(all) if all.is_empty() => LARGE_OBJECTS.to_string(),
-        Some(all) => {
-            format!("{LARGE_OBJECTS}; LOCK TABLE ONLY {} IN EXCLUSIVE MODE", all.join(", ONLY "))
+    let lock = match quoted_names {
+        Some(names) if names.is_empty() => LOCK_LARGE_OBJECTS.to_string(),
+        Some(names) => {
+            format!(
+                "{LOCK_LARGE_OBJECTS}; LOCK TABLE ONLY {} IN EXCLUSIVE MODE",
+                names.join(", ONLY ")
+            )
         }
-        None => format!("{LARGE_OBJECTS}; {LOCK_IN_THE_SERVER}"),
+        None => format!("{LOCK_LARGE_OBJECTS}; {LOCK_ALL_TABLES}"),
     };
-    session.batch_execute(&lock).await.map_err(refusal(&doing))
+    session.batch_execute(&lock).await.map_err(lock_error(&action))
 }
 
-fn refusal(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
+fn lock_error(action: &str) -> impl Fn(tokio_postgres::Error) -> Error {
     move |e| match e.code() {
         Some(&SqlState::LOCK_NOT_AVAILABLE | &SqlState::T_R_DEADLOCK_DETECTED) => {
-            Error::unavailable(ErrorCode::WritersBusy, doing.to_string())
+            Error::unavailable(ErrorCode::WritersBusy, action.to_string())
         }
         Some(&SqlState::OUT_OF_MEMORY) => Error::failed(
             ErrorCode::TooManyTables,
             format!(
-                "{doing}: there are more tables than locks; raise max_locks_per_transaction and restart the cluster"
+                "{action}: there are more tables than locks; raise max_locks_per_transaction and restart the cluster"
             ),
         ),
-        _ => sql(doing)(e),
+        _ => sql(action)(e),
     }
 }
 
-async fn busy(node: &Node, session: &Session) -> Error {
+async fn busy_error(node: &Node, session: &Session) -> Error {
     let writers: Option<String> = session.query_one_scalar(WRITERS, &[]).await.unwrap_or_default();
     let writers = writers.unwrap_or_else(|| "a transaction that has already ended".into());
-    let sentence = format!(
+    let message = format!(
         "writes to {} could not be paused within {LOCK_TIMEOUT:?}, because of open write transactions: {writers}",
         node.plan.name
     );
-    Error::unavailable(ErrorCode::WritersBusy, sentence)
+    Error::unavailable(ErrorCode::WritersBusy, message)
 }
 
+/// The sessions whose transactions block all writes.
 struct TableLocks {
     node: String,
-    /// In the administrator's own database. It has the list of databases locked where not each is
-    /// held.
-    first: Session,
-    /// The other databases, by their number.
-    all: BTreeMap<u32, Name>,
-    /// By the number of the database each is in.
-    others: BTreeMap<u32, Session>,
+    /// The session in the database `postgres`. It also locks `pg_database`, unless every other
+    /// database has a session.
+    main_session: Session,
+    /// The other databases, by OID.
+    databases: BTreeMap<u32, Name>,
+    /// The sessions that lock the tables of other databases, by the OID of the database.
+    sessions: BTreeMap<u32, Session>,
 }
 
-enum CloseOutcome {
+enum BlockOutcome {
     Done,
-    /// Somebody was faster and is in one of them.
-    Entered,
-    /// Somebody reads the list in a transaction, and may go on for hours, as a dump does.
-    Read,
+    /// A client has connected to one of the unlocked databases first.
+    ClientConnected,
+    /// A transaction has read `pg_database` and may keep its lock for hours, as a dump does.
+    CatalogueInUse,
 }
 
 impl TableLocks {
-    async fn new(node: &Node, first: Session, at_most: Duration) -> Result<TableLocks> {
-        let own: u32 = first.query_one_scalar(OWN, &[]).await.map_err(sql("pausing writes"))?;
-        let all: BTreeMap<u32, Name> =
-            databases(&first).await?.into_iter().filter(|(id, _)| *id != own).collect();
-        hold_writes(&first, &Name::new(b"postgres"), at_most).await?;
-        let mut locked =
-            TableLocks { node: node.plan.name.clone(), first, all, others: BTreeMap::new() };
-        for _ in 0..TRIES {
-            let entered = locked.entered().await?;
-            locked.enter(node, |id| entered.contains(&id), at_most).await?;
-            if locked.others.len() == locked.all.len() {
-                return Ok(locked);
+    async fn new(node: &Node, main_session: Session, max_duration: Duration) -> Result<TableLocks> {
+        let own_oid: u32 = main_session
+            .query_one_scalar(CURRENT_DATABASE, &[])
+            .await
+            .map_err(sql("pausing writes"))?;
+        let other_databases: BTreeMap<u32, Name> = list_databases(&main_session)
+            .await?
+            .into_iter()
+            .filter(|(id, _)| *id != own_oid)
+            .collect();
+        lock_tables(&main_session, &Name::new(b"postgres"), max_duration).await?;
+        let mut locks = TableLocks {
+            node: node.plan.name.clone(),
+            main_session,
+            databases: other_databases,
+            sessions: BTreeMap::new(),
+        };
+        for _ in 0..MAX_ATTEMPTS {
+            let active = locks.active_databases().await?;
+            locks.lock_databases(node, |id| active.contains(&id), max_duration).await?;
+            if locks.sessions.len() == locks.databases.len() {
+                return Ok(locks);
             }
-            match locked.close().await? {
-                CloseOutcome::Done => return Ok(locked),
-                CloseOutcome::Entered => {}
-                CloseOutcome::Read => break,
+            match locks.block_logins().await? {
+                BlockOutcome::Done => return Ok(locks),
+                BlockOutcome::ClientConnected => {}
+                BlockOutcome::CatalogueInUse => break,
             }
         }
-        locked.enter(node, |_| true, at_most).await?;
-        Ok(locked)
+        locks.lock_databases(node, |_| true, max_duration).await?;
+        Ok(locks)
     }
 
-    /// Holds the writes of further databases, each by a session in it.
-    async fn enter(
+    /// Locks the tables of the selected databases, each with a session of its own.
+    async fn lock_databases(
         &mut self,
         node: &Node,
-        which: impl Fn(u32) -> bool,
-        at_most: Duration,
+        is_selected: impl Fn(u32) -> bool,
+        max_duration: Duration,
     ) -> Result<()> {
-        let fresh = self.all.iter().filter(|(id, _)| which(**id) && !self.others.contains_key(id));
-        let held = fresh.map(|(id, name)| async move {
-            Ok::<_, Error>((*id, hold_database(node, name, at_most).await?))
+        let unlocked = self
+            .databases
+            .iter()
+            .filter(|(id, _)| is_selected(**id) && !self.sessions.contains_key(id));
+        let locking = unlocked.map(|(id, name)| async move {
+            Ok::<_, Error>((*id, lock_database(node, name, max_duration).await?))
         });
-        let held = try_join_all(held).await?;
-        for (id, session) in held {
+        let locked = try_join_all(locking).await?;
+        for (id, session) in locked {
             match session {
-                Some(session) => drop(self.others.insert(id, session)),
-                None => drop(self.all.remove(&id)),
+                Some(session) => drop(self.sessions.insert(id, session)),
+                None => drop(self.databases.remove(&id)),
             }
         }
         Ok(())
     }
 
-    /// Keeps everybody out of the databases that are not held.
-    async fn close(&self) -> Result<CloseOutcome> {
-        let doing = "closing databases without clients";
-        let closed = match self.first.batch_execute(CLOSE).await {
+    /// Blocks logins, so that no client reaches the databases whose tables are not locked.
+    async fn block_logins(&self) -> Result<BlockOutcome> {
+        let action = "closing databases without clients";
+        let outcome = match self.main_session.batch_execute(BLOCK_LOGINS).await {
             Ok(()) => {
-                if self.covers(&self.entered().await?) {
-                    return Ok(CloseOutcome::Done);
+                if self.covers(&self.active_databases().await?) {
+                    return Ok(BlockOutcome::Done);
                 }
-                CloseOutcome::Entered
+                BlockOutcome::ClientConnected
             }
-            Err(e) if e.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => CloseOutcome::Read,
-            Err(e) => return Err(sql(doing)(e)),
+            Err(e) if e.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                BlockOutcome::CatalogueInUse
+            }
+            Err(e) => return Err(sql(action)(e)),
         };
-        self.first.batch_execute(OPEN).await.map_err(sql(doing))?;
-        Ok(closed)
+        self.main_session.batch_execute(ALLOW_LOGINS).await.map_err(sql(action))?;
+        Ok(outcome)
     }
 
-    /// Where somebody is who could write, asked anew: a transaction sees others as they were at its
-    /// first look.
-    async fn entered(&self) -> Result<BTreeSet<u32>> {
-        let doing = "looking for sessions that can write";
-        self.first.batch_execute("SELECT pg_stat_clear_snapshot()").await.map_err(sql(doing))?;
-        let rows = self.first.query(ENTERED, &[]).await.map_err(sql(doing))?;
+    /// Returns the databases with a session that could write. The statistics snapshot is cleared
+    /// first, as a transaction otherwise keeps its first view of `pg_stat_activity`.
+    async fn active_databases(&self) -> Result<BTreeSet<u32>> {
+        let action = "looking for sessions that can write";
+        self.main_session
+            .batch_execute("SELECT pg_stat_clear_snapshot()")
+            .await
+            .map_err(sql(action))?;
+        let rows = self.main_session.query(ACTIVE_DATABASES, &[]).await.map_err(sql(action))?;
         first_column(&rows)
     }
 
-    fn covers(&self, entered: &BTreeSet<u32>) -> bool {
-        self.all.keys().all(|id| self.others.contains_key(id) || !entered.contains(id))
+    /// Whether the tables of all these databases are locked.
+    fn covers(&self, active: &BTreeSet<u32>) -> bool {
+        self.databases.keys().all(|id| self.sessions.contains_key(id) || !active.contains(id))
     }
 }
 
 #[async_trait]
 impl WriteHold for TableLocks {
-    /// The locks live exactly as long as their transactions.
+    /// Checks that every session is alive, as the locks last exactly as long as their transactions.
     async fn confirm(&mut self) -> Result<()> {
-        let sessions = self.others.values().chain([&self.first]).map(|s| s.batch_execute("SELECT"));
+        let sessions =
+            self.sessions.values().chain([&self.main_session]).map(|s| s.batch_execute("SELECT"));
         let lost = || {
             Error::unavailable(
                 ErrorCode::HoldLost,
@@ -278,13 +309,14 @@ impl WriteHold for TableLocks {
             )
         };
         try_join_all(sessions).await.map_err(|_| lost())?;
-        // Whoever was between reading the list and being seen when it was locked is seen by now.
-        if self.covers(&self.entered().await?) { Ok(()) } else { Err(lost()) }
+        // A client that was in the middle of its login when `pg_database` was locked is visible by
+        // now.
+        if self.covers(&self.active_databases().await?) { Ok(()) } else { Err(lost()) }
     }
 
     async fn release(self: Box<Self>) -> Result<()> {
         let sessions =
-            self.others.values().chain([&self.first]).map(|s| s.batch_execute("ROLLBACK"));
+            self.sessions.values().chain([&self.main_session]).map(|s| s.batch_execute("ROLLBACK"));
         try_join_all(sessions).await.map(drop).map_err(sql("resuming writes"))
     }
 }

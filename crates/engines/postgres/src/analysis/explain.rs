@@ -7,7 +7,7 @@ use super::{
     statement::{check_kind, placeholders, tokens},
     target,
 };
-use crate::connect::{Session, as_user_in, literal, own_database, sql};
+use crate::connect::{Session, as_user_in, cluster_database, literal, sql};
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::{
     analysis::{
@@ -44,7 +44,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
         true => text.to_string(),
         false => fill(text, &placeholders, &request.values, literal)?,
     };
-    let database = request.database.as_deref().unwrap_or(own_database(node));
+    let database = request.database.as_deref().unwrap_or(cluster_database(node));
     let session = as_user_in(node, database, PLANNING_TIMEOUT).await?;
     session.batch_execute("START TRANSACTION READ ONLY").await.map_err(sql(DOING))?;
     let json = match explain(node, &session, &text, is_generic).await {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     cells::Cells,
-    connect::{Session, admin, admin_named, databases, sql},
+    connect::{Session, connect_admin, connect_admin_by_name, list_databases, sql},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::analysis::indexes::{
@@ -67,7 +67,7 @@ SELECT format('%I.%I', t.nspname, t.relname), format('%I.%I', t.nspname, x.relna
   LEFT JOIN of_parts ON of_parts.id = t.id AND of_parts.first_column = own.first_column";
 
 pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexAdvice> {
-    let session = admin(node).await?;
+    let session = connect_admin(node).await?;
     let counted_seconds = counted_seconds(&session).await?;
     let mut advice = IndexAdvice {
         statistics: vec![StatisticsAge { node: node.plan.name.clone(), counted_seconds }],
@@ -79,7 +79,7 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
             .warnings
             .push(format!("{} does not count uses; track_counts is off", node.plan.name));
     }
-    for (_, name) in databases(&session).await? {
+    for (_, name) in list_databases(&session).await? {
         let database = name.to_string();
         match findings(node, &database, queries).await {
             Ok(found) => advice.findings.extend(found),
@@ -104,7 +104,7 @@ async fn findings(
     database: &str,
     queries: &[QueryStats],
 ) -> Result<Vec<IndexFinding>> {
-    let session = admin_named(node, database).await?;
+    let session = connect_admin_by_name(node, database).await?;
     // The recursion makes the estimated cost so high that the server would compile the query.
     session
         .batch_execute("SET jit = off; SET statement_timeout = '15s'")

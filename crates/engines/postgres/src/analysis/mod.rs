@@ -9,7 +9,7 @@ mod target;
 use crate::{
     Postgres,
     cells::Cells,
-    connect::{admin, sql},
+    connect::{connect_admin, sql},
     workload::QUERY_ID,
 };
 use async_trait::async_trait;
@@ -26,7 +26,7 @@ impl QueryAnalyzer for Postgres {
             "SELECT substr(textsend(query), 1, {MAX_STATEMENT_CHARS} * 4 + 1) FROM public.pg_stat_statements
               WHERE toplevel AND query IS NOT NULL AND {QUERY_ID} = $1 LIMIT 1"
         );
-        let session = admin(node).await?;
+        let session = connect_admin(node).await?;
         let row = session.query_opt(&find, &[&id]).await.map_err(sql("reading the query"))?;
         let Some(row) = row else { return Ok(None) };
         let bytes: &[u8] = row.cell(0)?;

@@ -7,7 +7,7 @@
 use crate::{
     cells::Cells,
     connect::{Session, sql},
-    tools::{lsn, parse_lsn},
+    tools::{format_lsn, parse_lsn},
 };
 use futures::{TryStreamExt, pin_mut};
 use mainstay_drivers::Result;
@@ -108,8 +108,8 @@ impl ChangedBlocks {
         let doing = "reading the changes since the previous backup";
         let timeline = i64::from(timeline);
         let piece = i64::try_from(self.shape.piece).unwrap_or(i64::MAX);
-        let start = lsn(start);
-        let end = lsn(end);
+        let start = format_lsn(start);
+        let end = format_lsn(end);
         let arguments: [&(dyn tokio_postgres::types::ToSql + Sync); 4] =
             [&timeline, &start, &end, &piece];
         let rows = session.query_raw(CONTENTS, arguments).await.map_err(sql(doing))?;
@@ -191,8 +191,8 @@ async fn covering(session: &Session, stretch: LsnRange) -> Result<Option<Vec<(u6
     let deadline = Instant::now() + SUMMARY_TIMEOUT;
     loop {
         let timeline = i64::from(stretch.timeline);
-        let from = lsn(stretch.from);
-        let to = lsn(stretch.to);
+        let from = format_lsn(stretch.from);
+        let to = format_lsn(stretch.to);
         let rows = session
             .query(SUMMARIES, &[&timeline, &from, &to])
             .await

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     connect::Session,
-    tools::{LONG, Tool, waldump_range},
+    tools::{LONG_TIMEOUT, Tool, waldump_range},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::BackupMetadata;
@@ -62,8 +62,8 @@ async fn storage_records(source: &Node, begun: &BackupStart, stop: u64) -> Resul
     let dir = source.paths.data.join("pg_wal");
     let mut args = vec!["--rmgr=Storage".to_string()];
     args.extend(waldump_range(&dir, begun.timeline, begun.segment_size, begun.start..stop));
-    let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG };
-    let out = tool.succeed(source).await?;
+    let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT };
+    let out = tool.run_checked(source).await?;
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())
 }
 

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     Postgres,
-    connect::admin,
-    restored_files::{RereadFiles, prepare, settle},
+    connect::connect_admin,
+    restored_files::{RereadFiles, finish, prepare},
     survey::DatabaseSurvey,
 };
 use async_trait::async_trait;
@@ -55,7 +55,7 @@ impl LiveClones for Postgres {
         sink: Arc<dyn SnapshotSink>,
         progress: &Progress,
     ) -> Result<ClonedData> {
-        let session = admin(source).await?;
+        let session = connect_admin(source).await?;
         refuse_tablespaces(&session).await?;
         let before = DatabaseSurvey::take(source, &session).await?;
         let begun = BackupStart::now(source, &session).await?;
@@ -98,7 +98,7 @@ impl LiveClones for Postgres {
     }
 
     async fn finish_clone(&self, node: &Node) -> Result<()> {
-        settle(node, RereadFiles::No).await
+        finish(node, RereadFiles::No).await
     }
 
     fn find_damaged_page(

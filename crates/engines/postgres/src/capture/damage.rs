@@ -3,7 +3,7 @@
 use super::{changed_blocks::Relation, ledger::Damaged};
 use crate::{
     cells::Cells,
-    connect::{Session, admin_in, databases, sql},
+    connect::{Session, connect_admin_to, list_databases, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node};
@@ -44,7 +44,7 @@ pub(super) async fn named(
     if files.is_empty() {
         return Ok(vec![]);
     }
-    let known: BTreeMap<u32, Name> = databases(session).await?.into_iter().collect();
+    let known: BTreeMap<u32, Name> = list_databases(session).await?.into_iter().collect();
     let mut all = vec![];
     for ((relation, fork), mut pages) in files {
         pages.sort_by_key(|d| d.page);
@@ -64,7 +64,7 @@ pub(super) async fn named(
 }
 
 async fn name(node: &Node, database: &Name, relation: Relation) -> Result<Option<String>> {
-    let Some(session) = admin_in(node, database).await? else { return Ok(None) };
+    let Some(session) = connect_admin_to(node, database).await? else { return Ok(None) };
     let row = session
         .query_opt(RELATION, &[&relation.number])
         .await

@@ -3,7 +3,7 @@
 //! Mainstay.
 
 use super::pieces::{ManifestEntry, Sum};
-use crate::tools::{lsn, parse_lsn};
+use crate::tools::{format_lsn, parse_lsn};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
@@ -30,8 +30,8 @@ pub(super) fn render(files: &[ManifestEntry], range: &Range) -> String {
             file.sum.hex,
         );
     }
-    let start = lsn(range.start);
-    let stop = lsn(range.stop);
+    let start = format_lsn(range.start);
+    let stop = format_lsn(range.stop);
     let _ = write!(
         out,
         "],\n\"WAL-Ranges\": [\n{{ \"Timeline\": {}, \"Start-LSN\": \"{start}\", \"End-LSN\": \"{stop}\" }}\n],\n",

@@ -31,7 +31,7 @@ use crate::{
     cells::Cells,
     connect::{Session, sql},
     probe::ServerStatus,
-    tools::{parse_lsn, position},
+    tools::{parse_lsn, wal_position},
 };
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{
@@ -76,7 +76,7 @@ impl BackupStart {
     async fn now(node: &Node, session: &Session) -> Result<BackupStart> {
         let doing = "starting a backup";
         let at = now();
-        let standing = ServerStatus::look(session).await.map_err(sql(doing))?;
+        let standing = ServerStatus::read(session).await.map_err(sql(doing))?;
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
         const HOLD: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
         session.execute(HOLD, &[&slot]).await.map_err(sql(doing))?;
@@ -94,7 +94,7 @@ impl BackupStart {
             .ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
         Ok(BackupStart {
             at,
-            role: if standing.recovering { NodeRole::Replica } else { NodeRole::Primary },
+            role: if standing.is_in_recovery { NodeRole::Replica } else { NodeRole::Primary },
             timeline: standing.timeline.ok_or_else(|| {
                 Error::unavailable(
                     ErrorCode::PositionUnknown,
@@ -114,7 +114,7 @@ impl BackupStart {
     }
 
     fn position(&self, bytes: u64) -> WalPosition {
-        position(&self.system, self.timeline, bytes)
+        wal_position(&self.system, self.timeline, bytes)
     }
 }
 

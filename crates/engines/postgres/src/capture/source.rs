@@ -14,7 +14,7 @@ use super::{
     walk::{Walk, WalkEntry, dir_entry, modified},
 };
 use crate::{
-    connect::{Session, admin, sql},
+    connect::{Session, connect_admin, sql},
     survey::DatabaseSurvey,
 };
 use mainstay_drivers::{
@@ -42,7 +42,7 @@ pub(crate) async fn capture(
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
     let began_at = now();
-    let session = admin(node).await?;
+    let session = connect_admin(node).await?;
     refuse_tablespaces(&session).await?;
     let before = DatabaseSurvey::take(node, &session).await?;
     let expected = bytes(&session).await?;

@@ -15,7 +15,7 @@ use crate::{
     connect::{Session, sql},
     probe::ServerStatus,
     survey::DatabaseSurvey,
-    tools::{lsn, parse_lsn},
+    tools::{format_lsn, parse_lsn},
     wal_names::segment_name,
 };
 use mainstay_drivers::{
@@ -172,7 +172,7 @@ impl BackupTrailer {
             history: begun.system.clone(),
             start: Some(begun.position(begun.start)),
             stop: Some(begun.position(self.stop)),
-            exact: before.unchanged(&self.after),
+            exact: before.unchanged_counts(&self.after),
             estimates: self.after.rows.clone(),
             names: names.into_iter().filter_map(|(k, v)| Some((k.to_string(), v?))).collect(),
             roles: self.after.roles.clone(),
@@ -214,13 +214,13 @@ async fn end(session: &Session, begun: &BackupStart) -> Result<(u64, String)> {
     let row = session.query_one(END, &[]).await.map_err(sql("finishing the backup"))?;
     let stop = parse_lsn(row.cell(0)?)
         .ok_or_else(|| Error::internal("pg_backup_stop returned no log position"))?;
-    let now = ServerStatus::look(session).await.map_err(sql("finishing the backup"))?;
+    let now = ServerStatus::read(session).await.map_err(sql("finishing the backup"))?;
     if now.timeline != Some(begun.timeline) || stop <= begun.start {
         let sentence = "the cluster got a new primary during the backup; start the backup again";
         return Err(Error::failed(ErrorCode::TimelineChanged, sentence));
     }
     Ok((
-        now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)),
+        now.replay_lsn.filter(|_| now.is_in_recovery).map_or(stop, |replayed| replayed.max(stop)),
         row.cell(1)?,
     ))
 }
@@ -236,7 +236,7 @@ fn log(pg_wal: &Path, begun: &BackupStart, stop: u64) -> Result<BTreeMap<PathBuf
         if length != size {
             let sentence = format!(
                 "the server has already deleted WAL segment {name}, which this backup needs up to {}",
-                lsn(stop)
+                format_lsn(stop)
             );
             return Err(Error::failed(ErrorCode::LogMissing, sentence));
         }

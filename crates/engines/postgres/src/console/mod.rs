@@ -14,7 +14,7 @@ mod split;
 
 pub(super) use split::Splitter;
 
-use crate::{Postgres, access::port, connect::own_database};
+use crate::{Postgres, access::port, connect::cluster_database};
 use async_trait::async_trait;
 use connection::{Cancel, Wire, WireEvent};
 use describe::{columns, failure, notice, values};
@@ -46,7 +46,7 @@ impl Console for Postgres {
 
     async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         let user = &node.plan.accounts.user;
-        let database = own_database(node).to_string();
+        let database = cluster_database(node).to_string();
         let (wire, cancel) = log_in(node, &database).await?;
         let writable = wire.setting("in_hot_standby").is_none_or(|v| v == "off");
         let opened = ConsoleOpened {

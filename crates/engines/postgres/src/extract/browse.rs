@@ -1,12 +1,12 @@
 //! Lists the databases and tables of an isolated instance, and exports one table as CSV or SQL.
 
 use super::{
-    super::connect::{Session, admin, admin_named, literal, sql},
+    super::connect::{Session, connect_admin, connect_admin_by_name, literal, sql},
     find::{FAMILY, Table, TableKind, find, kind, tables},
     qualified,
     transfer::{conninfo, tool},
 };
-use crate::{cells::Cells, connect::databases, names::Name, reader::Reader};
+use crate::{cells::Cells, connect::list_databases, names::Name, reader::Reader};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, runtime::ToolStreams};
 use mainstay_engine_support::last_words;
@@ -26,7 +26,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         "SELECT format('%I.%I', n.nspname, c.relname), CASE WHEN c.reltuples >= 0 AND c.relkind = 'r' THEN c.reltuples::bigint END
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
        WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 1";
-    let all = databases(&admin(source).await?).await?;
+    let all = list_databases(&connect_admin(source).await?).await?;
     // `postgres` is where Mainstay itself works.
     let databases = all
         .iter()
@@ -34,7 +34,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         .filter(|name| *name != "postgres")
         .map(String::from)
         .collect();
-    let rows = admin_named(source, database(source))
+    let rows = connect_admin_by_name(source, database(source))
         .await?
         .query(ROWS, &[])
         .await
@@ -58,7 +58,7 @@ pub(super) async fn export(
     format: ExportFormat,
     output: File,
 ) -> Result<()> {
-    let session = admin_named(source, database(source)).await?;
+    let session = connect_admin_by_name(source, database(source)).await?;
     let all = tables(&session).await?;
     let table = find(name, &all)?;
     match (kind(&session, table).await?, format) {
@@ -155,8 +155,9 @@ async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Res
         ["--no-owner", "--no-privileges", "--strict-names", "--no-password"].map(String::from),
     );
     args.push(conninfo(database(source)));
-    let out =
-        tool("pg_dump", args, source).run_on(source, ToolStreams { input: None, output }).await?;
+    let out = tool("pg_dump", args, source)
+        .run_with_streams(source, ToolStreams { input: None, output })
+        .await?;
     match out.status {
         0 => Ok(String::from_utf8_lossy(&out.stdout).into_owned()),
         _ => Err(Error::failed(

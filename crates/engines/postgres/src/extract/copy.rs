@@ -1,7 +1,7 @@
 //! Copies a table from the isolated instance into a staging schema in the cluster.
 
 use super::{
-    super::connect::{Session, admin_named, ident, literal, sql},
+    super::connect::{Session, connect_admin_by_name, ident, literal, sql},
     TREE, at_once, catalogue, database, existing,
     find::{Table, TableKind, find, kind, tables},
     links::{self, Parent},
@@ -52,8 +52,8 @@ pub(super) async fn copy(
 ) -> Result<CopiedItem> {
     let stage = part.stage.as_str();
     let database = database(target, part);
-    let there = admin_named(source, database).await?;
-    let here = admin_named(target, database).await?;
+    let there = connect_admin_by_name(source, database).await?;
+    let here = connect_admin_by_name(target, database).await?;
     let origin = set_apart(&there, part, table).await?;
     detach_partition(source, &there, database, stage).await?;
     let interrupted = format!(

@@ -5,7 +5,7 @@
 //! so a repeated call sees that the move is done.
 
 use super::{
-    super::connect::{Session, admin_named, ident, literal, sql},
+    super::connect::{Session, connect_admin_by_name, ident, literal, sql},
     at_once, database, existing,
     find::{no_rows, tables},
     links::{self, Parent},
@@ -30,7 +30,7 @@ pub(super) async fn check(
     table: &str,
 ) -> Result<Option<u64>> {
     let database = database(target, part);
-    let session = admin_named(target, database).await?;
+    let session = connect_admin_by_name(target, database).await?;
     let wanted = part.rename.as_deref().unwrap_or(table);
     if [table, wanted].iter().any(|name| name.is_empty() || name.contains('\0')) {
         return Err(Error::invalid("table", "the name of a table cannot be empty"));
@@ -86,7 +86,7 @@ fn listed<'a>(facts: &'a BackupMetadata, database: &str, typed: &str) -> Option<
 
 /// A copy with a parent is attached in a second step, by the cluster's user.
 pub(super) async fn publish(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let session = admin_named(target, database(target, part)).await?;
+    let session = connect_admin_by_name(target, database(target, part)).await?;
     let place = match note(&session, &replaced(part)).await? {
         Some(place) => place,
         None => give_name(&session, part).await?,
@@ -183,7 +183,7 @@ async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<Str
 }
 
 pub(super) async fn withdraw(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let session = admin_named(target, database(target, part)).await?;
+    let session = connect_admin_by_name(target, database(target, part)).await?;
     let stage = part.stage.as_str();
     let old = replaced(part);
     let mut statements = vec![];
@@ -214,7 +214,7 @@ pub(super) async fn withdraw(target: &Node, part: &ExtractSpec) -> Result<()> {
 }
 
 pub(super) async fn finish(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let session = admin_named(target, database(target, part)).await?;
+    let session = connect_admin_by_name(target, database(target, part)).await?;
     let drop = |schema: &str| format!("DROP SCHEMA IF EXISTS {} CASCADE", ident(schema));
     at_once(
         &session,

@@ -7,7 +7,7 @@
 
 use super::super::{
     session_options,
-    tools::{LONG, Tool},
+    tools::{LONG_TIMEOUT, Tool},
 };
 use crate::access::{ADMIN, port};
 use mainstay_drivers::{
@@ -43,7 +43,7 @@ impl Transfer<'_> {
             .run(
                 &sections,
                 &["--single-transaction", "--exit-on-error"],
-                session_options::tool(&self.target.installed.version),
+                session_options::for_tools(&self.target.installed.version),
             )
             .await?;
         if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
@@ -54,7 +54,7 @@ impl Transfer<'_> {
     pub async fn rest(&self) -> Result<Vec<String>> {
         let options = format!(
             "{} -c lock_timeout=5000",
-            session_options::tool(&self.target.installed.version)
+            session_options::for_tools(&self.target.installed.version)
         );
         let out = self.run(&["--section=post-data"], &[], options).await?;
         if is_full(&out.stderr) { Err(self.refused(&out)) } else { Ok(errors(&out.stderr)) }
@@ -68,8 +68,9 @@ impl Transfer<'_> {
         };
         let read = all(&["--format=custom", "--compress=0", "--create"], self.database);
         let write = all(&["--exit-on-error", "--create"], "postgres");
-        let out =
-            self.pipe(read, write, session_options::tool(&self.target.installed.version)).await?;
+        let out = self
+            .pipe(read, write, session_options::for_tools(&self.target.installed.version))
+            .await?;
         if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
     }
 
@@ -97,9 +98,9 @@ impl Transfer<'_> {
         let (from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
         let login = self.login().await?;
         let reading = tool("pg_dump", read, self.source)
-            .run_on(self.source, ToolStreams { input: None, output: Some(to) });
+            .run_with_streams(self.source, ToolStreams { input: None, output: Some(to) });
         let writing = writer(write, self.target, &login, options)
-            .run_on(self.target, ToolStreams { input: Some(from), output: None });
+            .run_with_streams(self.target, ToolStreams { input: Some(from), output: None });
         let (read, written) = tokio::join!(reading, writing);
         remove_file(&login).await?;
         let read = read?;
@@ -166,7 +167,7 @@ pub(super) fn tool<'a>(name: &'a str, args: Vec<String>, node: &Node) -> Tool<'a
         ("PGPORT", port(node).to_string()),
         ("PGUSER", ADMIN.to_string()),
     ];
-    Tool { name, args, env, stdin: vec![], timeout: LONG }
+    Tool { name, args, env, stdin: vec![], timeout: LONG_TIMEOUT }
 }
 
 /// As the cluster's user, who logs in like any client.
@@ -179,7 +180,7 @@ fn writer(args: Vec<String>, node: &Node, login: &Path, options: String) -> Tool
         ("PGPASSFILE", arg(login)),
         ("PGOPTIONS", options),
     ];
-    Tool { name: "pg_restore", args, env, stdin: vec![], timeout: LONG }
+    Tool { name: "pg_restore", args, env, stdin: vec![], timeout: LONG_TIMEOUT }
 }
 
 fn is_full(said: &str) -> bool {

@@ -6,7 +6,7 @@
 
 use super::{
     super::{
-        connect::{Session, admin, admin_named, ident, literal, sql},
+        connect::{Session, connect_admin, connect_admin_by_name, ident, literal, sql},
         edition,
     },
     catalogue, database, rows,
@@ -41,7 +41,7 @@ pub(super) async fn check(target: &Node, part: &ExtractSpec) -> Result<()> {
     if part.replace {
         return Err(database_replaced());
     }
-    if let Some(edition) = edition::of(target) {
+    if let Some(edition) = edition::for_node(target) {
         let why = format!(
             "databases with {} cannot be copied alone; restore the backup to a new cluster",
             edition.title
@@ -50,7 +50,7 @@ pub(super) async fn check(target: &Node, part: &ExtractSpec) -> Result<()> {
     }
     let name = final_name(target, part);
     const THERE: &str = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text)";
-    let is_there: bool = admin(target)
+    let is_there: bool = connect_admin(target)
         .await?
         .query_one_scalar(THERE, &[&name])
         .await
@@ -66,8 +66,8 @@ pub(super) async fn copy(
 ) -> Result<CopiedItem> {
     let stage = part.stage.as_str();
     let name = database(target, part);
-    let there = admin(source).await?;
-    let here = admin(target).await?;
+    let there = connect_admin(source).await?;
+    let here = connect_admin(target).await?;
     const BOTH: &str =
         "SELECT datname::text FROM pg_database WHERE datname IN ($1::text, $2::text)";
     let row =
@@ -80,7 +80,8 @@ pub(super) async fn copy(
         there.batch_execute(&rename).await.map_err(sql("preparing the database in the backup"))?;
     }
     refuse_without_roles(&there, &here, stage).await?;
-    let mut left_out = leave_extensions(&admin_named(source, stage).await?, &here).await?;
+    let mut left_out =
+        leave_extensions(&connect_admin_by_name(source, stage).await?, &here).await?;
     left_out.extend(other_owners(&there, stage, &target.plan.accounts.user.user).await?);
     here.batch_execute(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(stage)))
         .await
@@ -89,8 +90,8 @@ pub(super) async fn copy(
     Transfer { source, target, database: stage, schema: stage }.whole().await?;
     progress.start_phase("comparing the rows");
     let (rows, notes) = rows::compare(source, target, stage, None).await?;
-    let there = admin_named(source, stage).await?;
-    let here = admin_named(target, stage).await?;
+    let there = connect_admin_by_name(source, stage).await?;
+    let here = connect_admin_by_name(target, stage).await?;
     rows::compare_large_objects(&there, &here).await?;
     left_out.extend(notes);
     left_out.extend(listed(&there, "listing what a copy lacks", LOST).await?);
@@ -168,7 +169,7 @@ async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>
 
 pub(super) async fn place(target: &Node, part: &ExtractSpec, placing: ExtractAction) -> Result<()> {
     const MARKED: &str = "SELECT datname::text FROM pg_database WHERE shobj_description(oid, 'pg_database') = $1::text AND datname <> $1::text";
-    let session = admin(target).await?;
+    let session = connect_admin(target).await?;
     let stage = part.stage.as_str();
     let row = session
         .query_opt(MARKED, &[&stage])

@@ -150,7 +150,7 @@ pub(super) async fn check(
     checks.extend(judge(&facts, source));
     if facts.uses_icu && icu::is_missing(node) {
         let found = "the source sorts text with ICU, which the cluster's build of PostgreSQL lacks";
-        checks.push(MigrationCheck::stop("collations", found, icu::OTHER_SERVERS));
+        checks.push(MigrationCheck::stop("collations", found, icu::SERVERS_WITH_ICU));
     }
     checks.extend(extensions(node, &facts.extensions).await?);
     let before =

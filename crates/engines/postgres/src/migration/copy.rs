@@ -15,9 +15,9 @@ use super::{
 };
 use crate::{
     cells::Cells,
-    connect::{admin, ident, sql},
+    connect::{connect_admin, ident, sql},
     extensions,
-    tools::{LONG, Tool},
+    tools::{LONG_TIMEOUT, Tool},
 };
 use mainstay_drivers::{
     Result, engine::Node, files, migration::SourceDatabase, progress::Progress,
@@ -99,8 +99,8 @@ impl SchemaDump {
         ]
         .concat();
         let args = definitions.into_iter().map(String::from).chain([arg(&self.schema)]).collect();
-        Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG }
-            .succeed(node)
+        Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG_TIMEOUT }
+            .run_checked(node)
             .await
             .map(drop)
     }
@@ -109,9 +109,10 @@ impl SchemaDump {
     /// TimescaleDB.
     pub async fn entries(&self, node: &Node) -> Result<String> {
         let args = vec!["-l".into(), arg(&self.schema)];
-        let listed = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }
-            .succeed(node)
-            .await?;
+        let listed =
+            Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
+                .run_checked(node)
+                .await?;
         let (kept, _) = entries(&String::from_utf8_lossy(&listed.stdout), &creatable(node).await?);
         Ok(without(&kept, |entry| {
             entry.contains(" TRIGGER ") && entry.contains(" ts_insert_blocker ")
@@ -159,7 +160,7 @@ impl SchemaDump {
         node.put_files(vec![list]).await?;
         let jobs = jobs(node).await?.to_string();
         restore(node, &[section, "-j", &jobs, "-L", &arg(&self.list), &arg(&self.schema)])
-            .succeed(node)
+            .run_checked(node)
             .await
             .map(drop)
     }
@@ -372,7 +373,7 @@ async fn tell(node: &Node, progress: &Progress, doing: &str) -> Error {
 
 async fn size(node: &Node) -> Result<i64> {
     const SIZE: &str = "SELECT pg_database_size($1::name) >> 20";
-    admin(node)
+    connect_admin(node)
         .await?
         .query_one_scalar(SIZE, &[&login::database(node)])
         .await

@@ -6,7 +6,7 @@ use crate::{
     cells::Cells,
     connect::sql,
     monitoring,
-    tools::{LONG, Tool},
+    tools::{LONG_TIMEOUT, Tool},
 };
 use mainstay_drivers::{
     Result, engine::Node, migration::MigratedData, progress::Progress, runtime::ToolStreams,
@@ -95,8 +95,9 @@ async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<St
         output: Some(File::from(OwnedFd::from(output))),
     };
     let args = ["--create", "--file=-"].map(String::from).into();
-    let printing = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }
-        .run_on(node, streams);
+    let printing =
+        Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT }
+            .run_with_streams(node, streams);
     let loading =
         script::load(node, DumpFile { content: Box::new(BufReader::new(printed)), ..dump }, true);
     let (printed, loaded) = tokio::join!(printing, loading);

@@ -99,7 +99,7 @@ impl Hypertables {
         const NAME: &str = "hypertables";
         let Some(all) = self.names(|_| true) else { return vec![] };
         let stop = |found: String, fix: &str| vec![MigrationCheck::stop(NAME, found, fix)];
-        if edition::of(node).is_none_or(|edition| edition.extension != EXTENSION) {
+        if edition::for_node(node).is_none_or(|edition| edition.extension != EXTENSION) {
             let fix = "migrate into a TimescaleDB cluster: mainstay cluster create NAME --engine timescaledb";
             return stop(format!("the source has hypertables, which need TimescaleDB: {all}"), fix);
         }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     cells::Cells,
-    connect::{Session, admin_in, ident, literal, sql},
+    connect::{Session, connect_admin_to, ident, literal, sql},
     names::Name,
 };
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, progress::Progress};
@@ -339,7 +339,9 @@ pub(crate) async fn forget(node: &Node) -> Result<()> {
     const NAMES: &str =
         "SELECT s.subname::text FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
         WHERE d.datname = current_database() AND s.subname ~ '^mainstay_op_[a-z0-9]+$'";
-    let Some(session) = admin_in(node, &Name::new(login::database(node).as_bytes())).await? else {
+    let Some(session) =
+        connect_admin_to(node, &Name::new(login::database(node).as_bytes())).await?
+    else {
         return Ok(());
     };
     for row in session.query(NAMES, &[]).await.map_err(sql("looking for subscriptions"))? {

@@ -5,7 +5,7 @@
 use crate::{
     connect::{literal, sql},
     session_options,
-    tools::{LONG, Tool},
+    tools::{LONG_TIMEOUT, Tool},
 };
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, runtime::ToolOutput};
 use mainstay_engine_support::{
@@ -93,7 +93,7 @@ pub(super) async fn target_client(node: &Node) -> Result<Client> {
         .dbname(database(node))
         .application_name("mainstay migration")
         .connect_timeout(Duration::from_secs(5));
-    config.options(session_options::tool(&node.installed.version));
+    config.options(session_options::for_tools(&node.installed.version));
     let (client, connection) =
         config.connect(NoTls).await.map_err(sql("logging in to the cluster"))?;
     // How the connection ended is told to whoever waits for an answer on it.
@@ -121,7 +121,7 @@ pub(super) fn psql(login: Login, more: &[&str]) -> Tool<'static> {
         args: args.iter().chain(more).map(|arg| arg.to_string()).collect(),
         env: login,
         stdin: vec![],
-        timeout: LONG,
+        timeout: LONG_TIMEOUT,
     }
 }
 

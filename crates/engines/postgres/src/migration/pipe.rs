@@ -1,7 +1,7 @@
 //! Passes what a tool reads from the source to one that writes to the cluster.
 
 use super::login::{self, Login};
-use crate::tools::{LONG, Tool};
+use crate::tools::{LONG_TIMEOUT, Tool};
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -29,7 +29,13 @@ pub(crate) fn restore(node: &Node, more: &[&str]) -> Tool<'static> {
         .into_iter()
         .map(String::from)
         .collect();
-    Tool { name: "pg_restore", args, env: login::target(node), stdin: vec![], timeout: LONG }
+    Tool {
+        name: "pg_restore",
+        args,
+        env: login::target(node),
+        stdin: vec![],
+        timeout: LONG_TIMEOUT,
+    }
 }
 
 /// `which` are arguments of `pg_dump`.
@@ -41,7 +47,7 @@ pub(super) async fn copy_rows(
 ) -> Result<()> {
     let args =
         ["-w", "-Fc", "-Z0", "--data-only"].map(String::from).into_iter().chain(which).collect();
-    let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG };
+    let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG_TIMEOUT };
     pipe(node, dump, Tool { env: into, ..restore(node, &["--data-only"]) }).await
 }
 
@@ -52,8 +58,8 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
     let (input, output) = io::pipe()?;
     let input = File::from(OwnedFd::from(input));
     let output = File::from(OwnedFd::from(output));
-    let reading = reader.run_on(node, ToolStreams { input: None, output: Some(output) });
-    let writing = writer.run_on(node, ToolStreams { input: Some(input), output: None });
+    let reading = reader.run_with_streams(node, ToolStreams { input: None, output: Some(output) });
+    let writing = writer.run_with_streams(node, ToolStreams { input: Some(input), output: None });
     let (read, written) = tokio::join!(reading, writing);
     let read = read?;
     let written = written?;

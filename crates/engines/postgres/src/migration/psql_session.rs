@@ -40,7 +40,7 @@ impl PsqlSession {
         let input = Sender::from_owned_fd(input.into())?;
         let output = BufReader::new(Receiver::from_owned_fd(output.into())?);
         let runtime = node.runtime.clone();
-        let exec = login::psql(login, &["-f", "-"]).exec(node)?;
+        let exec = login::psql(login, &["-f", "-"]).command(node)?;
         let psql = tokio::spawn(async move { runtime.exec_with_streams(exec, streams).await });
         let mut dialogue = PsqlSession { psql, input, output, whom };
         dialogue.ask(login::FIRST).await?;

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     connect::{ident, literal, sql},
-    edition::library,
+    edition::library_path,
 };
 use mainstay_drivers::{Result, engine::Node, files::unblocked};
 use mainstay_engine_support::{host_files, private_file, remove_file};
@@ -165,7 +165,7 @@ async fn make(node: &Node, wanted: Settings) -> Result<()> {
         let prefix = name.split_once('.').map(|(prefix, _)| prefix.to_lowercase());
         prefix.is_some_and(|prefix| {
             !extensions.contains_key(&prefix)
-                && !host_files::exists(library(&node.installed.bin_dir, &prefix))
+                && !host_files::exists(library_path(&node.installed.bin_dir, &prefix))
         })
     };
     for ((of, name), value) in changed {

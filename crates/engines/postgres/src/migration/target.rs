@@ -3,7 +3,7 @@
 use super::login;
 use crate::{
     cells::Cells,
-    connect::{Session, admin_in, sql},
+    connect::{Session, connect_admin_to, sql},
     edition,
     extensions::is_offered,
     names::Name,
@@ -38,5 +38,5 @@ pub(crate) async fn target(node: &Node) -> Result<Session> {
             format!("{} has no database {database}", node.plan.cluster_name),
         )
     };
-    admin_in(node, &Name::new(database.as_bytes())).await?.ok_or_else(gone)
+    connect_admin_to(node, &Name::new(database.as_bytes())).await?.ok_or_else(gone)
 }

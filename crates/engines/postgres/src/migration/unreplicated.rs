@@ -45,7 +45,7 @@ pub(super) async fn delete_rows(node: &Node, tables: &[Name]) -> Result<Login> {
 pub(super) async fn as_replica(node: &Node) -> Result<Login> {
     monitoring::repair(node).await?;
     let options =
-        format!("{} -c {AS_REPLICA}=replica", session_options::tool(&node.installed.version));
+        format!("{} -c {AS_REPLICA}=replica", session_options::for_tools(&node.installed.version));
     Ok(login::target(node).into_iter().chain([("PGOPTIONS", options)]).collect())
 }
 

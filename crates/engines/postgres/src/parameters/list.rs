@@ -1,4 +1,4 @@
-//! The parameters themselves, with the server's own defaults, which change from version to version.
+//! The list of parameters, with the server's own defaults, which differ between versions.
 
 use mainstay_engine_support::Row;
 use mainstay_model::engine::{ParameterKind, ParameterUnit};
@@ -32,12 +32,12 @@ fn one_of(values: &[&str]) -> ParameterKind {
     ParameterKind::OneOf { values: values.iter().map(|v| v.to_string()).collect() }
 }
 
-/// For a major version from 15 on.
+/// Returns the parameters of a major version from 15 on.
 pub(super) fn rows(major: u32) -> Vec<Row> {
     [
         memory(),
         limits(),
-        log_writing(),
+        write_ahead_log(),
         planning(major),
         parallel(),
         sessions(),
@@ -145,9 +145,10 @@ fn limits() -> Vec<Row> {
     ]
 }
 
-fn log_writing() -> Vec<Row> {
-    let commit = one_of(&["on", "remote_apply", "remote_write", "local", "off"]);
-    let kept = "Maximum WAL kept for a disconnected replica; after that it must be rebuilt";
+fn write_ahead_log() -> Vec<Row> {
+    let commit_modes = one_of(&["on", "remote_apply", "remote_write", "local", "off"]);
+    let slot_limit_help =
+        "Maximum WAL kept for a disconnected replica; after that it must be rebuilt";
     vec![
         Row(
             "wal_level",
@@ -170,7 +171,7 @@ fn log_writing() -> Vec<Row> {
             RELOAD,
             "WAL kept for replicas in addition to their replication slots",
         ),
-        Row("max_slot_wal_keep_size", size(64 * MB, 16_383 * GB), "8GB", RELOAD, kept),
+        Row("max_slot_wal_keep_size", size(64 * MB, 16_383 * GB), "8GB", RELOAD, slot_limit_help),
         Row(
             "min_wal_size",
             size(32 * MB, 64 * GB),
@@ -202,7 +203,7 @@ fn log_writing() -> Vec<Row> {
         Row("wal_compression", BOOLEAN, "off", RELOAD, "Compress full pages in the WAL"),
         Row(
             "synchronous_commit",
-            commit,
+            commit_modes,
             "on",
             RELOAD,
             "What a commit waits for; with off, a crash can lose the latest commits",
@@ -212,11 +213,12 @@ fn log_writing() -> Vec<Row> {
 
 /// PostgreSQL 18 reads ahead by default.
 fn planning(major: u32) -> Vec<Row> {
-    let (scans, upkeep) = if major >= 18 { ("16", "16") } else { ("1", "10") };
-    let cached = "Planner estimate of the total cache of PostgreSQL and the system";
-    let plans = one_of(&["auto", "force_generic_plan", "force_custom_plan"]);
+    let scan_concurrency = if major >= 18 { "16" } else { "1" };
+    let maintenance_concurrency = if major >= 18 { "16" } else { "10" };
+    let cache_size_help = "Planner estimate of the total cache of PostgreSQL and the system";
+    let plan_modes = one_of(&["auto", "force_generic_plan", "force_custom_plan"]);
     vec![
-        Row("effective_cache_size", size(MB, 16_383 * GB), "4GB", RELOAD, cached),
+        Row("effective_cache_size", size(MB, 16_383 * GB), "4GB", RELOAD, cache_size_help),
         Row(
             "random_page_cost",
             decimal(0.0, 1000.0),
@@ -234,14 +236,14 @@ fn planning(major: u32) -> Vec<Row> {
         Row(
             "effective_io_concurrency",
             integer(0, 1000),
-            scans,
+            scan_concurrency,
             RELOAD,
             "Number of concurrent page reads in scans",
         ),
         Row(
             "maintenance_io_concurrency",
             integer(0, 1000),
-            upkeep,
+            maintenance_concurrency,
             RELOAD,
             "Number of concurrent page reads in VACUUM and similar work",
         ),
@@ -268,7 +270,7 @@ fn planning(major: u32) -> Vec<Row> {
         ),
         Row(
             "plan_cache_mode",
-            plans,
+            plan_modes,
             "auto",
             RELOAD,
             "Use a generic or a custom plan for prepared statements",
@@ -344,8 +346,9 @@ fn sessions() -> Vec<Row> {
 }
 
 fn logging() -> Vec<Row> {
-    let slow = "Log statements that take longer than this, in milliseconds; -1 turns it off";
-    let cleaned =
+    let slow_statement_help =
+        "Log statements that take longer than this, in milliseconds; -1 turns it off";
+    let autovacuum_help =
         "Log automatic VACUUMs that take longer than this, in milliseconds; -1 turns it off";
     vec![
         Row(
@@ -353,7 +356,7 @@ fn logging() -> Vec<Row> {
             count(-1, 86_400_000, ParameterUnit::Milliseconds),
             "-1",
             RELOAD,
-            slow,
+            slow_statement_help,
         ),
         Row(
             "log_statement",
@@ -391,7 +394,7 @@ fn logging() -> Vec<Row> {
             count(-1, i32::MAX.into(), ParameterUnit::Milliseconds),
             "600000",
             RELOAD,
-            cleaned,
+            autovacuum_help,
         ),
     ]
 }
@@ -399,7 +402,7 @@ fn logging() -> Vec<Row> {
 fn tracking() -> Vec<Row> {
     vec![
         Row(
-            crate::monitoring::TRACK,
+            crate::monitoring::TRACK_SETTING,
             one_of(&["none", "top", "all"]),
             "none",
             RELOAD,
@@ -431,19 +434,22 @@ fn tracking() -> Vec<Row> {
     ]
 }
 
-/// From PostgreSQL 18 on their number changes without a restart, up to a fixed one.
+/// From PostgreSQL 18 on, the number of autovacuum workers changes without a restart, up to a fixed
+/// maximum.
 fn vacuum(major: u32) -> Vec<Row> {
-    let (most, restart) = if major >= 18 { (16, RELOAD) } else { (64, RESTART) };
-    let share = || decimal(0.0, 100.0);
-    let limit = "Work that automatic VACUUM does before it pauses; -1 uses the server's 200";
-    let oldest = "Age in transactions at which a table is always vacuumed";
-    let inserted = "Fraction of new rows in a table that triggers a VACUUM";
+    let max_workers = if major >= 18 { 16 } else { 64 };
+    let needs_restart = if major >= 18 { RELOAD } else { RESTART };
+    let fraction = || decimal(0.0, 100.0);
+    let cost_limit_help =
+        "Work that automatic VACUUM does before it pauses; -1 uses the server's 200";
+    let freeze_age_help = "Age in transactions at which a table is always vacuumed";
+    let insert_factor_help = "Fraction of new rows in a table that triggers a VACUUM";
     vec![
         Row(
             "autovacuum_max_workers",
-            integer(1, most),
+            integer(1, max_workers),
             "3",
-            restart,
+            needs_restart,
             "Maximum number of automatic VACUUMs at the same time",
         ),
         Row(
@@ -453,7 +459,7 @@ fn vacuum(major: u32) -> Vec<Row> {
             RELOAD,
             "Time between checks for tables to vacuum",
         ),
-        Row("autovacuum_vacuum_cost_limit", integer(-1, 10_000), "-1", RELOAD, limit),
+        Row("autovacuum_vacuum_cost_limit", integer(-1, 10_000), "-1", RELOAD, cost_limit_help),
         Row(
             "autovacuum_vacuum_cost_delay",
             duration(0, 100),
@@ -470,12 +476,12 @@ fn vacuum(major: u32) -> Vec<Row> {
         ),
         Row(
             "autovacuum_vacuum_scale_factor",
-            share(),
+            fraction(),
             "0.2",
             RELOAD,
             "Fraction of changed rows in a table that triggers a VACUUM",
         ),
-        Row("autovacuum_vacuum_insert_scale_factor", share(), "0.2", RELOAD, inserted),
+        Row("autovacuum_vacuum_insert_scale_factor", fraction(), "0.2", RELOAD, insert_factor_help),
         Row(
             "autovacuum_analyze_threshold",
             integer(0, i32::MAX.into()),
@@ -485,7 +491,7 @@ fn vacuum(major: u32) -> Vec<Row> {
         ),
         Row(
             "autovacuum_analyze_scale_factor",
-            share(),
+            fraction(),
             "0.1",
             RELOAD,
             "Fraction of changed rows in a table that triggers an ANALYZE",
@@ -495,13 +501,13 @@ fn vacuum(major: u32) -> Vec<Row> {
             integer(100_000, 2_000_000_000),
             "200000000",
             RESTART,
-            oldest,
+            freeze_age_help,
         ),
     ]
 }
 
 fn replicas() -> Vec<Row> {
-    let feedback = "Keep rows on the primary that queries on replicas still need";
+    let feedback_help = "Keep rows on the primary that queries on replicas still need";
     vec![
         Row(
             "max_standby_streaming_delay",
@@ -510,6 +516,6 @@ fn replicas() -> Vec<Row> {
             RELOAD,
             "Maximum time that queries on a replica can delay replication",
         ),
-        Row("hot_standby_feedback", BOOLEAN, "off", RELOAD, feedback),
+        Row("hot_standby_feedback", BOOLEAN, "off", RELOAD, feedback_help),
     ]
 }

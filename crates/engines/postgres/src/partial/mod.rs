@@ -10,7 +10,7 @@ mod needed;
 mod placeholders;
 mod relation;
 
-use crate::{Postgres, capture::manifest, connect::own_database};
+use crate::{Postgres, capture::manifest, connect::cluster_database};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
@@ -36,7 +36,8 @@ impl PartialRestores for Postgres {
     ) -> Result<BTreeSet<PathBuf>> {
         let database = database(node, subset);
         // The cluster's own database gets its present name only after recovery.
-        let former_name = facts.names.get("database").filter(|_| database == own_database(node));
+        let former_name =
+            facts.names.get("database").filter(|_| database == cluster_database(node));
         let wanted = guess::PartialTarget {
             database: former_name.map_or(database, String::as_str).into(),
             table: subset.table.clone(),
@@ -75,7 +76,7 @@ impl PartialRestores for Postgres {
 }
 
 fn database<'a>(node: &'a Node, subset: &'a RestoreSubset) -> &'a str {
-    subset.database.as_deref().unwrap_or(own_database(node))
+    subset.database.as_deref().unwrap_or(cluster_database(node))
 }
 
 /// Runs blocking `work` on the data directory.

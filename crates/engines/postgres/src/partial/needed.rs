@@ -2,7 +2,7 @@
 
 use super::relation::{FIRST_USER_OID, LARGE_OBJECTS, Relation};
 use crate::{
-    connect::{admin_named, sql},
+    connect::{connect_admin_by_name, sql},
     extract::find::{FAMILY, Table, find, tables},
     names::Name,
     reader::Reader,
@@ -23,7 +23,7 @@ pub(super) async fn missing(
     table: Option<&str>,
     omitted: &OmittedFiles,
 ) -> Result<BTreeSet<PathBuf>> {
-    let session = match admin_named(node, database).await {
+    let session = match connect_admin_by_name(node, database).await {
         Err(e) if e.kind == ErrorKind::NotFound => return Ok(BTreeSet::new()),
         session => session?,
     };

@@ -9,7 +9,7 @@ mod members;
 
 use crate::{
     cells::Cells,
-    connect::{Session, admin, admin_in, sql},
+    connect::{Session, connect_admin, connect_admin_to, sql},
     names::Name,
 };
 use database::RequiredPrivileges;
@@ -22,7 +22,7 @@ const DOING: &str = "updating the privileges of the users";
 /// has its grants.
 pub(crate) async fn keep(node: &Node) -> Result<()> {
     const LOCK: &str = "SET synchronous_commit = local; SET lock_timeout = '60s'; SELECT pg_advisory_lock(hashtext('mainstay privileges'))";
-    let session = admin(node).await?;
+    let session = connect_admin(node).await?;
     if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(DOING))? {
         return Ok(());
     }
@@ -65,7 +65,7 @@ async fn in_all_databases(
 }
 
 async fn in_database(node: &Node, name: &Name, wanted: RequiredPrivileges) -> Result<()> {
-    let Some(session) = admin_in(node, name).await? else { return Ok(()) };
+    let Some(session) = connect_admin_to(node, name).await? else { return Ok(()) };
     let doing = format!("{DOING} in database {name}");
     for statement in database::statements(wanted) {
         session.batch_execute(&statement).await.map_err(sql(&doing))?;

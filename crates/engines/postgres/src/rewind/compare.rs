@@ -7,8 +7,8 @@
 use super::scan::{control_value, unless_missing};
 use crate::{
     capture::pages::{is_new, position, segment},
-    connect::{admin, sql},
-    tools::{control_file, parse_lsn},
+    connect::{connect_admin, sql},
+    tools::{parse_lsn, read_control_data},
 };
 use mainstay_drivers::{
     Result,
@@ -47,7 +47,7 @@ pub(super) async fn compare(
     if !may_flush || first.wrong.is_some() || first.undecided.is_empty() {
         return Ok(first);
     }
-    let session = admin(reference).await?;
+    let session = connect_admin(reference).await?;
     session.batch_execute("CHECKPOINT").await.map_err(sql("writing a checkpoint"))?;
     // A replica gets only as far as the last checkpoint of its primary.
     let is_replica = files::is_file(reference.paths.data.join("standby.signal"));
@@ -57,7 +57,7 @@ pub(super) async fn compare(
 }
 
 async fn checkpoint_start(node: &Node) -> Result<u64> {
-    let control = control_file(node).await?;
+    let control = read_control_data(node).await?;
     let start = control_value(&control, "Latest checkpoint's REDO location").and_then(parse_lsn);
     start.ok_or_else(|| {
         Error::integrity(format!("the control file of {} is not readable", node.plan.name))

@@ -6,7 +6,7 @@
 //! directory that is rewound.
 
 use super::single_user::SingleUser;
-use crate::{tools::ControlData, wal_names::begin_of};
+use crate::{tools::ControlData, wal_names::segment_start_lsn};
 use mainstay_drivers::{Result, files};
 use mainstay_engine_support::{give_to, reflink};
 use mainstay_model::{Error, ErrorCode};
@@ -59,7 +59,7 @@ pub(super) async fn split(
         let wal_begin = path
             .strip_prefix("pg_wal")
             .ok()
-            .and_then(|name| begin_of(name.to_str()?, metadata.len()));
+            .and_then(|name| segment_start_lsn(name.to_str()?, metadata.len()));
         let is_spare_wal = wal_begin
             .is_some_and(|begin| begin + metadata.len() <= checkpoint || begin > checkpoint + 8192);
         let is_needed = !is_spare_wal && !unchanged.contains(&relation(&path));

@@ -9,9 +9,9 @@ use crate::{
     Postgres,
     config::{conninfo, pass_file_spec},
     disk_state,
-    replicate::write_following,
+    replicate::configure_as_replica,
     salvage_wal,
-    tools::{ControlData, LONG, Tool, parse_lsn},
+    tools::{ControlData, LONG_TIMEOUT, Tool, parse_lsn},
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -71,7 +71,7 @@ impl Rewinder for Postgres {
         let (_, oldest_lost, written, has_later_page) = tokio::try_join!(
             diverged_data::list_tree(&old.paths.data),
             lost_transactions::oldest_transaction(old, fork, end),
-            salvage_wal::last_written(&old.paths.data, fork.timeline, end),
+            salvage_wal::last_written_lsn(&old.paths.data, fork.timeline, end),
             scan::has_recent_change_after(old, end)
         )?;
         if has_later_page || written > end + log.slack {
@@ -139,7 +139,7 @@ impl RewindPlan for PgRewindPlan {
         let replay_from = pg_rewind(old, into, upstream).await?;
         // A replica would wait for ever for WAL that is gone.
         self.source.require_wal_from(replay_from).await?;
-        write_following(old, upstream, into).await?;
+        configure_as_replica(old, upstream, into).await?;
         let mark = private_file(into.join(UNVERIFIED_FILE), replay_from.to_string());
         old.put_files(vec![mark]).await?;
         sync_file_system(into).await.map(|()| RebuildMethod::Rewind)
@@ -152,10 +152,15 @@ async fn pg_rewind(node: &Node, data: &Path, upstream: &ClusterPeer) -> Result<u
     let source = conninfo(node, upstream.address, upstream.port);
     let args = ["--no-sync", "--no-ensure-shutdown", "-D", &arg(data), "--source-server", &source]
         .map(String::from);
-    let out =
-        Tool { name: "pg_rewind", args: args.into(), env: vec![], stdin: vec![], timeout: LONG }
-            .succeed(node)
-            .await?;
+    let out = Tool {
+        name: "pg_rewind",
+        args: args.into(),
+        env: vec![],
+        stdin: vec![],
+        timeout: LONG_TIMEOUT,
+    }
+    .run_checked(node)
+    .await?;
     let label = unblocked::read_to_string(data.join("backup_label")).await.unwrap_or_default();
     let start = label
         .strip_prefix("START WAL LOCATION: ")

@@ -1,7 +1,7 @@
 //! The transactions that only the former primary has committed, according to its WAL.
 
 use super::source::Fork;
-use crate::tools::{LONG, Tool, parse_lsn, waldump_range};
+use crate::tools::{LONG_TIMEOUT, Tool, parse_lsn, waldump_range};
 use mainstay_drivers::{Result, engine::Node, files, runtime::ToolStreams};
 use mainstay_engine_support::last_words;
 use mainstay_model::{Error, ErrorCode};
@@ -80,9 +80,10 @@ where
     let dir = old.paths.data.join("pg_wal");
     let mut args = Vec::from_iter(manager.map(|name| format!("--rmgr={name}")));
     args.extend(waldump_range(&dir, fork.timeline, fork.segment_bytes, range));
-    let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG };
-    let out =
-        tool.run_on(old, ToolStreams { input: None, output: Some(listing.try_clone()?) }).await?;
+    let tool = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: LONG_TIMEOUT };
+    let out = tool
+        .run_with_streams(old, ToolStreams { input: None, output: Some(listing.try_clone()?) })
+        .await?;
     if out.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,

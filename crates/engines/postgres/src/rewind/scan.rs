@@ -3,7 +3,7 @@
 
 use crate::{
     capture::pages::{is_intact, is_new, position, segment},
-    tools::control_file,
+    tools::read_control_data,
 };
 use mainstay_drivers::{
     Result,
@@ -79,7 +79,7 @@ pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
 
 impl Scanner {
     async fn new(node: &Node, newest: u64) -> Result<Scanner> {
-        let control = control_file(node).await?;
+        let control = read_control_data(node).await?;
         let number = |key: &str| control_value(&control, key)?.parse::<u32>().ok();
         let page_bytes = number("Database block size")
             .filter(|bytes| bytes.is_power_of_two() && (1024..=32_768).contains(bytes))

@@ -4,7 +4,7 @@ use crate::{
     config,
     connect::literal,
     standby_limits,
-    tools::{LONG, Tool},
+    tools::{LONG_TIMEOUT, Tool},
 };
 use mainstay_drivers::{
     Result,
@@ -27,8 +27,11 @@ impl SingleUser {
     /// `pg_rewind` would replace no file. Data that is not kept needs no fsync, as an interrupted
     /// rewind gives it up.
     pub async fn recover(old: &Node, is_kept: bool) -> Result<SingleUser> {
-        let node = standby_limits::startable(&Node { exposure: Exposure::Isolated, ..old.clone() })
-            .await?;
+        let node = standby_limits::with_required_limits(&Node {
+            exposure: Exposure::Isolated,
+            ..old.clone()
+        })
+        .await?;
         let service = config::service(&node);
         node.put_files(service.files).await?;
         remove_file(&node.paths.data.join("postmaster.pid")).await?;
@@ -66,9 +69,15 @@ impl SingleUser {
     async fn run(&self, database: &str, statements: String) -> Result<()> {
         let mut args = self.args.clone();
         args.extend(["--", database].map(String::from));
-        Tool { name: "postgres", args, env: vec![], stdin: statements.into_bytes(), timeout: LONG }
-            .succeed(&self.node)
-            .await
-            .map(drop)
+        Tool {
+            name: "postgres",
+            args,
+            env: vec![],
+            stdin: statements.into_bytes(),
+            timeout: LONG_TIMEOUT,
+        }
+        .run_checked(&self.node)
+        .await
+        .map(drop)
     }
 }

@@ -5,10 +5,10 @@ use crate::{
     access::REPLICATION,
     cells::Cells,
     config::slot_name,
-    connect::{Session, admin, peer, sql},
+    connect::{Session, connect_admin, connect_peer, sql},
     replicate::ensure_slot,
     tools::parse_lsn,
-    wal_names::{HISTORY, begin_of, segment_name},
+    wal_names::{HISTORY_SUFFIX, segment_name, segment_start_lsn},
 };
 use mainstay_drivers::{
     Result,
@@ -32,7 +32,7 @@ const COMPARED_BYTES: u64 = 8192;
 pub(super) async fn allow(primary: &Node, is_allowed: bool) -> Result<()> {
     const LAGS: &str = "SELECT lpad(upper(to_hex(timeline_id)), 8, '0') <> left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_checkpoint()";
     let doing = "preparing the primary for a rewind";
-    let session = admin(primary).await?;
+    let session = connect_admin(primary).await?;
     let change = match is_allowed {
         true => format!("GRANT EXECUTE ON FUNCTION {FUNCTIONS} TO {REPLICATION}"),
         false => format!("REVOKE EXECUTE ON FUNCTION {FUNCTIONS} FROM {REPLICATION}"),
@@ -80,7 +80,7 @@ impl Source {
     pub async fn connect(node: &Node, upstream: &ClusterPeer) -> Result<Source> {
         const FACTS: &str = "SELECT system_identifier::text, timeline_id, bytes_per_wal_segment
                                FROM pg_control_system(), pg_control_checkpoint(), pg_control_init()";
-        let session = peer(node, upstream).await?;
+        let session = connect_peer(node, upstream).await?;
         ensure_slot(&session, &slot_name(&node.plan.name)).await?;
         let row = session.query_one(FACTS, &[]).await.map_err(sql(DOING))?;
         let number = |column: usize| row.cell::<i32>(column).map(i32::unsigned_abs);
@@ -113,11 +113,13 @@ impl Source {
             .strip_prefix(&format!("{}/", self.system))
             .and_then(|number| number.parse::<u32>().ok());
         let timeline = timeline.filter(|own| *own < self.timeline).ok_or_else(unrelated)?;
-        let theirs =
-            self.read(&format!("{:08X}{HISTORY}", self.timeline), 0, self.segment_bytes).await?;
-        let own = unblocked::read_to_string(data.join(format!("pg_wal/{timeline:08X}{HISTORY}")))
-            .await
-            .unwrap_or_default();
+        let theirs = self
+            .read(&format!("{:08X}{HISTORY_SUFFIX}", self.timeline), 0, self.segment_bytes)
+            .await?;
+        let own =
+            unblocked::read_to_string(data.join(format!("pg_wal/{timeline:08X}{HISTORY_SUFFIX}")))
+                .await
+                .unwrap_or_default();
         let (at, next) =
             find_switch(&own, timeline, &String::from_utf8_lossy(&theirs)).ok_or_else(unrelated)?;
         if end.bytes < at {
@@ -183,7 +185,9 @@ impl Source {
         let names = rows.iter().map(|row| row.cell::<String>(0)).collect::<Result<Vec<_>>>()?;
         Ok(names
             .into_iter()
-            .filter_map(|name| begin_of(&name, self.segment_bytes).map(|begin| (name, begin)))
+            .filter_map(|name| {
+                segment_start_lsn(&name, self.segment_bytes).map(|begin| (name, begin))
+            })
             .collect())
     }
 
