@@ -15,7 +15,7 @@ use crate::{
     connect::{connect_admin, sql},
 };
 use async_trait::async_trait;
-use custom::{CustomParameters, LOOKAHEAD_BYTES, MOST_NAMES};
+use custom::{CustomParameters, LOOKAHEAD_BYTES, MAX_NAMES};
 use login::Login;
 use mainstay_drivers::{
     Result,
@@ -29,20 +29,23 @@ use mainstay_model::{Secret, route::PasswordVerifiers};
 use messages::{Frames, NodeExchange, UNTAGGED, message};
 use parking_lot::{Mutex, MutexGuard};
 use state::State;
-use statements::STATEMENTS;
+use statements::STATEMENTS_REASON;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-const CANCEL: [u8; 4] = 80_877_102_u32.to_be_bytes();
-const ENCRYPTION: [[u8; 4]; 2] = [80_877_103_u32.to_be_bytes(), 80_877_104_u32.to_be_bytes()];
+const CANCEL_REQUEST: [u8; 4] = 80_877_102_u32.to_be_bytes();
+const ENCRYPTION_REQUESTS: [[u8; 4]; 2] =
+    [80_877_103_u32.to_be_bytes(), 80_877_104_u32.to_be_bytes()];
 /// A longer statement is scanned in windows that overlap.
 const WINDOW_BYTES: usize = 64 << 10;
 const OVERLAP_BYTES: usize = 2 * LOOKAHEAD_BYTES;
+/// The OID of `set_config`, as a FunctionCall message has it.
 const SET_CONFIG: [u8; 4] = 2078_u32.to_be_bytes();
-/// The settings by which the server reads a statement's constants. It reports each change of them.
-const READING: [&str; 5] = [
+/// The settings with which the server parses a statement's constants. It reports each change of
+/// them.
+const PARSING_SETTINGS: [&str; 5] = [
     "DateStyle\0",
     "IntervalStyle\0",
     "TimeZone\0",
@@ -50,8 +53,8 @@ const READING: [&str; 5] = [
     "standard_conforming_strings\0",
 ];
 
-/// A client cancels queries with the key of its first server: by that key, the one of the server
-/// that it has now.
+/// Maps the cancel key of a client's first server, which the client keeps using, to that of its
+/// current server.
 static CANCEL_KEYS: Mutex<BTreeMap<Vec<u8>, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 fn cancel_keys() -> MutexGuard<'static, BTreeMap<Vec<u8>, Vec<u8>>> {
@@ -79,73 +82,77 @@ impl SessionHandover for Postgres {
     }
 }
 
+/// The protocol state of one client session.
 #[derive(Default)]
 struct Session {
     requests: Frames,
-    answers: Frames,
-    /// The body of the request under way, and whether its beginning is gone.
+    responses: Frames,
+    /// The body of the current request, and whether its beginning was discarded.
     request: (Vec<u8>, bool),
-    answer: Vec<u8>,
-    /// A request for encryption reached the server, whose refusal is one byte.
+    response: Vec<u8>,
+    /// Whether a request for encryption has reached the server, which refuses it with a single
+    /// byte.
     awaits_refusal: bool,
     login: Login,
     cancel_key: Vec<u8>,
-    /// Of the last ReadyForQuery; `None` during the login.
+    /// The transaction status of the last ReadyForQuery. `None` during the login.
     status: Option<u8>,
-    /// How many ReadyForQuery are to come.
-    pending: u64,
-    /// The tag of the last request that has a ReadyForQuery.
-    last_end: u8,
-    /// Requests of the extended protocol wait for their Sync.
+    /// The number of ReadyForQuery messages that the server has yet to send.
+    pending_ready: u64,
+    /// The tag of the last request that the server answers with a ReadyForQuery.
+    last_ready_tag: u8,
+    /// Whether requests of the extended protocol wait for their Sync.
     needs_sync: bool,
     is_copying_in: bool,
-    /// The Parse of the unnamed statement, which the server does not list.
+    /// The Parse message of the unnamed statement, which the server does not list.
     unnamed: Option<Vec<u8>>,
-    /// That was too long to keep, and is not bound yet.
+    /// Whether the unnamed statement was too long to keep, and is not bound yet.
     needs_bind: bool,
     custom: CustomParameters,
-    /// Custom parameters that any session has named: the function or the role's default that set
-    /// one may be gone by now.
+    /// The custom parameters that any session has named. The function or role default that set one
+    /// may be gone by now.
     cluster_names: Arc<Mutex<BTreeSet<String>>>,
     has_prepared: bool,
-    /// One of [`READING`] has changed since a statement was prepared.
-    reads_differently: bool,
-    moving: State,
-    /// Once set, nothing more is looked at.
-    obstacle: Option<PinReason>,
+    /// Whether one of [`PARSING_SETTINGS`] has changed since a statement was prepared.
+    has_parsing_changed: bool,
+    saved_state: State,
+    /// Why the session cannot move. Once this is set, its traffic is no longer parsed.
+    pin_reason: Option<PinReason>,
 }
 
 impl Session {
     fn is_between_requests(&self) -> bool {
         self.status.is_some()
-            && self.requests.is_between()
+            && self.requests.is_between_messages()
             && !self.needs_sync
             && !self.needs_bind
             && !self.is_copying_in
     }
 
-    /// Whether a request begins a transaction is known only when all before it are answered.
-    fn holds(&self, tag: u8) -> bool {
+    /// Whether a pause holds back a request with this tag. Whether it begins a transaction is known
+    /// only when all earlier requests are answered.
+    fn should_hold(&self, tag: u8) -> bool {
         self.is_between_requests()
             && !matches!(tag, b'X' | b'd' | b'c' | b'f')
-            && (self.pending > 0 || self.status == Some(b'I'))
+            && (self.pending_ready > 0 || self.status == Some(b'I'))
     }
 
-    fn take_request(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
-        let piece = self.requests.take(bytes, !self.login.startup.is_empty())?;
+    fn read_request(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
+        let fragment = self.requests.take(bytes, !self.login.startup.is_empty())?;
         let tag = self.requests.tag;
         let (body, is_cut) = &mut self.request;
         if matches!(tag, UNTAGGED | b'p' | b'Q' | b'P' | b'F') {
-            body.extend_from_slice(piece.body);
+            body.extend_from_slice(fragment.body);
         }
-        if matches!(tag, b'Q' | b'P') && (piece.is_last || body.len() > WINDOW_BYTES) {
-            let known = self.custom.names.len();
+        if matches!(tag, b'Q' | b'P') && (fragment.is_last || body.len() > WINDOW_BYTES) {
+            let known_before = self.custom.names.len();
             self.custom.scan(body);
-            if self.custom.names.len() > known && self.status.is_some() {
-                let mut all = self.cluster_names.lock();
-                let room = MOST_NAMES.saturating_sub(all.len());
-                let new: Vec<_> = self.custom.names.difference(&all).take(room).cloned().collect();
-                all.extend(new);
+            if self.custom.names.len() > known_before && self.status.is_some() {
+                let mut cluster_names = self.cluster_names.lock();
+                let capacity = MAX_NAMES.saturating_sub(cluster_names.len());
+                let new: Vec<_> =
+                    self.custom.names.difference(&cluster_names).take(capacity).cloned().collect();
+                cluster_names.extend(new);
             }
         }
         self.custom.are_unknown |= tag == b'F' && !*is_cut && body.starts_with(&SET_CONFIG);
@@ -153,35 +160,45 @@ impl Session {
             body.drain(..body.len() - OVERLAP_BYTES);
             *is_cut = true;
         }
-        if piece.is_last {
+        if fragment.is_last {
             let (body, is_cut) = std::mem::take(&mut self.request);
-            self.note_request(tag, body, is_cut)?;
+            self.record_request(tag, body, is_cut)?;
         }
         Ok(())
     }
 
-    fn note_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), PinReason> {
+    fn record_request(&mut self, tag: u8, body: Vec<u8>, is_cut: bool) -> Result<(), PinReason> {
         self.has_prepared |= tag == b'P' && (is_cut || !body.starts_with(b"\0"));
         match tag {
-            UNTAGGED if ENCRYPTION.iter().any(|code| body == code) => self.awaits_refusal = true,
-            UNTAGGED if body.starts_with(&[0, 3]) && !is_cut => {
-                (self.login.startup, self.pending) = (body, 1)
+            UNTAGGED if ENCRYPTION_REQUESTS.iter().any(|code| body == code) => {
+                self.awaits_refusal = true
             }
-            UNTAGGED if body.starts_with(&CANCEL) => {}
-            b'p' => self.login.client_said(&body),
-            // The server passes over these in a COPY.
+            UNTAGGED if body.starts_with(&[0, 3]) && !is_cut => {
+                self.login.startup = body;
+                self.pending_ready = 1;
+            }
+            UNTAGGED if body.starts_with(&CANCEL_REQUEST) => {}
+            b'p' => self.login.record_client_message(&body),
+            // The server ignores Sync and Flush during a COPY.
             b'S' | b'H' if self.is_copying_in => {}
             b'Q' | b'S' | b'F' => {
-                (self.pending, self.last_end, self.needs_sync) = (self.pending + 1, tag, false);
+                self.pending_ready += 1;
+                self.last_ready_tag = tag;
+                self.needs_sync = false;
                 if tag == b'Q' {
-                    (self.unnamed, self.needs_bind) = (None, false);
+                    self.unnamed = None;
+                    self.needs_bind = false;
                 }
             }
             b'P' if is_cut || body.starts_with(b"\0") => {
-                (self.unnamed, self.needs_bind, self.needs_sync) =
-                    ((!is_cut).then_some(body), is_cut, true)
+                self.unnamed = (!is_cut).then_some(body);
+                self.needs_bind = is_cut;
+                self.needs_sync = true;
             }
-            b'B' => (self.needs_bind, self.needs_sync) = (false, true),
+            b'B' => {
+                self.needs_bind = false;
+                self.needs_sync = true;
+            }
             b'P' | b'D' | b'E' | b'C' => self.needs_sync = true,
             b'c' | b'f' => self.is_copying_in = false,
             b'd' | b'H' | b'X' => {}
@@ -190,88 +207,92 @@ impl Session {
         Ok(())
     }
 
-    fn take_answer(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
+    fn read_response(&mut self, bytes: &mut &[u8]) -> Result<(), PinReason> {
         if std::mem::take(&mut self.awaits_refusal) {
             *bytes = bytes.strip_prefix(b"N").ok_or(UNKNOWN_PROTOCOL)?;
             return Ok(());
         }
-        let piece = self.answers.take(bytes, true)?;
-        if matches!(self.answers.tag, b'R' | b'K' | b'Z' | b'C' | b'S')
-            && self.answer.len() < WINDOW_BYTES
+        let fragment = self.responses.take(bytes, true)?;
+        if matches!(self.responses.tag, b'R' | b'K' | b'Z' | b'C' | b'S')
+            && self.response.len() < WINDOW_BYTES
         {
-            self.answer.extend_from_slice(piece.body);
+            self.response.extend_from_slice(fragment.body);
         }
-        if !piece.is_last {
+        if !fragment.is_last {
             return Ok(());
         }
-        match self.answers.tag {
-            b'R' => self.login.node_said(&self.answer),
-            b'K' => self.cancel_key.clone_from(&self.answer),
-            b'C' if self.answer == b"PREPARE\0" => self.has_prepared = true,
+        match self.responses.tag {
+            b'R' => self.login.record_server_message(&self.response),
+            b'K' => self.cancel_key.clone_from(&self.response),
+            b'C' if self.response == b"PREPARE\0" => self.has_prepared = true,
             b'S' => {
-                self.reads_differently |= self.has_prepared
-                    && READING.iter().any(|name| self.answer.starts_with(name.as_bytes()))
+                self.has_parsing_changed |= self.has_prepared
+                    && PARSING_SETTINGS
+                        .iter()
+                        .any(|name| self.response.starts_with(name.as_bytes()))
             }
             b'Z' => {
-                self.pending = self.pending.checked_sub(1).ok_or(UNKNOWN_PROTOCOL)?;
-                (self.status, self.is_copying_in) = (self.answer.first().copied(), false);
+                self.pending_ready = self.pending_ready.checked_sub(1).ok_or(UNKNOWN_PROTOCOL)?;
+                self.status = self.response.first().copied();
+                self.is_copying_in = false;
             }
             b'G' => {
-                // The Sync that clients send right after the Execute is one of those that the
-                // server passes over.
-                if self.last_end == b'S' && !self.needs_sync {
-                    (self.pending, self.needs_sync) = (self.pending.saturating_sub(1), true);
+                // Clients send a Sync right after the Execute, and the server ignores it during the
+                // COPY.
+                if self.last_ready_tag == b'S' && !self.needs_sync {
+                    self.pending_ready = self.pending_ready.saturating_sub(1);
+                    self.needs_sync = true;
                 }
                 self.is_copying_in = true;
             }
             b'W' => return Err("replication"),
             _ => {}
         }
-        self.answer.clear();
+        self.response.clear();
         Ok(())
     }
 }
 
-/// Puts the present key into a whole CancelRequest.
+/// Replaces the key in a complete CancelRequest with that of the session's current server.
 fn redirect_cancel(bytes: &mut [u8]) {
     if let Some((head, key)) =
-        bytes.split_at_mut_checked(8).filter(|(head, _)| head.ends_with(&CANCEL))
-        && let Some(now) = cancel_keys().get(&*key).filter(|now| {
-            now.len() == key.len() && head[..4] == (key.len() as u32 + 8).to_be_bytes()
+        bytes.split_at_mut_checked(8).filter(|(head, _)| head.ends_with(&CANCEL_REQUEST))
+        && let Some(current_key) = cancel_keys().get(&*key).filter(|current_key| {
+            current_key.len() == key.len() && head[..4] == (key.len() as u32 + 8).to_be_bytes()
         })
     {
-        key.copy_from_slice(now);
+        key.copy_from_slice(current_key);
     }
 }
 
 #[async_trait]
 impl SessionTracker for Session {
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize {
-        if self.login.startup.is_empty() && self.requests.is_between() {
+        if self.login.startup.is_empty() && self.requests.is_between_messages() {
             redirect_cancel(bytes);
         }
         let mut rest = &*bytes;
-        while !rest.is_empty() && self.obstacle.is_none() {
-            if is_pausing && self.holds(rest[0]) {
+        while !rest.is_empty() && self.pin_reason.is_none() {
+            if is_pausing && self.should_hold(rest[0]) {
                 return bytes.len() - rest.len();
             }
-            self.obstacle = self.take_request(&mut rest).err();
+            self.pin_reason = self.read_request(&mut rest).err();
         }
         bytes.len()
     }
 
     fn node_sent(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() && self.obstacle.is_none() {
-            self.obstacle = self.take_answer(&mut bytes).err();
+        while !bytes.is_empty() && self.pin_reason.is_none() {
+            self.pin_reason = self.read_response(&mut bytes).err();
         }
     }
 
     fn mobility(&self) -> SessionMobility {
-        let is_idle = self.pending == 0
+        let is_idle = self.pending_ready == 0
             && self.status == Some(b'I')
             && self.is_between_requests()
-            && self.answers.is_between();
-        self.obstacle.map_or(
+            && self.responses.is_between_messages();
+        self.pin_reason.map_or(
             if is_idle { SessionMobility::Idle } else { SessionMobility::Busy },
             SessionMobility::Pinned,
         )
@@ -282,23 +303,24 @@ impl SessionTracker for Session {
         node: &mut dyn Duplex,
         verifiers: &PasswordVerifiers,
     ) -> Result<(), PinReason> {
-        let mut node = NodeExchange::with(node);
-        let others = self.cluster_names.lock().iter().cloned().collect();
-        self.moving =
-            State::ask(&mut node, self.custom.clone(), others, self.unnamed.as_deref()).await?;
-        if self.reads_differently && self.moving.statements.have_constants() {
-            return Err(STATEMENTS);
+        let mut node = NodeExchange::new(node);
+        let cluster_names = self.cluster_names.lock().iter().cloned().collect();
+        self.saved_state =
+            State::read(&mut node, self.custom.clone(), cluster_names, self.unnamed.as_deref())
+                .await?;
+        if self.has_parsing_changed && self.saved_state.statements.have_constants() {
+            return Err(STATEMENTS_REASON);
         }
         self.login.recover_key(verifiers)?;
-        node.say(&message(b'X', &[])).await
+        node.send(&message(b'X', &[])).await
     }
 
     async fn restore_state(&mut self, node: &mut dyn Duplex) -> Result<(), PinReason> {
-        let mut node = NodeExchange::with(node);
+        let mut node = NodeExchange::new(node);
         let cancel_key = self.login.repeat(&mut node).await?;
         cancel_keys().insert(self.cancel_key.clone(), cancel_key);
-        std::mem::take(&mut self.moving).set_up(&mut node).await?;
-        node.end()
+        std::mem::take(&mut self.saved_state).apply(&mut node).await?;
+        node.finish()
     }
 }
 
@@ -314,19 +336,19 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     /// `>Q` is a request, `<Z` an answer; the rest of a word is the body.
-    fn bytes_of(word: &str) -> Vec<u8> {
+    fn encode(word: &str) -> Vec<u8> {
         message(word.as_bytes()[1], &[&word.as_bytes()[2..]])
     }
 
-    fn after(talk: &str, piece: usize) -> Session {
+    fn session_after(messages: &str, chunk_size: usize) -> Session {
         let mut session = Session::default();
-        session.client_sent(&mut message(UNTAGGED, &[&ENCRYPTION[0]]), false);
+        session.client_sent(&mut message(UNTAGGED, &[&ENCRYPTION_REQUESTS[0]]), false);
         session.node_sent(b"N");
         message(UNTAGGED, &[b"\0\x03\0\0user\0ann\0\0"])
-            .chunks_mut(piece)
+            .chunks_mut(chunk_size)
             .for_each(|bytes| _ = session.client_sent(bytes, false));
-        for word in talk.split_whitespace() {
-            for bytes in bytes_of(word).chunks_mut(piece) {
+        for word in messages.split_whitespace() {
+            for bytes in encode(word).chunks_mut(chunk_size) {
                 match word.starts_with('>') {
                     true => assert_eq!(session.client_sent(bytes, false), bytes.len()),
                     false => session.node_sent(bytes),
@@ -340,7 +362,7 @@ mod tests {
     fn every_kind_of_session_has_its_standing() {
         use SessionMobility::*;
         let long = format!("<ZI >P\0{} >S <1 <ZI", "x".repeat(2 * WINDOW_BYTES));
-        for (talk, standing) in [
+        for (messages, mobility) in [
             ("<R", Busy),
             ("<R <K <ZI", Idle),
             ("<ZI >Q", Busy),
@@ -359,8 +381,12 @@ mod tests {
             (&format!("{long} >B >E >S <ZI"), Idle),
             ("<ZI <ZI", Pinned(UNKNOWN_PROTOCOL)),
         ] {
-            for piece in [1, 4, 10_000] {
-                assert_eq!(after(talk, piece).mobility(), standing, "{talk:.60}");
+            for chunk_size in [1, 4, 10_000] {
+                assert_eq!(
+                    session_after(messages, chunk_size).mobility(),
+                    mobility,
+                    "{messages:.60}"
+                );
             }
         }
     }
@@ -376,9 +402,9 @@ mod tests {
             ("<ZI >B", ">E >S >B", 2),
             ("<ZI >Q <G", ">d >c >Q", 2),
         ] {
-            let mut bytes: Vec<u8> = sent.split(' ').flat_map(bytes_of).collect();
+            let mut bytes: Vec<u8> = sent.split(' ').flat_map(encode).collect();
             assert_eq!(
-                after(before, 100).client_sent(&mut bytes, true),
+                session_after(before, 100).client_sent(&mut bytes, true),
                 5 * passed,
                 "{before} {sent}"
             );
@@ -404,7 +430,7 @@ mod tests {
         ];
         for seed in 0..3000 {
             let mut rng = StdRng::seed_from_u64(seed);
-            let mut session = after("", 100);
+            let mut session = session_after("", 100);
             for _ in 0..20 {
                 let body: Vec<_> = (0..rng.random_range(0..6))
                     .map(|_| PARTS[rng.random_range(0..PARTS.len())])

@@ -1,17 +1,18 @@
 //! Finds the names of custom parameters (`SET app.tenant = …`). The server has no list of them, and
-//! a session that lost one would see other rows. So all names count that the session or its
-//! database sets or reads: a name too many does no harm.
+//! a session that lost one could see other rows. So every name that the session or its database
+//! sets or reads is collected, as an extra name does no harm.
 
 use std::collections::BTreeSet;
 
-pub(super) const MOST_NAMES: usize = 1000;
-/// So much is read after a keyword.
+pub(super) const MAX_NAMES: usize = 1000;
+/// How many bytes after a keyword are parsed.
 pub(super) const LOOKAHEAD_BYTES: usize = 2048;
-/// The server cuts a longer identifier.
-const LONGEST_PART: usize = 63;
+/// The server truncates a longer identifier.
+const MAX_IDENTIFIER_BYTES: usize = 63;
 
-/// All SQL in a database that may name one. 2077, 3294 and 2078 are the OIDs of `current_setting`
-/// and `set_config`. The text is not converted, as the session's encoding may lack its characters.
+/// Selects all SQL in a database that may name a custom parameter. 2077, 3294 and 2078 are the OIDs
+/// of `current_setting` and `set_config`. The text is not converted, as the session's encoding may
+/// lack its characters.
 pub(super) const SOURCES: &str = r"
 SELECT pg_catalog.convert_to(source, pg_catalog.getdatabaseencoding()) FROM (
   SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* $$set_config|current_setting|set\M(?!\s+\w+\s*=)$$
@@ -30,56 +31,61 @@ SELECT pg_catalog.convert_to(source, pg_catalog.getdatabaseencoding()) FROM (
 
 #[derive(Default, Clone)]
 pub(super) struct CustomParameters {
-    /// Letters, digits, `_`, `$` and dots only.
+    /// The names, which have only letters, digits, `_`, `$` and dots.
     pub(super) names: BTreeSet<String>,
-    /// One may have been set under a name that could not be read.
+    /// Whether a parameter may have been set under a name that could not be parsed.
     pub(super) are_unknown: bool,
-    /// The seed of `random` is a setting that cannot be read back.
+    /// Whether the seed of `random` was set, which is a setting that cannot be read back.
     pub(super) has_seed: bool,
 }
 
 impl CustomParameters {
+    /// Records the custom parameters that an SQL text names.
     pub(super) fn scan(&mut self, text: &[u8]) {
-        let mut at = 0;
+        let mut offset = 0;
         let mut builds_set = false;
         let mut executes = false;
-        while at < text.len() && !self.are_unknown {
+        while offset < text.len() && !self.are_unknown {
             // In a string with escapes, `\n` ends a word.
-            if text[at] == b'\\' && matches!(text.get(at + 1), Some(b'n' | b'r' | b't')) {
-                at += 2;
+            if text[offset] == b'\\' && matches!(text.get(offset + 1), Some(b'n' | b'r' | b't')) {
+                offset += 2;
                 continue;
             }
-            let length = text[at..]
+            let length = text[offset..]
                 .iter()
                 .take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_')
                 .count();
-            let (word, rest) = text[at..].split_at(length);
-            let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
+            let (word, rest) = text[offset..].split_at(length);
+            let is_keyword = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
             let mut ahead = Lookahead(&rest[..rest.len().min(LOOKAHEAD_BYTES)]);
-            if is("set") || is("reset") || is("show") {
-                builds_set |=
-                    self.after_set(&mut ahead, is("set") && may_begin_statement(&text[..at]));
-            } else if is("set_config") || is("current_setting") {
+            if is_keyword("set") || is_keyword("reset") || is_keyword("show") {
+                builds_set |= self.scan_set(
+                    &mut ahead,
+                    is_keyword("set") && may_begin_statement(&text[..offset]),
+                );
+            } else if is_keyword("set_config") || is_keyword("current_setting") {
                 ahead.take("\"");
-                if ahead.take("(") && !self.after_parenthesis(&mut ahead) {
-                    self.are_unknown |= is("set_config");
+                if ahead.take("(") && !self.scan_first_argument(&mut ahead) {
+                    self.are_unknown |= is_keyword("set_config");
                 }
             }
             self.are_unknown |= ahead.0.is_empty() && rest.len() >= LOOKAHEAD_BYTES;
-            self.has_seed |= is("setseed");
-            executes |= is("execute") || is("spi_exec") || is("spi_exec_query");
-            at += length.max(1);
+            self.has_seed |= is_keyword("setseed");
+            executes |=
+                is_keyword("execute") || is_keyword("spi_exec") || is_keyword("spi_exec_query");
+            offset += length.max(1);
         }
         self.are_unknown |= builds_set && executes;
     }
 
-    /// Whether the name is put together at run time: `'SET app.' || name`, `format('SET %I …`.
-    fn after_set(&mut self, ahead: &mut Lookahead, is_statement: bool) -> bool {
+    /// Records the name after `SET`, `RESET` or `SHOW`. Returns whether the name is built at run
+    /// time, as in `'SET app.' || name` or `format('SET %I …`.
+    fn scan_set(&mut self, ahead: &mut Lookahead, is_statement: bool) -> bool {
         let has_space = ahead.0.first().is_some_and(u8::is_ascii_whitespace);
-        let mut parts = ahead.name();
+        let mut parts = ahead.take_name();
         if matches!(&parts[..], [scope] if scope.eq_ignore_ascii_case(b"session") || scope.eq_ignore_ascii_case(b"local"))
         {
-            parts = ahead.name();
+            parts = ahead.take_name();
         }
         let name = parts.join(&b'.');
         self.has_seed |= is_statement && name.eq_ignore_ascii_case(b"seed");
@@ -88,15 +94,16 @@ impl CustomParameters {
         is_statement && has_space && matches!(ahead.0.first(), Some(b'\'' | b'%' | b'{' | b'$'))
     }
 
-    /// Whether the first argument is a plain string. Inside another string its quotes are doubled.
-    fn after_parenthesis(&mut self, ahead: &mut Lookahead) -> bool {
-        if !ahead.quotes() {
+    /// Records the name in a function's first argument, and returns whether that is a plain string.
+    /// Inside another string, its quotes are doubled.
+    fn scan_first_argument(&mut self, ahead: &mut Lookahead) -> bool {
+        if !ahead.take_quotes() {
             return false;
         }
-        let name = ahead.name().join(&b'.');
-        let is_closed = ahead.quotes();
+        let name = ahead.take_name().join(&b'.');
+        let is_closed = ahead.take_quotes();
         if ahead.take("::") {
-            ahead.name();
+            ahead.take_name();
         }
         self.has_seed |= name.eq_ignore_ascii_case(b"seed");
         self.add(&name);
@@ -109,8 +116,8 @@ impl CustomParameters {
         }
         let is_plain = name.is_ascii()
             && name.len() <= 200
-            && name.split(|byte| *byte == b'.').all(|part| part.len() <= LONGEST_PART);
-        if is_plain && self.names.len() < MOST_NAMES {
+            && name.split(|byte| *byte == b'.').all(|part| part.len() <= MAX_IDENTIFIER_BYTES);
+        if is_plain && self.names.len() < MAX_NAMES {
             self.names.insert(String::from_utf8_lossy(name).to_ascii_lowercase());
         } else {
             self.are_unknown = true;
@@ -118,7 +125,7 @@ impl CustomParameters {
     }
 }
 
-/// Not so in `'UPDATE ' || name || ' SET '`.
+/// Whether a statement can begin after this text. It cannot in `'UPDATE ' || name || ' SET '`.
 fn may_begin_statement(before: &[u8]) -> bool {
     match before.trim_ascii_end() {
         [earlier @ .., b'\''] => !earlier.trim_ascii_end().ends_with(b"||"),
@@ -128,7 +135,7 @@ fn may_begin_statement(before: &[u8]) -> bool {
     }
 }
 
-/// What follows a keyword.
+/// The text that follows a keyword.
 struct Lookahead<'a>(&'a [u8]);
 
 impl<'a> Lookahead<'a> {
@@ -154,7 +161,8 @@ impl<'a> Lookahead<'a> {
         }
     }
 
-    /// Takes nothing if something else comes, unless that is the end.
+    /// Consumes `token` if it comes next. Otherwise this consumes nothing, unless only spaces and
+    /// comments are left.
     fn take(&mut self, token: &str) -> bool {
         let mut next = Lookahead(self.0);
         next.skip_space_and_comments();
@@ -163,23 +171,23 @@ impl<'a> Lookahead<'a> {
         rest.is_some()
     }
 
-    fn quotes(&mut self) -> bool {
-        let has_one = self.take("'");
+    fn take_quotes(&mut self) -> bool {
+        let has_quote = self.take("'");
         self.0 = &self.0[self.0.iter().take_while(|byte| **byte == b'\'').count()..];
-        has_one
+        has_quote
     }
 
-    /// The parts between its dots.
-    fn name(&mut self) -> Vec<&'a [u8]> {
+    /// Consumes a name, and returns the parts between its dots.
+    fn take_name(&mut self) -> Vec<&'a [u8]> {
         let mut parts = vec![];
         loop {
             self.skip_space_and_comments();
             let is_quoted = self.take("\"");
-            let is_inside = |(at, byte): &(usize, &u8)| {
+            let is_inside = |(offset, byte): &(usize, &u8)| {
                 byte.is_ascii_alphanumeric()
                     || !byte.is_ascii()
                     || **byte == b'_'
-                    || (**byte == b'$' && *at > 0)
+                    || (**byte == b'$' && *offset > 0)
             };
             let (part, rest) =
                 self.0.split_at(self.0.iter().enumerate().take_while(is_inside).count());

@@ -20,16 +20,18 @@ const SASL_CONTINUE: [u8; 4] = 11_u32.to_be_bytes();
 
 #[derive(Default)]
 pub(super) struct Login {
-    /// Without its length.
+    /// The body of the startup message.
     pub(super) startup: Vec<u8>,
-    /// The client's first message without its header, the server's first, and the client's last.
+    /// The SCRAM messages: the client's first without its header, the server's first, and the
+    /// client's last.
     exchange: Vec<String>,
     client_key: Option<Vec<u8>>,
 }
 
 impl Login {
-    pub(super) fn client_said(&mut self, body: &[u8]) {
-        // The first follows the mechanism's name, a length, and two fields on channel binding.
+    pub(super) fn record_client_message(&mut self, body: &[u8]) {
+        // The first SCRAM message follows the mechanism's name, a length, and two fields for
+        // channel binding.
         let bare = || {
             body.splitn(2, |byte| *byte == 0)
                 .nth(1)?
@@ -38,20 +40,20 @@ impl Login {
                 .nth(2)
         };
         match self.exchange.len() {
-            0 => self.note(bare().unwrap_or_default()),
-            2 => self.note(body),
+            0 => self.record(bare().unwrap_or_default()),
+            2 => self.record(body),
             _ => {}
         }
     }
 
-    pub(super) fn node_said(&mut self, body: &[u8]) {
+    pub(super) fn record_server_message(&mut self, body: &[u8]) {
         if let (1, Some(first)) = (self.exchange.len(), body.strip_prefix(&SASL_CONTINUE)) {
-            self.note(first);
+            self.record(first);
         }
     }
 
-    fn note(&mut self, said: &[u8]) {
-        self.exchange.push(String::from_utf8_lossy(said).into());
+    fn record(&mut self, message: &[u8]) {
+        self.exchange.push(String::from_utf8_lossy(message).into());
     }
 
     fn user(&self) -> Option<&str> {
@@ -59,50 +61,54 @@ impl Login {
         str::from_utf8(fields.chunks_exact(2).rfind(|pair| pair[0] == b"user")?[1]).ok()
     }
 
-    /// Fails if the password was set since the login.
+    /// Derives the client's key from its login. Fails if the password was set since then.
     pub(super) fn recover_key(&mut self, verifiers: &PasswordVerifiers) -> Result<(), PinReason> {
         let recover = || {
             let stored = BASE64_STANDARD.decode(verifiers.get(self.user()?)?.reveal()).ok()?;
-            let all = self.exchange.join(",");
-            let (signed, proof) = all.rsplit_once(",p=")?;
-            let key = masked(&BASE64_STANDARD.decode(proof).ok()?, &stored, signed);
+            let exchange = self.exchange.join(",");
+            let (signed, proof) = exchange.rsplit_once(",p=")?;
+            let key = xor_with_signature(&BASE64_STANDARD.decode(proof).ok()?, &stored, signed);
             (Sha256::digest(&key)[..] == stored[..]).then_some(key)
         };
         self.client_key = Some(recover().ok_or(LOGIN_REFUSED)?);
         Ok(())
     }
 
-    /// Returns the key with which queries of the new session are cancelled.
+    /// Logs in on a new connection. Returns the key that cancels the queries of the new session.
     pub(super) async fn repeat(
         &mut self,
         node: &mut NodeExchange<'_>,
     ) -> Result<Vec<u8>, PinReason> {
         let key = self.client_key.take().ok_or(LOGIN_REFUSED)?;
-        let first = format!("n=,r={}", BASE64_STANDARD.encode(rand::random::<[u8; 18]>()));
-        node.say(&message(UNTAGGED, &[&self.startup])).await?;
-        request(node).await?;
-        node.say(&message(
+        let client_first = format!("n=,r={}", BASE64_STANDARD.encode(rand::random::<[u8; 18]>()));
+        node.send(&message(UNTAGGED, &[&self.startup])).await?;
+        receive_auth_request(node).await?;
+        node.send(&message(
             b'p',
             &[
                 b"SCRAM-SHA-256\0",
-                &(first.len() as u32 + 3).to_be_bytes(),
+                &(client_first.len() as u32 + 3).to_be_bytes(),
                 b"n,,",
-                first.as_bytes(),
+                client_first.as_bytes(),
             ],
         ))
         .await?;
-        let answer = String::from_utf8_lossy(
-            request(node).await?.strip_prefix(&SASL_CONTINUE).ok_or(LOGIN_REFUSED)?,
+        let server_first = String::from_utf8_lossy(
+            receive_auth_request(node).await?.strip_prefix(&SASL_CONTINUE).ok_or(LOGIN_REFUSED)?,
         )
         .into_owned();
-        let last = format!("c=biws,{}", answer.split(',').next().unwrap_or_default());
-        let proof = masked(&key, &Sha256::digest(&key), &format!("{first},{answer},{last}"));
-        let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));
-        node.say(&message(b'p', &[last.as_bytes()])).await?;
-        self.exchange = vec![first, answer, last];
+        let client_final = format!("c=biws,{}", server_first.split(',').next().unwrap_or_default());
+        let proof = xor_with_signature(
+            &key,
+            &Sha256::digest(&key),
+            &format!("{client_first},{server_first},{client_final}"),
+        );
+        let client_final = format!("{client_final},p={}", BASE64_STANDARD.encode(proof));
+        node.send(&message(b'p', &[client_final.as_bytes()])).await?;
+        self.exchange = vec![client_first, server_first, client_final];
         let mut cancel_key = vec![];
         loop {
-            match node.hear().await? {
+            match node.receive().await? {
                 (b'R', _) => {}
                 (b'K', body) => cancel_key = body,
                 (b'Z', _) => return Ok(cancel_key),
@@ -112,13 +118,13 @@ impl Login {
     }
 }
 
-async fn request(node: &mut NodeExchange<'_>) -> Result<Vec<u8>, PinReason> {
-    let (tag, body) = node.hear().await?;
+async fn receive_auth_request(node: &mut NodeExchange<'_>) -> Result<Vec<u8>, PinReason> {
+    let (tag, body) = node.receive().await?;
     (tag == b'R').then_some(body).ok_or(LOGIN_REFUSED)
 }
 
-/// Makes a proof of a key, and a key of a proof.
-fn masked(bytes: &[u8], stored_key: &[u8], signed: &str) -> Vec<u8> {
+/// XORs `bytes` with the client signature, which turns a key into a proof, and a proof into a key.
+fn xor_with_signature(bytes: &[u8], stored_key: &[u8], signed: &str) -> Vec<u8> {
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, stored_key), signed.as_bytes());
     bytes.iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect()
 }

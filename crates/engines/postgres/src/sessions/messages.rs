@@ -1,6 +1,6 @@
-//! Messages of the frontend/backend protocol: where they end in bytes that come in any pieces, and
-//! the few that the gateway exchanges with a node itself. `postgres_protocol` cannot frame or write
-//! these: it needs whole messages, and statements in UTF-8.
+//! Splits a byte stream into messages of the frontend/backend protocol, and builds the few that the
+//! gateway itself exchanges with a node. `postgres_protocol` cannot do either: it needs whole
+//! messages, and statements in UTF-8.
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
@@ -12,9 +12,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 pub(super) const UNTAGGED: u8 = 0;
 /// The SQLSTATE of a statement that ran into its timeout.
 pub(super) const CANCELLED: &[u8] = b"57014";
-/// All that a node may answer at once, so that a session cannot fill the gateway's memory.
-const MOST_ANSWERED_BYTES: usize = 16 << 20;
+/// The most that a node may send in one exchange, so that a session cannot fill the gateway's
+/// memory.
+const MAX_REPLY_BYTES: usize = 16 << 20;
 
+/// Finds the message boundaries in one direction of a connection.
 #[derive(Default)]
 pub(super) struct Frames {
     header: Vec<u8>,
@@ -29,11 +31,11 @@ pub(super) struct BodyFragment<'a> {
 }
 
 impl Frames {
-    pub(super) fn is_between(&self) -> bool {
+    pub(super) fn is_between_messages(&self) -> bool {
         self.header.is_empty() && self.body_left == 0
     }
 
-    /// Takes from `bytes` what belongs to the message under way, or else to the next one.
+    /// Consumes the bytes that belong to the current message, or else to the next one.
     pub(super) fn take<'a>(
         &mut self,
         bytes: &mut &'a [u8],
@@ -56,7 +58,8 @@ impl Frames {
             self.header.clear();
         }
         let (body, rest) = bytes.split_at(bytes.len().min(self.body_left));
-        (*bytes, self.body_left) = (rest, self.body_left - body.len());
+        *bytes = rest;
+        self.body_left -= body.len();
         Ok(BodyFragment { body, is_last: self.body_left == 0 })
     }
 }
@@ -67,9 +70,9 @@ pub(super) fn message(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [head, &(body.len() as u32 + 4).to_be_bytes(), &body].concat()
 }
 
-/// Runs a statement with parameters as text and results in binary form. It has a name, as the
-/// unnamed one is the client's.
-pub(super) fn run(statement: &[u8], parameters: &[&[u8]]) -> Vec<u8> {
+/// Builds the messages that run a statement, with parameters as text and results in binary form.
+/// The statement has a name, as the unnamed one belongs to the client.
+pub(super) fn statement_messages(statement: &[u8], parameters: &[&[u8]]) -> Vec<u8> {
     const NAME: &[u8] = b"mainstay: moving this session\0";
     let values: Vec<u8> = parameters
         .iter()
@@ -84,10 +87,10 @@ pub(super) fn run(statement: &[u8], parameters: &[&[u8]]) -> Vec<u8> {
         .concat()
 }
 
-/// NULL is empty.
+/// The values of a row. NULL is an empty value.
 pub(super) type Row = Vec<Vec<u8>>;
 
-fn columns(body: &[u8]) -> Option<Row> {
+fn parse_row(body: &[u8]) -> Option<Row> {
     let mut framed = BytesMut::from(&message(b'D', &[body])[..]);
     let Ok(Some(Message::DataRow(row))) = Message::parse(&mut framed) else { return None };
     row.ranges()
@@ -99,32 +102,32 @@ fn columns(body: &[u8]) -> Option<Row> {
 #[derive(Default)]
 pub(super) struct NodeReply {
     pub(super) rows: Vec<Row>,
-    /// Two for each statement that was described: of its parameters, and of its result.
+    /// Two for each described statement: that of its parameters, and that of its result.
     pub(super) descriptions: Vec<Vec<u8>>,
 }
 
-/// A node, while the client waits.
+/// The gateway's own use of a session's connection to a node, while the client waits.
 pub(super) struct NodeExchange<'a> {
     node: BufReader<&'a mut dyn Duplex>,
-    room: usize,
+    remaining_bytes: usize,
 }
 
 impl<'a> NodeExchange<'a> {
-    pub(super) fn with(node: &'a mut dyn Duplex) -> NodeExchange<'a> {
-        NodeExchange { node: BufReader::new(node), room: MOST_ANSWERED_BYTES }
+    pub(super) fn new(node: &'a mut dyn Duplex) -> NodeExchange<'a> {
+        NodeExchange { node: BufReader::new(node), remaining_bytes: MAX_REPLY_BYTES }
     }
 
-    pub(super) async fn say(&mut self, bytes: &[u8]) -> Result<(), PinReason> {
+    pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), PinReason> {
         self.node.write_all(bytes).await.and(self.node.flush().await).map_err(|_| NO_ANSWER)
     }
 
-    /// The next message that is no notice and no parameter status.
-    pub(super) async fn hear(&mut self) -> Result<(u8, Vec<u8>), PinReason> {
+    /// Receives the next message, and skips notices and parameter statuses.
+    pub(super) async fn receive(&mut self) -> Result<(u8, Vec<u8>), PinReason> {
         loop {
             let tag = self.node.read_u8().await.map_err(|_| NO_ANSWER)?;
             let length = self.node.read_u32().await.map_err(|_| NO_ANSWER)? as usize;
-            self.room = self
-                .room
+            self.remaining_bytes = self
+                .remaining_bytes
                 .checked_sub(length)
                 .ok_or("more than 16 MB of statements and functions")?;
             let mut body = vec![0; length.checked_sub(4).ok_or(UNKNOWN_PROTOCOL)?];
@@ -135,18 +138,19 @@ impl<'a> NodeExchange<'a> {
         }
     }
 
-    /// Sends messages as one transaction. The inner error is the SQLSTATE of the one that failed.
-    pub(super) async fn ask(
+    /// Sends messages as one transaction. The inner error is the SQLSTATE of the message that
+    /// failed.
+    pub(super) async fn execute(
         &mut self,
         messages: &[u8],
     ) -> Result<Result<NodeReply, Vec<u8>>, PinReason> {
-        self.say(&[messages, &message(b'S', &[])].concat()).await?;
-        let mut answer = NodeReply::default();
+        self.send(&[messages, &message(b'S', &[])].concat()).await?;
+        let mut reply = NodeReply::default();
         let mut failure = None;
         loop {
-            match self.hear().await? {
-                (b'D', body) => answer.rows.push(columns(&body).ok_or(UNKNOWN_PROTOCOL)?),
-                (b't' | b'T' | b'n', body) => answer.descriptions.push(body),
+            match self.receive().await? {
+                (b'D', body) => reply.rows.push(parse_row(&body).ok_or(UNKNOWN_PROTOCOL)?),
+                (b't' | b'T' | b'n', body) => reply.descriptions.push(body),
                 (b'E', body) => {
                     failure = Some(
                         body.split(|byte| *byte == 0)
@@ -156,31 +160,32 @@ impl<'a> NodeExchange<'a> {
                     );
                 }
                 (b'1' | b'2' | b'3' | b'C', _) => {}
-                (b'Z', status) if status == b"I" => return Ok(failure.map_or(Ok(answer), Err)),
+                (b'Z', status) if status == b"I" => return Ok(failure.map_or(Ok(reply), Err)),
                 (b'A', _) => return Err("LISTEN"),
                 _ => return Err(UNKNOWN_PROTOCOL),
             }
         }
     }
 
-    /// All must succeed. Returns their descriptions.
-    pub(super) async fn ask_each(
+    /// Sends the requests and returns their descriptions. Fails with `pin_reason` if any request
+    /// fails.
+    pub(super) async fn execute_all(
         &mut self,
         requests: &[Vec<u8>],
-        obstacle: PinReason,
+        pin_reason: PinReason,
     ) -> Result<Vec<Vec<u8>>, PinReason> {
         let mut descriptions = vec![];
-        // So few at once that they or their answers fit into the connection's buffers while nobody
-        // reads.
-        for some in requests.chunks(50) {
+        // A batch is so small that its requests or their replies fit into the connection's buffers
+        // while nobody reads.
+        for batch in requests.chunks(50) {
             descriptions
-                .extend(self.ask(&some.concat()).await?.map_err(|_| obstacle)?.descriptions);
+                .extend(self.execute(&batch.concat()).await?.map_err(|_| pin_reason)?.descriptions);
         }
         Ok(descriptions)
     }
 
-    /// An error if the node has sent more than was heard: the client would miss it.
-    pub(super) fn end(self) -> Result<(), PinReason> {
+    /// Fails if the node has sent bytes that were not read, as the client would miss them.
+    pub(super) fn finish(self) -> Result<(), PinReason> {
         self.node.buffer().is_empty().then_some(()).ok_or(UNKNOWN_PROTOCOL)
     }
 }

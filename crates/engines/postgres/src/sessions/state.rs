@@ -3,17 +3,17 @@
 
 use super::{
     custom::{CustomParameters, SOURCES},
-    messages::{NodeExchange, run},
-    settings::{Limits, SETTINGS, Settings, lift},
+    messages::{NodeExchange, statement_messages},
+    settings::{Limits, SETTINGS_REASON, Settings, lift_limits},
     statements::Statements,
 };
 use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
 
-const OBSTACLES: [PinReason; 4] = ["temporary tables", "LISTEN", "advisory locks", "cursors"];
-const UNLISTED: PinReason = "custom parameters with unknown names";
+const PIN_REASONS: [PinReason; 4] = ["temporary tables", "LISTEN", "advisory locks", "cursors"];
+const UNKNOWN_NAMES_REASON: PinReason = "custom parameters with unknown names";
 
-/// Which of [`OBSTACLES`] the session has.
-const BOUND: &str = "
+/// Selects those of [`PIN_REASONS`] that apply to the session.
+const PINNING_STATE: &str = "
 SELECT 'temporary tables' WHERE EXISTS (SELECT FROM pg_catalog.pg_depend
   WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema())
 UNION ALL SELECT 'LISTEN' FROM pg_catalog.pg_listening_channels()
@@ -29,42 +29,45 @@ pub(super) struct State {
 }
 
 impl State {
-    /// The session is of no use afterwards. `others` are names of custom parameters that other
-    /// sessions have used.
-    pub(super) async fn ask(
+    /// Reads the state, which leaves the session unusable. `cluster_names` are the custom
+    /// parameters that other sessions have used.
+    pub(super) async fn read(
         node: &mut NodeExchange<'_>,
         mut custom: CustomParameters,
-        others: Vec<String>,
+        cluster_names: Vec<String>,
         unnamed: Option<&[u8]>,
     ) -> Result<State, PinReason> {
         if custom.has_seed {
             return Err("setseed");
         }
-        let limits = lift(node).await?;
-        if let Some(kind) = first_column(node, BOUND).await?.first() {
-            return Err(OBSTACLES
+        let limits = lift_limits(node).await?;
+        if let Some(kind) = first_column(node, PINNING_STATE).await?.first() {
+            return Err(PIN_REASONS
                 .into_iter()
-                .find(|obstacle| obstacle.as_bytes() == kind)
+                .find(|reason| reason.as_bytes() == kind)
                 .unwrap_or(UNKNOWN_PROTOCOL));
         }
         first_column(node, SOURCES).await?.iter().for_each(|source| custom.scan(source));
         if custom.are_unknown {
-            return Err(UNLISTED);
+            return Err(UNKNOWN_NAMES_REASON);
         }
-        custom.names.extend(others);
-        let settings = Settings::ask(node, Vec::from_iter(custom.names).join(" ").into()).await?;
-        Ok(State { limits, settings, statements: Statements::ask(node, unnamed).await? })
+        custom.names.extend(cluster_names);
+        let settings = Settings::read(node, Vec::from_iter(custom.names).join(" ").into()).await?;
+        Ok(State { limits, settings, statements: Statements::read(node, unnamed).await? })
     }
 
-    pub(super) async fn set_up(self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
-        let defaults = lift(node).await?;
-        self.settings.set_up(node).await?;
-        self.statements.set_up(node).await?;
+    pub(super) async fn apply(self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
+        let defaults = lift_limits(node).await?;
+        self.settings.apply(node).await?;
+        self.statements.apply(node).await?;
         self.limits.restore(node, &defaults).await
     }
 }
 
 async fn first_column(node: &mut NodeExchange<'_>, query: &str) -> Result<Vec<Vec<u8>>, PinReason> {
-    let answer = node.ask(&run(query.as_bytes(), &[])).await?.map_err(|_| SETTINGS)?;
-    Ok(answer.rows.into_iter().filter_map(|row| row.into_iter().next()).collect())
+    let reply = node
+        .execute(&statement_messages(query.as_bytes(), &[]))
+        .await?
+        .map_err(|_| SETTINGS_REASON)?;
+    Ok(reply.rows.into_iter().filter_map(|row| row.into_iter().next()).collect())
 }

@@ -1,14 +1,14 @@
-//! A session's prepared statements. Its client decodes rows by the description that it once got,
-//! and a server refuses to describe or run a statement whose result has changed since. So the old
-//! primary's description is the client's, and the new primary must give the same.
+//! Moves a session's prepared statements. The client decodes rows by the description that it once
+//! got, and a server refuses to describe or run a statement whose result has changed since. So the
+//! old primary's description is the client's, and the new primary must give the same.
 
-use super::messages::{NodeExchange, Row, message, run};
+use super::messages::{NodeExchange, Row, message, statement_messages};
 use mainstay_drivers::sessions::{PinReason, UNKNOWN_PROTOCOL};
 
-pub(super) const STATEMENTS: PinReason = "prepared statements";
+pub(super) const STATEMENTS_REASON: PinReason = "prepared statements";
 
-/// In the order of their making, as one may `EXECUTE` another.
-const ALL: &str = "
+/// Lists the statements in the order of their creation, as one may `EXECUTE` another.
+const PREPARED_STATEMENTS: &str = "
 SELECT name, statement, from_sql FROM pg_catalog.pg_prepared_statements WHERE statement <> pg_catalog.current_query() ORDER BY prepare_time";
 
 struct Statement {
@@ -22,9 +22,9 @@ struct Statement {
 impl Statement {
     fn prepare(&self) -> Vec<u8> {
         match self.is_from_sql {
-            // The text is the whole query that had the PREPARE. With further statements in it, the
-            // server refuses it unexecuted.
-            true => run(&self.text, &[]),
+            // The text is the whole query that had the PREPARE. If that has further statements, the
+            // server refuses it without running any.
+            true => statement_messages(&self.text, &[]),
             false => message(b'P', &[&self.name, b"\0", &self.text, b"\0", &self.description[0]]),
         }
     }
@@ -41,15 +41,20 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    /// `unnamed` is the body of the last Parse without a name, which the server does not list.
-    pub(super) async fn ask(
+    /// Reads the statements from the server. `unnamed` is the body of the last Parse without a
+    /// name, which the server does not list.
+    pub(super) async fn read(
         node: &mut NodeExchange<'_>,
         unnamed: Option<&[u8]>,
     ) -> Result<Statements, PinReason> {
-        let rows = node.ask(&run(ALL.as_bytes(), &[])).await?.map_err(|_| STATEMENTS)?.rows;
+        let rows = node
+            .execute(&statement_messages(PREPARED_STATEMENTS.as_bytes(), &[]))
+            .await?
+            .map_err(|_| STATEMENTS_REASON)?
+            .rows;
         let requests: Vec<_> =
             rows.iter().filter_map(|row| row.first()).map(|name| describe(name)).collect();
-        let mut descriptions = node.ask_each(&requests, STATEMENTS).await?.into_iter();
+        let mut descriptions = node.execute_all(&requests, STATEMENTS_REASON).await?.into_iter();
         let statement = |row: Row| {
             let [name, text, from_sql] = row.try_into().ok()?;
             Some(Statement {
@@ -64,13 +69,13 @@ impl Statements {
         let Some(text) = unnamed.and_then(|parse| parse.split(|byte| *byte == 0).nth(1)) else {
             return Ok(Statements { named, unnamed: None });
         };
-        // It is mostly left over from the last query. One that fails here fails for the client too,
-        // with or without a promotion.
+        // The unnamed statement is mostly left over from the last query. If it fails here, it fails
+        // for the client too, with or without a promotion.
         let description = node
-            .ask(&describe(b""))
+            .execute(&describe(b""))
             .await?
             .ok()
-            .and_then(|answer| answer.descriptions.try_into().ok());
+            .and_then(|reply| reply.descriptions.try_into().ok());
         let unnamed = description.map(|description| Statement {
             name: vec![],
             text: text.into(),
@@ -80,31 +85,32 @@ impl Statements {
         Ok(Statements { named, unnamed })
     }
 
-    /// The server reads a constant such as `'01/02/2030'` when the statement is prepared.
+    /// Whether a statement may have a constant such as `'01/02/2030'`, which the server parses when
+    /// the statement is prepared.
     pub(super) fn have_constants(&self) -> bool {
         self.named
             .iter()
             .any(|statement| statement.text.contains(&b'\'') || !statement.text.is_ascii())
     }
 
-    pub(super) async fn set_up(&self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
-        node.ask_each(&self.named.iter().map(Statement::prepare).collect::<Vec<_>>(), STATEMENTS)
-            .await?;
+    /// Prepares the statements in a new session. Fails unless they get the same descriptions.
+    pub(super) async fn apply(&self, node: &mut NodeExchange<'_>) -> Result<(), PinReason> {
+        node.execute_all(
+            &self.named.iter().map(Statement::prepare).collect::<Vec<_>>(),
+            STATEMENTS_REASON,
+        )
+        .await?;
         let requests: Vec<_> =
             self.named.iter().map(|statement| describe(&statement.name)).collect();
-        if !node
-            .ask_each(&requests, STATEMENTS)
-            .await?
-            .iter()
-            .eq(self.named.iter().flat_map(|statement| &statement.description))
-        {
-            return Err(STATEMENTS);
+        let descriptions = node.execute_all(&requests, STATEMENTS_REASON).await?;
+        if !descriptions.iter().eq(self.named.iter().flat_map(|statement| &statement.description)) {
+            return Err(STATEMENTS_REASON);
         }
         if let Some(unnamed) = &self.unnamed
-            && let Ok(answer) = node.ask(&[unnamed.prepare(), describe(b"")].concat()).await?
-            && answer.descriptions != unnamed.description
+            && let Ok(reply) = node.execute(&[unnamed.prepare(), describe(b"")].concat()).await?
+            && reply.descriptions != unnamed.description
         {
-            return Err(STATEMENTS);
+            return Err(STATEMENTS_REASON);
         }
         Ok(())
     }
