@@ -5,8 +5,8 @@
 use crate::{
     capture::{
         manifest,
-        pages::{is_intact, segment},
-        pieces::Sum,
+        pages::{is_intact, segment_number},
+        pieces::FileChecksum,
     },
     restored_files::{RereadFiles, finish, prepare},
 };
@@ -55,7 +55,9 @@ impl CheckedRestore {
             .await
             .unwrap_or_default();
         let written = |path: &str| {
-            self.files.get(Path::new(path)).map(|file| (file.size, Sum::crc32c(file.crc32c)))
+            self.files
+                .get(Path::new(path))
+                .map(|file| (file.size, FileChecksum::crc32c(file.crc32c)))
         };
         manifest::parse(text.as_bytes()).is_some_and(|entries| {
             entries.into_iter().all(|entry| written(&entry.path) == Some((entry.size, entry.sum)))
@@ -67,7 +69,7 @@ impl CheckedRestore {
 impl RestoreHooks for CheckedRestore {
     fn wrap_file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         let out = self.files.watch(path, out);
-        Ok(match segment(path) {
+        Ok(match segment_number(path) {
             Some(segment) => Box::new(PageVerifier::new(out, segment, &self.has_doubtful_page)),
             None => out,
         })

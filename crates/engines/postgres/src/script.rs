@@ -188,7 +188,7 @@ fn split<'a>(script: &'a str, default_database: &'a str) -> Result<Vec<ScriptSec
             first_line = number;
         }
         if splitter.is_unfinished() || !line.trim_start().starts_with('\\') {
-            for text in splitter.line(line) {
+            for text in splitter.push_line(line) {
                 let words: Vec<&str> =
                     splitter.tokens(&text).take(2).map(|range| &text[range]).collect();
                 let code = words.join(" ");

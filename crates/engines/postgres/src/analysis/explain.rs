@@ -1,6 +1,6 @@
-//! Has the server plan a statement, as the cluster's user and in a read-only transaction that is
-//! never committed. The planner calls functions to compute constants, so both are needed even
-//! though `EXPLAIN` does not run the statement.
+//! Gets the plan of a statement, as the cluster's user and in a read-only transaction that is never
+//! committed. The planner calls functions to compute constants, so both are needed even though
+//! `EXPLAIN` does not run the statement.
 
 use super::{
     plan_json,
@@ -23,7 +23,7 @@ use mainstay_model::{
 use serde_json::Value;
 use tokio_postgres::{SimpleQueryMessage, error::SqlState};
 
-const DOING: &str = "planning the query";
+const ACTION: &str = "planning the query";
 /// `VERBOSE` adds the schema of each table, and the table of each column in a condition.
 const OPTIONS: &str = "VERBOSE, FORMAT JSON";
 
@@ -46,7 +46,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     };
     let database = request.database.as_deref().unwrap_or(cluster_database(node));
     let session = as_user_in(node, database, PLANNING_TIMEOUT).await?;
-    session.batch_execute("START TRANSACTION READ ONLY").await.map_err(sql(DOING))?;
+    session.batch_execute("START TRANSACTION READ ONLY").await.map_err(sql(ACTION))?;
     let json = match explain(node, &session, &text, is_generic).await {
         // Without values, `interval $1` is no valid SQL, and `$1 + $2` has no type.
         Err(e) if is_generic && e.kind == ErrorKind::Invalid => None,
@@ -70,33 +70,34 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     Ok(plan)
 }
 
-/// `None` if the plan depends on the values.
+/// Returns the plan as JSON, or `None` if the plan depends on the values.
 async fn explain(
     node: &Node,
     session: &Session,
     text: &str,
     is_generic: bool,
 ) -> Result<Option<Value>> {
-    // The server prepares only a single statement. What follows would take several.
-    let prepared = session.prepare(text).await.map_err(failure)?;
+    // Preparing the text rejects multiple statements, which the queries below would run.
+    let prepared = session.prepare(text).await.map_err(planning_error)?;
     if !is_generic {
-        return answer(session, &format!("EXPLAIN ({OPTIONS}) {text}")).await.map(Some);
+        return query_json(session, &format!("EXPLAIN ({OPTIONS}) {text}")).await.map(Some);
     }
     if version_key(&node.installed.version) >= vec![16] {
         let statement = format!("EXPLAIN ({OPTIONS}, GENERIC_PLAN) {text}");
-        return answer(session, &statement).await.map(Some);
+        return query_json(session, &statement).await.map(Some);
     }
     let prepare =
         format!("SET LOCAL plan_cache_mode = force_generic_plan; PREPARE explained AS {text}");
-    session.batch_execute(&prepare).await.map_err(failure)?;
+    session.batch_execute(&prepare).await.map_err(planning_error)?;
     let nulls = vec!["NULL"; prepared.params().len()].join(", ");
-    let json = answer(session, &format!("EXPLAIN ({OPTIONS}) EXECUTE explained({nulls})")).await?;
+    let json =
+        query_json(session, &format!("EXPLAIN ({OPTIONS}) EXECUTE explained({nulls})")).await?;
     // NULL is in no partition, so the plan would lack all of them.
     Ok(Some(json).filter(|json| !plan_json::has_pruned_partitions(json)))
 }
 
-async fn answer(session: &Session, statement: &str) -> Result<Value> {
-    let messages = session.simple_query(statement).await.map_err(failure)?;
+async fn query_json(session: &Session, statement: &str) -> Result<Value> {
+    let messages = session.simple_query(statement).await.map_err(planning_error)?;
     let json = messages.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => row.try_get(0).ok().flatten(),
         _ => None,
@@ -104,10 +105,10 @@ async fn answer(session: &Session, statement: &str) -> Result<Value> {
     serde_json::from_str(json.unwrap_or_default()).map_err(failures::unreadable)
 }
 
-/// The error is `Invalid` if other values or another text may help.
-fn failure(e: tokio_postgres::Error) -> Error {
+/// Converts a planning error. It is `Invalid` if other values or another text may help.
+fn planning_error(e: tokio_postgres::Error) -> Error {
     match e.code() {
-        None => sql(DOING)(e),
+        None => sql(ACTION)(e),
         Some(&SqlState::QUERY_CANCELED) => failures::too_slow(),
         Some(&SqlState::LOCK_NOT_AVAILABLE) => failures::locked(),
         Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => failures::would_write(),
@@ -115,8 +116,8 @@ fn failure(e: tokio_postgres::Error) -> Error {
             &SqlState::UNDEFINED_TABLE
             | &SqlState::UNDEFINED_COLUMN
             | &SqlState::INSUFFICIENT_PRIVILEGE,
-        ) => sql(DOING)(e)
+        ) => sql(ACTION)(e)
             .with_hint("plans are made as the cluster's user, with its privileges and search_path"),
-        Some(_) => failures::refused(e.as_db_error().map_or("", |said| said.message())),
+        Some(_) => failures::refused(e.as_db_error().map_or("", |db| db.message())),
     }
 }

@@ -20,7 +20,7 @@ use mainstay_model::{
 use std::collections::BTreeMap;
 use tokio_postgres::Row;
 
-const DOING: &str = "reading the indexes";
+const ACTION: &str = "reading the indexes";
 
 /// The counters are reset after a crash and on a new replica. The server records that moment only
 /// for its shared statistics.
@@ -28,9 +28,9 @@ const COUNTED_SECONDS: &str = "
 SELECT extract(epoch FROM now() - greatest(b.stats_reset, d.stats_reset))::bigint FROM pg_stat_bgwriter b, pg_stat_database d
  WHERE d.datname = current_database() AND current_setting('track_counts')::bool";
 
-/// `owned` has the tables of users, and `family` pairs each with itself and with its partitions or
-/// chunks.
-const TABLES: &str = "
+/// Defines `owned`, the tables of users, and `family`, which pairs each with itself and with its
+/// partitions or chunks.
+const WITH_TABLES: &str = "
 WITH RECURSIVE owned AS (
     SELECT c.oid AS id, n.nspname, c.relname, c.relkind = 'p' OR c.relhassubclass AS has_parts, c.relispartition
       FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -39,8 +39,9 @@ WITH RECURSIVE owned AS (
 family(id, part) AS (
     SELECT id, id FROM owned UNION SELECT family.id, inhrelid FROM family JOIN pg_inherits ON inhparent = family.part)";
 
-/// The uses of an index include those of all indexes on the table's parts that begin with the same
-/// column. The catalogue does not link the indexes of chunks, and too many uses do no harm.
+/// Selects the indexes. The uses of one include those of all indexes on the table's partitions or
+/// chunks that begin with the same column. The catalogue does not link the indexes of chunks, and
+/// counting too many uses does no harm.
 const INDEXES: &str = ",
 counted AS (
     SELECT i.indexrelid, i.indrelid, coalesce(a.attname::text, '') AS first_column, pg_stat_get_numscans(i.indexrelid) AS uses,
@@ -93,7 +94,7 @@ pub(super) async fn advice(node: &Node, queries: &[QueryStats]) -> Result<IndexA
 }
 
 async fn counted_seconds(session: &Session) -> Result<Option<u64>> {
-    match session.query_opt(COUNTED_SECONDS, &[]).await.map_err(sql(DOING))? {
+    match session.query_opt(COUNTED_SECONDS, &[]).await.map_err(sql(ACTION))? {
         Some(row) => row.count(0),
         None => Ok(None),
     }
@@ -109,19 +110,19 @@ async fn findings(
     session
         .batch_execute("SET jit = off; SET statement_timeout = '15s'")
         .await
-        .map_err(sql(DOING))?;
+        .map_err(sql(ACTION))?;
     let counted_seconds = counted_seconds(&session).await?;
     let mut tables = BTreeMap::<String, Vec<IndexDefinition>>::new();
-    let indexes = format!("{TABLES}{INDEXES}");
-    for row in session.query(&indexes, &[]).await.map_err(sql(DOING))? {
-        tables.entry(row.cell(0)?).or_default().push(index(&row, counted_seconds.is_some())?);
+    let indexes = format!("{WITH_TABLES}{INDEXES}");
+    for row in session.query(&indexes, &[]).await.map_err(sql(ACTION))? {
+        tables.entry(row.cell(0)?).or_default().push(parse_index(&row, counted_seconds.is_some())?);
     }
     let mut found = vec![];
     for (name, indexes) in &tables {
         found.extend(TableOfFinding { database, name, counted_seconds }.index_findings(indexes));
     }
     let scanned = format!(
-        "{TABLES}
+        "{WITH_TABLES}
          SELECT nspname::text, relname::text, format('%I.%I', nspname, relname), rows_read, bytes FROM owned JOIN (
              SELECT family.id, sum(pg_stat_get_tuples_returned(c.oid))::bigint AS rows_read, sum(c.relpages::bigint * 8192)::bigint AS bytes,
                     sum(greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))) AS estimate
@@ -129,7 +130,7 @@ async fn findings(
           WHERE NOT relispartition AND estimate >= {LARGE_TABLE_ROWS} AND rows_read >= {MIN_SCANS} * estimate
           ORDER BY rows_read DESC LIMIT {MAX_SCANNED_TABLES}"
     );
-    for row in session.query(&scanned, &[]).await.map_err(sql(DOING))? {
+    for row in session.query(&scanned, &[]).await.map_err(sql(ACTION))? {
         let schema: String = row.cell(0)?;
         let bare_name: String = row.cell(1)?;
         let Some(target) = target::read(&session, &schema, &bare_name).await? else { continue };
@@ -143,7 +144,7 @@ async fn findings(
     Ok(found)
 }
 
-fn index(row: &Row, is_counted: bool) -> Result<IndexDefinition> {
+fn parse_index(row: &Row, is_counted: bool) -> Result<IndexDefinition> {
     let name: String = row.cell(1)?;
     let has_parts: bool = row.cell(2)?;
     let has_failed: bool = row.cell(8)?;

@@ -22,12 +22,12 @@ use mainstay_model::{
 #[async_trait]
 impl QueryAnalyzer for Postgres {
     async fn full_text(&self, node: &Node, id: &str) -> Result<Option<String>> {
-        let find = format!(
+        let query = format!(
             "SELECT substr(textsend(query), 1, {MAX_STATEMENT_CHARS} * 4 + 1) FROM public.pg_stat_statements
               WHERE toplevel AND query IS NOT NULL AND {QUERY_ID} = $1 LIMIT 1"
         );
         let session = connect_admin(node).await?;
-        let row = session.query_opt(&find, &[&id]).await.map_err(sql("reading the query"))?;
+        let row = session.query_opt(&query, &[&id]).await.map_err(sql("reading the query"))?;
         let Some(row) = row else { return Ok(None) };
         let bytes: &[u8] = row.cell(0)?;
         Ok(Some(String::from_utf8_lossy(bytes).into_owned()))

@@ -15,7 +15,7 @@ const OTHER_DETAILS: [&str; 5] =
 pub(super) fn tree(json: &Value) -> Result<PlanTree> {
     match &json[0]["Plan"] {
         Value::Null => Err(failures::unreadable("it has no steps")),
-        root => Ok(step(root)),
+        root => Ok(parse_step(root)),
     }
 }
 
@@ -30,19 +30,20 @@ fn inputs(node: &Value) -> impl Iterator<Item = &Value> {
     node["Plans"].as_array().into_iter().flatten()
 }
 
-fn step(node: &Value) -> PlanTree {
+fn parse_step(node: &Value) -> PlanTree {
     let rows = node["Plan Rows"].as_f64();
     let conditions = CONDITIONS.iter().filter_map(|key| node[*key].as_str());
     let details = OTHER_DETAILS.iter().chain(&CONDITIONS).filter_map(|key| detail(node, key));
     let detail = Vec::from_iter(details).join("; ");
-    let input = |input: &Value| PlanTree { is_repeated: is_repeated(input, node), ..step(input) };
+    let input =
+        |input: &Value| PlanTree { is_repeated: is_repeated(input, node), ..parse_step(input) };
     PlanTree {
         operation: operation(node),
         detail: Some(detail).filter(|detail| !detail.is_empty()),
         rows,
         cost: node["Total Cost"].as_f64(),
         is_repeated: false,
-        scan: scanned(node),
+        scan: fully_scanned_relation(node),
         conditions: conditions.map(|text| PlanCondition { text: text.into(), rows }).collect(),
         inputs: inputs(node).map(input).collect(),
     }
@@ -64,8 +65,9 @@ fn is_repeated(input: &Value, node: &Value) -> bool {
     }
 }
 
-/// An index that is read without a condition only gives the order.
-fn scanned(node: &Value) -> Option<ScannedRelation> {
+/// Returns the table that the step reads in full. An index scan without a condition counts too, as
+/// it only provides the order.
+fn fully_scanned_relation(node: &Value) -> Option<ScannedRelation> {
     let is_full = node["Node Type"] == "Seq Scan"
         || (node["Node Type"] == "Index Scan" && node["Index Cond"].is_null());
     if !is_full {
@@ -78,7 +80,7 @@ fn scanned(node: &Value) -> Option<ScannedRelation> {
     })
 }
 
-/// The words are close to those of the text format, which users know.
+/// Names the step much like the text format of `EXPLAIN`, which users know.
 fn operation(node: &Value) -> String {
     let text = |key: &str| node[key].as_str();
     let mut words = vec![];
@@ -102,13 +104,13 @@ mod tests {
     use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
     use mainstay_model::query_analysis::QueryPlan;
 
-    // These are answers of PostgreSQL 15 and 17, the last with TimescaleDB.
+    // These are plans from PostgreSQL 15 and 17, the last with TimescaleDB.
     const DELETE: &str = include_str!("plans/delete_15.json");
     const JOIN: &str = include_str!("plans/join_17.json");
     const SUBQUERY: &str = include_str!("plans/subquery_17.json");
     const HYPERTABLE: &str = include_str!("plans/hypertable_17.json");
 
-    /// The indexes that are suggested for a large table `orders`.
+    /// Returns the indexes that are suggested for a large table `orders`.
     fn suggested(tree: &PlanTree) -> Vec<String> {
         let column = |name: &str| KeyColumn {
             name: name.into(),

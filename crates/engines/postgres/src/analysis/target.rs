@@ -7,7 +7,8 @@ use crate::{
 use mainstay_drivers::Result;
 use mainstay_engine_support::analysis::conditions::{IndexTarget, KeyColumn};
 
-/// The index of a partition or of a hypertable's chunk is created on the table that it belongs to.
+/// Finds the table for a new index. That of a partition or of a hypertable's chunk is created on
+/// its root table.
 const TABLE: &str = "
 WITH RECURSIVE up(id, level, estimate) AS (
     SELECT c.oid, 0, greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid))
@@ -27,20 +28,20 @@ SELECT a.attname::text, quote_ident(a.attname), t.typcategory = 'S',
  WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
    AND (t.typcategory IN ('B', 'D', 'E', 'I', 'N', 'S', 'T') OR t.typname IN ('uuid', 'bytea'))";
 
-/// `None` for a table that does not exist, or that belongs to the server.
+/// Returns `None` for a table that does not exist, or that belongs to the server.
 pub(super) async fn read(
     session: &Session,
     schema: &str,
     table: &str,
 ) -> Result<Option<IndexTarget>> {
-    let doing = "reading the columns of a table";
-    let found = session.query_opt(TABLE, &[&schema, &table]).await.map_err(sql(doing))?;
-    let Some(found) = found else { return Ok(None) };
-    let id: u32 = found.cell(0)?;
-    let name: String = found.cell(1)?;
-    let has_parts: bool = found.cell(3)?;
+    let action = "reading the columns of a table";
+    let table_row = session.query_opt(TABLE, &[&schema, &table]).await.map_err(sql(action))?;
+    let Some(table_row) = table_row else { return Ok(None) };
+    let id: u32 = table_row.cell(0)?;
+    let name: String = table_row.cell(1)?;
+    let has_parts: bool = table_row.cell(3)?;
     let mut columns = vec![];
-    for row in session.query(COLUMNS, &[&id]).await.map_err(sql(doing))? {
+    for row in session.query(COLUMNS, &[&id]).await.map_err(sql(action))? {
         columns.push(KeyColumn {
             name: row.cell(0)?,
             sql: row.cell(1)?,
@@ -49,13 +50,14 @@ pub(super) async fn read(
         });
     }
     Ok(Some(IndexTarget {
-        rows: found.count(2)?.unwrap_or_default(),
+        rows: table_row.count(2)?.unwrap_or_default(),
         columns,
         create: format!("CREATE INDEX {}ON {name}", concurrently(has_parts)),
     }))
 }
 
-/// Partitioned tables and hypertables do not support this option.
+/// Returns the option `CONCURRENTLY`, except for partitioned tables and hypertables, which do not
+/// support it.
 pub(super) fn concurrently(has_parts: bool) -> &'static str {
     if has_parts { "" } else { "CONCURRENTLY " }
 }

@@ -10,72 +10,77 @@ use crate::{
     tools::{format_lsn, parse_lsn},
 };
 use futures::{TryStreamExt, pin_mut};
-use mainstay_drivers::Result;
+use mainstay_drivers::{Result, wait::Wait};
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     path::Path,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
 
-/// The server summarizes its log up to a checkpoint soon after it.
+/// How long to wait for the summaries. The server summarizes its WAL up to a checkpoint soon after
+/// that checkpoint.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(20);
 const DEFAULT_TABLESPACE: u32 = 1663;
 const GLOBAL_TABLESPACE: u32 = 1664;
 
-/// One relation's main fork: its file's number and its database's, 0 for those that all share.
+/// A relation's main fork, identified by its database's OID (0 for shared catalogues) and its
+/// filenode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Relation {
     pub database: u32,
-    pub number: u32,
+    pub filenode: u32,
 }
 
 impl Relation {
-    /// The relation a file belongs to, and which of its segments it is. `None` for everything that
-    /// is not a main fork.
-    pub fn of(path: &Path) -> Option<(Relation, u64)> {
+    /// Returns the relation that a file belongs to, and the number of its segment. `None` for
+    /// everything but a main fork.
+    pub fn from_path(path: &Path) -> Option<(Relation, u64)> {
         let text = path.to_str()?;
         let (database, file) = match text.strip_prefix("base/") {
-            Some(rest) => {
-                rest.split_once('/').and_then(|(database, file)| Some((number(database)?, file)))?
-            }
+            Some(rest) => rest
+                .split_once('/')
+                .and_then(|(database, file)| Some((parse_number(database)?, file)))?,
             None => (0, text.strip_prefix("global/")?),
         };
         let (relation, segment) = file.split_once('.').unwrap_or((file, "0"));
-        Some((Relation { database, number: number(relation)? }, u64::from(number(segment)?)))
+        Some((
+            Relation { database, filenode: parse_number(relation)? },
+            u64::from(parse_number(segment)?),
+        ))
     }
 }
 
-fn number(text: &str) -> Option<u32> {
+fn parse_number(text: &str) -> Option<u32> {
     text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-/// What became of one relation.
+/// The changes of one relation.
 #[derive(Debug, Default, PartialEq)]
 struct RelationChanges {
-    /// It was not longer than so many blocks at some time: whatever lies beyond is new.
+    /// The fewest blocks that the relation had at any time. All later blocks are new.
     limit: Option<u64>,
-    /// Pieces with a changed block, counted from the relation's beginning.
+    /// The numbers of the pieces with a changed block, counted from the start of the relation.
     pieces: BTreeSet<u64>,
 }
 
-/// Sizes are in blocks.
+/// The sizes of a block, of a relation's segment file, and of a piece. A piece is the unit in which
+/// incremental backups read a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct BlockLayout {
     pub block_bytes: u64,
-    pub segment: u64,
-    pub piece: u64,
+    pub segment_blocks: u64,
+    pub piece_blocks: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct ChangedBlocks {
-    shape: Shape,
-    fates: HashMap<Relation, RelationChanges>,
-    /// Databases that were made or removed as a whole.
+    layout: BlockLayout,
+    relations: HashMap<Relation, RelationChanges>,
+    /// The databases that were created or dropped.
     databases: HashSet<u32>,
 }
 
-/// A stretch of the log.
+/// A range of the WAL on one timeline.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LsnRange {
     pub timeline: u32,
@@ -84,40 +89,50 @@ pub(super) struct LsnRange {
 }
 
 impl ChangedBlocks {
-    /// `None` where the server cannot account for the whole stretch.
+    /// Reads the changes in `lsn_range`. Returns `None` if the server's summaries do not cover all
+    /// of it.
     pub async fn between(
         session: &Session,
-        stretch: LsnRange,
-        shape: Shape,
+        lsn_range: LsnRange,
+        layout: BlockLayout,
     ) -> Result<Option<ChangedBlocks>> {
-        let Some(summaries) = covering(session, stretch).await? else { return Ok(None) };
-        let mut changed = ChangedBlocks { shape, fates: HashMap::new(), databases: HashSet::new() };
+        let Some(summaries) = wait_for_summaries(session, lsn_range).await? else {
+            return Ok(None);
+        };
+        let mut changed =
+            ChangedBlocks { layout, relations: HashMap::new(), databases: HashSet::new() };
         for (start, end) in summaries {
-            changed.read(session, stretch.timeline, start, end).await?;
+            changed.read_summary(session, lsn_range.timeline, start, end).await?;
         }
         Ok(Some(changed))
     }
 
-    async fn read(&mut self, session: &Session, timeline: u32, start: u64, end: u64) -> Result<()> {
+    async fn read_summary(
+        &mut self,
+        session: &Session,
+        timeline: u32,
+        start: u64,
+        end: u64,
+    ) -> Result<()> {
         const CONTENTS: &str = "
             SELECT reltablespace, reldatabase, relfilenode, is_limit_block,
                    CASE WHEN is_limit_block THEN relblocknumber ELSE relblocknumber / $4 END AS place
               FROM pg_wal_summary_contents($1, $2::text::pg_lsn, $3::text::pg_lsn)
              WHERE relforknumber = 0
              GROUP BY 1, 2, 3, 4, 5";
-        let doing = "reading the changes since the previous backup";
+        let action = "reading the changes since the previous backup";
         let timeline = i64::from(timeline);
-        let piece = i64::try_from(self.shape.piece).unwrap_or(i64::MAX);
+        let piece_blocks = i64::try_from(self.layout.piece_blocks).unwrap_or(i64::MAX);
         let start = format_lsn(start);
         let end = format_lsn(end);
         let arguments: [&(dyn tokio_postgres::types::ToSql + Sync); 4] =
-            [&timeline, &start, &end, &piece];
-        let rows = session.query_raw(CONTENTS, arguments).await.map_err(sql(doing))?;
+            [&timeline, &start, &end, &piece_blocks];
+        let rows = session.query_raw(CONTENTS, arguments).await.map_err(sql(action))?;
         pin_mut!(rows);
-        while let Some(row) = rows.try_next().await.map_err(sql(doing))? {
-            self.note(
+        while let Some(row) = rows.try_next().await.map_err(sql(action))? {
+            self.record(
                 row.cell(0)?,
-                Relation { database: row.cell(1)?, number: row.cell(2)? },
+                Relation { database: row.cell(1)?, filenode: row.cell(2)? },
                 row.cell(3)?,
                 row.cell::<i64>(4)?.unsigned_abs(),
             );
@@ -125,94 +140,109 @@ impl ChangedBlocks {
         Ok(())
     }
 
-    fn note(&mut self, tablespace: u32, relation: Relation, is_limit: bool, place: u64) {
+    /// Records one row of a summary. `number` is a count of blocks if `is_limit`, and else the
+    /// number of a piece.
+    fn record(&mut self, tablespace: u32, relation: Relation, is_limit: bool, number: u64) {
         match tablespace {
             DEFAULT_TABLESPACE | GLOBAL_TABLESPACE => {}
             _ => return,
         }
-        if relation.number == 0 {
+        if relation.filenode == 0 {
             self.databases.insert(relation.database);
             return;
         }
         if is_limit {
-            self.note_limit(relation, place);
+            self.record_limit(relation, number);
         } else {
-            self.fates.entry(relation).or_default().pieces.insert(place);
+            self.relations.entry(relation).or_default().pieces.insert(number);
         }
     }
 
-    /// Records that `relation` had only so many blocks at some time.
-    pub fn note_limit(&mut self, relation: Relation, blocks: u64) {
-        let fate = self.fates.entry(relation).or_default();
-        fate.limit = Some(fate.limit.map_or(blocks, |limit| limit.min(blocks)));
+    /// Records that `relation` had only this many blocks at some time.
+    pub fn record_limit(&mut self, relation: Relation, blocks: u64) {
+        let changes = self.relations.entry(relation).or_default();
+        changes.limit = Some(changes.limit.map_or(blocks, |limit| limit.min(blocks)));
     }
 
-    /// The pieces of a file that must be read, by their number in it; `None` where all must. The
-    /// file has `size` bytes now and had `before`.
-    pub fn pieces(&self, path: &Path, size: u64, before: u64) -> Option<BTreeSet<u64>> {
-        let Shape { block_bytes, segment, piece } = self.shape;
-        let (relation, number) = Relation::of(path)?;
+    /// Returns the numbers of the pieces of a file that must be read, or `None` if all must. The
+    /// file has `size` bytes now, and had `previous_size`.
+    pub fn pieces_to_read(
+        &self,
+        path: &Path,
+        size: u64,
+        previous_size: u64,
+    ) -> Option<BTreeSet<u64>> {
+        let BlockLayout { block_bytes, segment_blocks, piece_blocks } = self.layout;
+        let (relation, segment_number) = Relation::from_path(path)?;
         if self.databases.contains(&relation.database)
             || !size.is_multiple_of(block_bytes)
-            || size > segment * block_bytes
+            || size > segment_blocks * block_bytes
         {
             return None;
         }
-        let first = number * segment;
-        let bytes = piece * block_bytes;
-        let count = size.div_ceil(bytes);
-        let whole_before = before / bytes;
-        let mut read: BTreeSet<u64> = BTreeSet::new();
-        if let Some(fate) = self.fates.get(&relation) {
-            if fate.limit.is_some_and(|limit| limit <= first) {
+        let first_block = segment_number * segment_blocks;
+        let first_piece = first_block / piece_blocks;
+        let piece_bytes = piece_blocks * block_bytes;
+        let count = size.div_ceil(piece_bytes);
+        let whole_before = previous_size / piece_bytes;
+        let mut to_read: BTreeSet<u64> = BTreeSet::new();
+        if let Some(changes) = self.relations.get(&relation) {
+            if changes.limit.is_some_and(|limit| limit <= first_block) {
                 return None;
             }
-            let beyond = fate.limit.map_or(u64::MAX, |limit| (limit - first) / piece);
-            read.extend(beyond.min(count)..count);
-            let own = first / piece..first / piece + count;
-            read.extend(fate.pieces.range(own).map(|p| p - first / piece));
+            let first_new =
+                changes.limit.map_or(u64::MAX, |limit| (limit - first_block) / piece_blocks);
+            to_read.extend(first_new.min(count)..count);
+            let in_this_file = first_piece..first_piece + count;
+            to_read.extend(changes.pieces.range(in_this_file).map(|changed| changed - first_piece));
         }
-        // What was not a whole piece then is one only if the file is exactly as long as it was.
-        let kept = if size == before { count } else { whole_before };
-        read.extend(kept.min(count)..count);
-        if size < before && !size.is_multiple_of(bytes) {
-            read.insert(count - 1);
+        // A last piece that was incomplete can be reused only if the file has exactly the same
+        // size.
+        let reusable = if size == previous_size { count } else { whole_before };
+        to_read.extend(reusable.min(count)..count);
+        if size < previous_size && !size.is_multiple_of(piece_bytes) {
+            to_read.insert(count - 1);
         }
-        Some(read)
+        Some(to_read)
     }
 }
 
-/// The summaries that account for the stretch without a gap, once the server has got that far.
-async fn covering(session: &Session, stretch: LsnRange) -> Result<Option<Vec<(u64, u64)>>> {
+/// Waits until the summaries cover `lsn_range` without a gap, and returns their ranges.
+async fn wait_for_summaries(
+    session: &Session,
+    lsn_range: LsnRange,
+) -> Result<Option<Vec<(u64, u64)>>> {
     const SUMMARIES: &str = "
         SELECT start_lsn::text, end_lsn::text FROM pg_available_wal_summaries()
          WHERE tli = $1 AND end_lsn > $2::text::pg_lsn AND start_lsn < $3::text::pg_lsn
          ORDER BY start_lsn";
-    let deadline = Instant::now() + SUMMARY_TIMEOUT;
+    let mut wait = Wait::new(SUMMARY_TIMEOUT, Duration::from_millis(50));
     loop {
-        let timeline = i64::from(stretch.timeline);
-        let from = format_lsn(stretch.from);
-        let to = format_lsn(stretch.to);
+        let timeline = i64::from(lsn_range.timeline);
+        let from = format_lsn(lsn_range.from);
+        let to = format_lsn(lsn_range.to);
         let rows = session
             .query(SUMMARIES, &[&timeline, &from, &to])
             .await
             .map_err(sql("looking for WAL summaries"))?;
-        let mut all: Vec<(u64, u64)> = vec![];
+        let mut summaries: Vec<(u64, u64)> = vec![];
         for row in rows {
-            all.extend(parse_lsn(row.cell(0)?).zip(parse_lsn(row.cell(1)?)));
+            summaries.extend(parse_lsn(row.cell(0)?).zip(parse_lsn(row.cell(1)?)));
         }
-        match reach(&all, stretch.from) {
-            Some(end) if end >= stretch.to => return Ok(Some(all)),
-            // A gap at the beginning does not close.
-            None if !all.is_empty() => return Ok(None),
-            _ if Instant::now() >= deadline || stretch.from >= stretch.to => return Ok(None),
-            _ => sleep(Duration::from_millis(50)).await,
+        match covered_until(&summaries, lsn_range.from) {
+            Some(end) if end >= lsn_range.to => return Ok(Some(summaries)),
+            // A gap at the beginning will never be filled.
+            None if !summaries.is_empty() => return Ok(None),
+            _ => {}
+        }
+        if lsn_range.from >= lsn_range.to || !wait.tick().await {
+            return Ok(None);
         }
     }
 }
 
-/// How far summaries, in their order, account for the log from `from` on.
-fn reach(summaries: &[(u64, u64)], from: u64) -> Option<u64> {
+/// Returns the LSN up to which the sorted summaries cover the WAL from `from` on.
+fn covered_until(summaries: &[(u64, u64)], from: u64) -> Option<u64> {
     let mut reached = from;
     for (start, end) in summaries {
         if *start > reached {
@@ -227,33 +257,43 @@ fn reach(summaries: &[(u64, u64)], from: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const SHAPE: Shape = Shape { block_bytes: 8192, segment: 131_072, piece: 8 };
+    const LAYOUT: BlockLayout =
+        BlockLayout { block_bytes: 8192, segment_blocks: 131_072, piece_blocks: 8 };
     const PIECE: u64 = 65_536;
 
     fn changed(notes: &[(u32, u32, bool, u64)]) -> ChangedBlocks {
         let mut changed =
-            ChangedBlocks { shape: SHAPE, fates: HashMap::new(), databases: HashSet::new() };
-        for (database, number, is_limit, place) in notes {
-            changed.note(
+            ChangedBlocks { layout: LAYOUT, relations: HashMap::new(), databases: HashSet::new() };
+        for (database, filenode, is_limit, parse_number) in notes {
+            changed.record(
                 if *database == 0 { 1664 } else { 1663 },
-                Relation { database: *database, number: *number },
+                Relation { database: *database, filenode: *filenode },
                 *is_limit,
-                *place,
+                *parse_number,
             );
         }
         changed
     }
 
-    fn pieces(changed: &ChangedBlocks, path: &str, size: u64, before: u64) -> Option<Vec<u64>> {
-        changed.pieces(Path::new(path), size, before).map(|p| p.into_iter().collect())
+    fn pieces_to_read(
+        changed: &ChangedBlocks,
+        path: &str,
+        size: u64,
+        previous_size: u64,
+    ) -> Option<Vec<u64>> {
+        changed
+            .pieces_to_read(Path::new(path), size, previous_size)
+            .map(|p| p.into_iter().collect())
     }
 
     #[test]
     fn files_are_known_by_their_names() {
-        let of = |path: &str| Relation::of(Path::new(path)).map(|(r, s)| (r.database, r.number, s));
-        assert_eq!(of("base/5/16384"), Some((5, 16384, 0)));
-        assert_eq!(of("base/5/16384.12"), Some((5, 16384, 12)));
-        assert_eq!(of("global/1260"), Some((0, 1260, 0)));
+        let parse = |path: &str| {
+            Relation::from_path(Path::new(path)).map(|(r, s)| (r.database, r.filenode, s))
+        };
+        assert_eq!(parse("base/5/16384"), Some((5, 16384, 0)));
+        assert_eq!(parse("base/5/16384.12"), Some((5, 16384, 12)));
+        assert_eq!(parse("global/1260"), Some((0, 1260, 0)));
         for other in [
             "base/5/16384_fsm",
             "base/5/16384_vm.1",
@@ -262,7 +302,7 @@ mod tests {
             "global/pg_filenode.map",
             "pg_xact/0000",
         ] {
-            assert_eq!(of(other), None, "{other}");
+            assert_eq!(parse(other), None, "{other}");
         }
     }
 
@@ -276,63 +316,63 @@ mod tests {
             (7, 0, true, 0),
             (5, 13, false, 16_384),
         ]);
-        assert_eq!(pieces(&changed, "base/5/10", 5 * PIECE, 5 * PIECE), Some(vec![0, 3]));
+        assert_eq!(pieces_to_read(&changed, "base/5/10", 5 * PIECE, 5 * PIECE), Some(vec![0, 3]));
         assert_eq!(
-            pieces(&changed, "base/5/9", 5 * PIECE, 5 * PIECE),
+            pieces_to_read(&changed, "base/5/9", 5 * PIECE, 5 * PIECE),
             Some(vec![]),
             "nothing is said of it"
         );
         assert_eq!(
-            pieces(&changed, "base/5/10", 6 * PIECE + 8192, 5 * PIECE + 8192),
+            pieces_to_read(&changed, "base/5/10", 6 * PIECE + 8192, 5 * PIECE + 8192),
             Some(vec![0, 3, 5, 6]),
             "grown"
         );
         assert_eq!(
-            pieces(&changed, "base/5/10", 4 * PIECE + 8192, 5 * PIECE),
+            pieces_to_read(&changed, "base/5/10", 4 * PIECE + 8192, 5 * PIECE),
             Some(vec![0, 3, 4]),
             "shorter"
         );
         assert_eq!(
-            pieces(&changed, "base/5/10", 4 * PIECE, 5 * PIECE),
+            pieces_to_read(&changed, "base/5/10", 4 * PIECE, 5 * PIECE),
             Some(vec![0, 3]),
             "shorter by a piece"
         );
         assert_eq!(
-            pieces(&changed, "base/5/9", 4 * PIECE + 8192, 4 * PIECE + 8192),
+            pieces_to_read(&changed, "base/5/9", 4 * PIECE + 8192, 4 * PIECE + 8192),
             Some(vec![]),
             "the tail is as it was"
         );
         assert_eq!(
-            pieces(&changed, "base/5/11", 5 * PIECE, 5 * PIECE),
+            pieces_to_read(&changed, "base/5/11", 5 * PIECE, 5 * PIECE),
             Some(vec![2, 3, 4]),
             "cut within the third and filled again"
         );
-        assert_eq!(pieces(&changed, "base/5/12", 5 * PIECE, 5 * PIECE), None, "made anew");
+        assert_eq!(pieces_to_read(&changed, "base/5/12", 5 * PIECE, 5 * PIECE), None, "made anew");
         assert_eq!(
-            pieces(&changed, "base/5/12.1", 5 * PIECE, 5 * PIECE),
+            pieces_to_read(&changed, "base/5/12.1", 5 * PIECE, 5 * PIECE),
             None,
             "with all its segments"
         );
         assert_eq!(
-            pieces(&changed, "base/7/9", 5 * PIECE, 5 * PIECE),
+            pieces_to_read(&changed, "base/7/9", 5 * PIECE, 5 * PIECE),
             None,
             "the whole database is new"
         );
         assert_eq!(
-            pieces(&changed, "base/5/13", 5 * PIECE, 5 * PIECE),
+            pieces_to_read(&changed, "base/5/13", 5 * PIECE, 5 * PIECE),
             Some(vec![]),
             "another segment's"
         );
-        assert_eq!(pieces(&changed, "base/5/13.1", 5 * PIECE, 5 * PIECE), Some(vec![0]));
-        assert_eq!(pieces(&changed, "base/5/10", 100, 100), None, "not of blocks");
-        assert_eq!(pieces(&changed, "base/5/10_vm", 8192, 8192), None);
+        assert_eq!(pieces_to_read(&changed, "base/5/13.1", 5 * PIECE, 5 * PIECE), Some(vec![0]));
+        assert_eq!(pieces_to_read(&changed, "base/5/10", 100, 100), None, "not of blocks");
+        assert_eq!(pieces_to_read(&changed, "base/5/10_vm", 8192, 8192), None);
     }
 
     #[test]
     fn a_gap_in_the_account_is_seen() {
-        assert_eq!(reach(&[(5, 10), (10, 20)], 7), Some(20));
-        assert_eq!(reach(&[(5, 10), (11, 20)], 7), Some(10));
-        assert_eq!(reach(&[(8, 10)], 7), None);
-        assert_eq!(reach(&[], 7), None);
+        assert_eq!(covered_until(&[(5, 10), (10, 20)], 7), Some(20));
+        assert_eq!(covered_until(&[(5, 10), (11, 20)], 7), Some(10));
+        assert_eq!(covered_until(&[(8, 10)], 7), None);
+        assert_eq!(covered_until(&[], 7), None);
     }
 }

@@ -7,7 +7,7 @@ use super::{
     clone_changes, directory_identity,
     ledger::Ledger,
     pages,
-    pieces::{ManifestEntry, Sum},
+    pieces::{FileChecksum, ManifestEntry},
     source::refuse_tablespaces,
     trailer::{self, BackupTrailer, ScanResult},
     walk::{Walk, modified},
@@ -44,8 +44,8 @@ const DATA: &str = "data";
 #[async_trait]
 impl LiveClones for Postgres {
     fn can_verify_with(&self, reference: &BackupMetadata) -> bool {
-        let run = reference.incremental.as_ref();
-        run.is_some_and(|run| directory_identity::has_checksums(&run.identity))
+        let state = reference.incremental.as_ref();
+        state.is_some_and(|state| directory_identity::has_checksums(&state.identity))
     }
 
     async fn clone_files(
@@ -58,41 +58,45 @@ impl LiveClones for Postgres {
         let session = connect_admin(source).await?;
         refuse_tablespaces(&session).await?;
         let before = DatabaseSurvey::take(source, &session).await?;
-        let begun = BackupStart::now(source, &session).await?;
-        if begun.checksums != "on" {
-            let sentence = format!(
+        let backup_start = BackupStart::begin(source, &session).await?;
+        if backup_start.checksums != "on" {
+            let message = format!(
                 "the page checksums of {} were turned off since its last backup; back the cluster up, and copy it again",
                 source.plan.name
             );
-            return Err(Error::failed(ErrorCode::NotVerified, sentence));
+            return Err(Error::failed(ErrorCode::NotVerified, message));
         }
-        let sharing = {
+        let cloning = {
             let data = source.paths.data.clone();
             let sink = sink.clone();
             let progress = progress.clone();
             tokio::task::spawn_blocking(move || reflink_all(&data, sink.as_ref(), &progress))
         };
-        let files = sharing.await.map_err(Error::internal)??;
-        let lines = files.iter().filter_map(manifest_line).collect();
-        let scanned = ScanResult { lines, damaged: vec![] };
-        let late = BackupTrailer::gather(source, &session, &begun, scanned, None).await?;
-        let facts = late.facts(source, &begun, &before);
-        let writing = tokio::task::spawn_blocking(move || write_trailer(late, sink.as_ref()));
+        let files = cloning.await.map_err(Error::internal)??;
+        let entries = files.iter().filter_map(manifest_entry).collect();
+        let scanned = ScanResult { entries, damaged: vec![] };
+        let backup_trailer =
+            BackupTrailer::gather(source, &session, &backup_start, scanned, None).await?;
+        let facts = backup_trailer.facts(source, &backup_start, &before);
+        let writing =
+            tokio::task::spawn_blocking(move || write_trailer(backup_trailer, sink.as_ref()));
         writing.await.map_err(Error::internal)??;
         let stop = *replayed_wal(&facts).end();
         let changed =
-            clone_changes::since_backup(source, &session, reference, &begun, stop).await?;
+            clone_changes::since_backup(source, &session, reference, &backup_start, stop).await?;
         let changed_pieces =
             files.iter().filter_map(|entry| piece_bitmap(changed.as_ref()?, entry)).collect();
-        trailer::still_held(&session, &begun.slot).await?;
-        let layout =
-            PageLayout { page_bytes: begun.block_bytes, pages_per_file: begun.segment_blocks };
+        trailer::check_wal_retained(&session, &backup_start.slot).await?;
+        let layout = PageLayout {
+            page_bytes: backup_start.block_bytes,
+            pages_per_file: backup_start.segment_blocks,
+        };
         Ok(ClonedData { facts, files, pages: layout, changed_pieces })
     }
 
     async fn prepare_clone(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
         let mut checks = prepare(node, facts, RereadFiles::No).await?;
-        // A passed check would say that the files have their checksums, which nobody has read.
+        // A passed check is dropped, as it would claim that the files' checksums were verified.
         checks.retain(|check| !check.ok);
         Ok(checks)
     }
@@ -109,7 +113,7 @@ impl LiveClones for Postgres {
         bytes: &[u8],
     ) -> Option<u64> {
         let replayed = replayed_wal(&cloned.facts);
-        first_damaged(cloned.pages, &replayed, pages::segment(path)?, offset, bytes)
+        first_damaged(cloned.pages, &replayed, pages::segment_number(path)?, offset, bytes)
     }
 
     fn is_unchanged(&self, cloned: &ClonedData, path: &Path, offset: u64, bytes: &[u8]) -> bool {
@@ -119,23 +123,25 @@ impl LiveClones for Postgres {
     }
 }
 
-/// The WAL that makes the clone consistent.
+/// Returns the range of WAL that makes the clone consistent.
 fn replayed_wal(facts: &BackupMetadata) -> RangeInclusive<u64> {
     let start = facts.start.as_ref().map_or(u64::MAX, |start| start.bytes);
     let stop = facts.stop.as_ref().map_or(0, |stop| stop.bytes);
     start..=stop
 }
 
-/// The entry of a file in [`ClonedData::changed_pieces`]. `None` if all of it may have changed.
+/// Returns the entry of a file in [`ClonedData::changed_pieces`]. `None` if all of it may have
+/// changed.
 fn piece_bitmap(changed: &ChangedBlocks, entry: &SnapshotEntry) -> Option<(PathBuf, Vec<u64>)> {
     let SnapshotEntryKind::File { size } = entry.kind else { return None };
     let path = entry.path.strip_prefix(DATA).ok()?;
     // The earlier size does not matter, as only the chunks that the backup has are compared.
-    let pieces = changed.pieces(path, size, size)?;
+    let pieces = changed.pieces_to_read(path, size, size)?;
     Some((path.to_owned(), clone_changes::bitmap(pieces, size)))
 }
 
-/// A page that was written within `replayed` has its full image in the WAL.
+/// Returns the offset of the first damaged page. A page whose LSN is within `replayed` may be torn,
+/// as the WAL has its full image.
 fn first_damaged(
     layout: PageLayout,
     replayed: &RangeInclusive<u64>,
@@ -143,17 +149,17 @@ fn first_damaged(
     offset: u64,
     bytes: &[u8],
 ) -> Option<u64> {
-    let first = u64::from(segment) * layout.pages_per_file;
+    let first_block = u64::from(segment) * layout.pages_per_file;
     let offsets = (offset..).step_by(layout.page_bytes as usize);
-    offsets.zip(bytes.chunks(layout.page_bytes as usize)).find_map(|(at, page)| {
-        let number = (first + at / layout.page_bytes) as u32;
+    offsets.zip(bytes.chunks(layout.page_bytes as usize)).find_map(|(page_offset, page)| {
+        let number = (first_block + page_offset / layout.page_bytes) as u32;
         let is_sound = page.len() as u64 == layout.page_bytes
-            && (pages::is_intact(page, number) || replayed.contains(&pages::position(page)));
-        (!is_sound).then_some(at)
+            && (pages::is_intact(page, number) || replayed.contains(&pages::page_lsn(page)));
+        (!is_sound).then_some(page_offset)
     })
 }
 
-/// Returns the files that were cloned.
+/// Clones every file of the data directory, and returns the files.
 fn reflink_all(
     data: &Path,
     sink: &dyn SnapshotSink,
@@ -175,20 +181,20 @@ fn reflink_all(
             sink.create_dir(&entry)?;
             continue;
         }
-        let full = data.join(&found.path);
-        let original = match files::open(&full) {
+        let full_path = data.join(&found.path);
+        let original = match files::open(&full_path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound && found.may_vanish() => continue,
-            opened => opened.map_err(|e| Error::from(e).context(full.display()))?,
+            opened => opened.map_err(|e| Error::from(e).context(full_path.display()))?,
         };
         let kind = SnapshotEntryKind::File { size: found.metadata.len() };
         let entry = SnapshotEntry { mode: 0o600, kind, ..entry };
         let mut out = sink.create_file(&entry)?;
         let Some(clone) = out.reflink_from(&original)? else {
-            let sentence = format!(
+            let message = format!(
                 "the copy cannot share the disk blocks of {}; back the cluster up, and copy it without --latest",
-                full.display()
+                full_path.display()
             );
-            return Err(Error::failed(ErrorCode::NotShared, sentence));
+            return Err(Error::failed(ErrorCode::NotShared, message));
         };
         out.finish()?;
         // The file may have changed between the listing and the reflink.
@@ -200,22 +206,23 @@ fn reflink_all(
     Ok(cloned)
 }
 
-/// The format needs a checksum. `pg_verifybackup` skips it, and the list is deleted after that.
-fn manifest_line(entry: &SnapshotEntry) -> Option<ManifestEntry> {
+/// Returns a file's manifest entry with a dummy checksum. The format needs one, but
+/// `pg_verifybackup` skips it, and the manifest is deleted after that.
+fn manifest_entry(entry: &SnapshotEntry) -> Option<ManifestEntry> {
     let SnapshotEntryKind::File { size } = entry.kind else { return None };
     Some(ManifestEntry {
         path: entry.path.strip_prefix(DATA).ok()?.to_string_lossy().into_owned(),
         size,
         modified: entry.mtime.micros() / 1_000_000,
-        sum: Sum::crc32c(0),
+        sum: FileChecksum::crc32c(0),
         pieces: None,
     })
 }
 
 /// Writes the backup label, the manifest, the control file and the WAL.
-fn write_trailer(mut late: BackupTrailer, sink: &dyn SnapshotSink) -> Result<()> {
+fn write_trailer(mut backup_trailer: BackupTrailer, sink: &dyn SnapshotSink) -> Result<()> {
     let ledger = Arc::new(Ledger::default());
-    while let Some(next) = late.next(&ledger)? {
+    while let Some(next) = backup_trailer.next(&ledger)? {
         // The sink creates the directories of its files.
         let SourceEntryKind::File { size, open, .. } = next.kind else { continue };
         let kind = SnapshotEntryKind::File { size: size.unwrap_or(0) };
@@ -229,7 +236,9 @@ fn write_trailer(mut late: BackupTrailer, sink: &dyn SnapshotSink) -> Result<()>
         out.write(&bytes)?;
         out.finish()?;
     }
-    ledger.failure().map_or(Ok(()), |why| Err(Error::failed(ErrorCode::CaptureIncomplete, why)))
+    ledger
+        .failure()
+        .map_or(Ok(()), |reason| Err(Error::failed(ErrorCode::CaptureIncomplete, reason)))
 }
 
 #[cfg(test)]
@@ -239,10 +248,10 @@ mod tests {
     const PAGE: usize = 8192;
     const LAYOUT: PageLayout = PageLayout { page_bytes: PAGE as u64, pages_per_file: 1000 };
 
-    fn page(number: u32, written_at: u32) -> Vec<u8> {
+    fn page(number: u32, lsn: u32) -> Vec<u8> {
         let mut page = vec![7; PAGE];
         page[..4].fill(0);
-        page[4..8].copy_from_slice(&written_at.to_le_bytes());
+        page[4..8].copy_from_slice(&lsn.to_le_bytes());
         let sum = mainstay_checksums::page(&page, number);
         page[8..10].copy_from_slice(&sum.to_le_bytes());
         page
@@ -252,8 +261,8 @@ mod tests {
     fn a_wrong_page_is_damaged_unless_the_wal_replaces_it() {
         let offset = 128 * PAGE as u64;
         let second = Some(offset + PAGE as u64);
-        for (written_at, damaged) in [(99, second), (100, None), (200, None), (201, second)] {
-            let mut bytes = [page(2128, 1), page(2129, written_at)].concat();
+        for (lsn, damaged) in [(99, second), (100, None), (200, None), (201, second)] {
+            let mut bytes = [page(2128, 1), page(2129, lsn)].concat();
             assert_eq!(first_damaged(LAYOUT, &(100..=200), 2, offset, &bytes), None);
             bytes[PAGE + 500] ^= 1;
             assert_eq!(first_damaged(LAYOUT, &(100..=200), 2, offset, &bytes), damaged);

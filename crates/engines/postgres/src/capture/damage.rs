@@ -1,6 +1,6 @@
 //! Maps damaged pages to the names of their tables or indexes, with block numbers.
 
-use super::{changed_blocks::Relation, ledger::Damaged};
+use super::{changed_blocks::Relation, ledger::DamagedPage};
 use crate::{
     cells::Cells,
     connect::{Session, connect_admin_to, list_databases, sql},
@@ -10,11 +10,12 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::backup::DamagedTable;
 use std::{collections::BTreeMap, path::Path};
 
-/// Blocks that are named one by one. Who has more of them needs a backup and not a list.
-const LISTED: usize = 20;
+/// The most blocks that are listed for one relation. With more, the user needs a backup and not a
+/// list.
+const MAX_LISTED_BLOCKS: usize = 20;
 
-/// `$1` is the number its files are named after. An index is named with its table; what belongs to
-/// a table and has no name that its owner knows (its long values) is named by it.
+/// Finds the relation with the filenode `$1`. An index is named together with its table. A TOAST
+/// table, whose name users do not know, gets the name of its table.
 const RELATION: &str = "
 SELECT c.relkind::text,
        textsend(n.nspname::text || '.' || coalesce(o.relname, c.relname)::text),
@@ -26,47 +27,55 @@ SELECT c.relkind::text,
   JOIN pg_namespace n ON n.oid = coalesce(o.relnamespace, c.relnamespace)
  WHERE c.oid = pg_filenode_relation(0, $1)";
 
-/// Those that the log of the backup does not bring back: it holds what was written while the backup
-/// was made.
-pub(super) fn lasting(found: Vec<Damaged>, start: u64, stop: u64) -> Vec<Damaged> {
-    found.into_iter().filter(|d| !(start..=stop).contains(&d.written_at)).collect()
+/// Keeps the pages that the backup's WAL does not repair. It has every page that was written during
+/// the backup.
+pub(super) fn not_repaired_by_wal(
+    damaged_pages: Vec<DamagedPage>,
+    start: u64,
+    stop: u64,
+) -> Vec<DamagedPage> {
+    damaged_pages.into_iter().filter(|page| !(start..=stop).contains(&page.lsn)).collect()
 }
 
-pub(super) async fn named(
+/// Groups the damaged pages by relation and fork, and names each group.
+pub(super) async fn group_by_table(
     node: &Node,
     session: &Session,
-    found: Vec<Damaged>,
+    damaged_pages: Vec<DamagedPage>,
 ) -> Result<Vec<DamagedTable>> {
-    let mut files: BTreeMap<(Relation, String), Vec<Damaged>> = BTreeMap::new();
-    for damaged in found {
-        files.entry((relation(&damaged.path), fork(&damaged.path))).or_default().push(damaged);
+    let mut files: BTreeMap<(Relation, String), Vec<DamagedPage>> = BTreeMap::new();
+    for damaged in damaged_pages {
+        files
+            .entry((parse_relation(&damaged.path), fork_label(&damaged.path)))
+            .or_default()
+            .push(damaged);
     }
     if files.is_empty() {
         return Ok(vec![]);
     }
-    let known: BTreeMap<u32, Name> = list_databases(session).await?.into_iter().collect();
-    let mut all = vec![];
+    let names_by_oid: BTreeMap<u32, Name> = list_databases(session).await?.into_iter().collect();
+    let mut tables = vec![];
     for ((relation, fork), mut pages) in files {
-        pages.sort_by_key(|d| d.page);
-        let name = match known.get(&relation.database) {
-            Some(database) => name(node, database, relation).await?,
+        pages.sort_by_key(|page| page.block);
+        let name = match names_by_oid.get(&relation.database) {
+            Some(database) => relation_name(node, database, relation).await?,
             None if relation.database == 0 => {
-                Some(format!("a shared catalog table ({})", relation.number))
+                Some(format!("a shared catalog table ({})", relation.filenode))
             }
             None => None,
         };
         let file = pages[0].path.clone();
         let name = name.unwrap_or_else(|| format!("file {file}, which belongs to no table"));
-        let blocks = pages.iter().take(LISTED).map(|d| d.page).collect();
-        all.push(DamagedTable { name: name + &fork, file, blocks, count: pages.len() as u64 });
+        let blocks = pages.iter().take(MAX_LISTED_BLOCKS).map(|page| page.block).collect();
+        tables.push(DamagedTable { name: name + &fork, file, blocks, count: pages.len() as u64 });
     }
-    Ok(all)
+    Ok(tables)
 }
 
-async fn name(node: &Node, database: &Name, relation: Relation) -> Result<Option<String>> {
+async fn relation_name(node: &Node, database: &Name, relation: Relation) -> Result<Option<String>> {
     let Some(session) = connect_admin_to(node, database).await? else { return Ok(None) };
     let row = session
-        .query_opt(RELATION, &[&relation.number])
+        .query_opt(RELATION, &[&relation.filenode])
         .await
         .map_err(sql("looking for the damaged table"))?;
     let Some(row) = row else { return Ok(None) };
@@ -80,15 +89,15 @@ async fn name(node: &Node, database: &Name, relation: Relation) -> Result<Option
     Ok(Some(format!("{kind} {database}.{}{}", Name::new(row.cell(1)?), Name::new(row.cell(2)?))))
 }
 
-fn relation(path: &str) -> Relation {
+fn parse_relation(path: &str) -> Relation {
     let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
     let number =
         |text: &str| text.split(['_', '.']).next().and_then(|n| n.parse().ok()).unwrap_or(0);
-    Relation { database: dir.strip_prefix("base/").map_or(0, number), number: number(file) }
+    Relation { database: dir.strip_prefix("base/").map_or(0, number), filenode: number(file) }
 }
 
-/// Nothing for the data itself.
-fn fork(path: &str) -> String {
+/// Returns the name of the file's fork in parentheses, or nothing for the main fork.
+fn fork_label(path: &str) -> String {
     let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let fork = file.split('.').next().and_then(|name| name.split_once('_')).map(|(_, fork)| fork);
     match fork {
@@ -105,17 +114,18 @@ mod tests {
 
     #[test]
     fn what_was_written_meanwhile_is_in_the_log() {
-        let at = |written_at| Damaged { path: "base/5/7".into(), page: 1, written_at };
-        let left = lasting([99, 100, 150, 200, 201].map(at).into(), 100, 200);
-        assert_eq!(left.iter().map(|d| d.written_at).collect::<Vec<_>>(), [99, 201]);
+        let page_with = |lsn| DamagedPage { path: "base/5/7".into(), block: 1, lsn };
+        let remaining =
+            not_repaired_by_wal([99, 100, 150, 200, 201].map(page_with).into(), 100, 200);
+        assert_eq!(remaining.iter().map(|page| page.lsn).collect::<Vec<_>>(), [99, 201]);
     }
 
     #[test]
     fn files_are_told_apart_by_relation_and_fork() {
-        assert_eq!(relation("base/5/16384_vm.1"), Relation { database: 5, number: 16384 });
-        assert_eq!(relation("global/1260"), Relation { database: 0, number: 1260 });
+        assert_eq!(parse_relation("base/5/16384_vm.1"), Relation { database: 5, filenode: 16384 });
+        assert_eq!(parse_relation("global/1260"), Relation { database: 0, filenode: 1260 });
         assert_eq!(
-            (fork("base/5/7.3").as_str(), fork("base/5/7_fsm").as_str()),
+            (fork_label("base/5/7.3").as_str(), fork_label("base/5/7_fsm").as_str()),
             ("", " (free space map)")
         );
     }

@@ -16,32 +16,32 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-/// Captures that are remembered.
-const REMEMBERED: usize = 32;
+/// The number of backups that are recorded.
+const MAX_RECORDED: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Memory {
-    /// Oldest first: the identity and the token of each.
+struct BackupRecord {
+    /// The directory identity and the token of each backup, oldest first.
     captures: Vec<(String, String)>,
 }
 
-/// Below the node's root, beside the directories that are swapped.
-fn file(node: &Node) -> PathBuf {
+/// The record is in the node's root, outside the directories that a restore replaces.
+fn record_path(node: &Node) -> PathBuf {
     node.paths.root.join("captures.json")
 }
 
-/// All that must be the same. `None` where the file system does not say when a directory was made:
-/// there its number may have been another's before.
-pub(super) fn identity(data: &Path, begun: &BackupStart) -> Option<String> {
+/// Describes everything about the data directory that must be the same. Returns `None` if the file
+/// system has no creation times, as an inode number alone may have been reused.
+pub(super) fn identity(data: &Path, backup_start: &BackupStart) -> Option<String> {
     let metadata = files::metadata(data).ok()?;
-    let born = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
-    let major = version_key(&begun.version).first().copied().unwrap_or_default();
+    let created = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+    let major = version_key(&backup_start.version).first().copied().unwrap_or_default();
     Some(format!(
-        "directory {}:{}:{born}, timeline {}, version {major}, checksums {}",
+        "directory {}:{}:{created}, timeline {}, version {major}, checksums {}",
         metadata.dev(),
         metadata.ino(),
-        begun.timeline,
-        begun.checksums
+        backup_start.timeline,
+        backup_start.checksums
     ))
 }
 
@@ -50,24 +50,27 @@ pub(super) fn has_checksums(identity: &str) -> bool {
     identity.ends_with("checksums on")
 }
 
-/// Whoever may write there could only have more of the data read than needed, or their own data
-/// spoiled.
-fn memory(node: &Node) -> Memory {
-    files::read(file(node))
+/// Reads the record. Whoever can write to it could only cause a full backup, or spoil their own
+/// data.
+fn read_record(node: &Node) -> BackupRecord {
+    files::read(record_path(node))
         .ok()
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
         .unwrap_or_default()
 }
 
-pub(super) fn remembers(node: &Node, identity: &str, token: &str) -> bool {
-    memory(node).captures.iter().any(|(i, t)| i == identity && t == token)
+pub(super) fn is_recorded(node: &Node, identity: &str, token: &str) -> bool {
+    read_record(node)
+        .captures
+        .iter()
+        .any(|(known_identity, known_token)| known_identity == identity && known_token == token)
 }
 
-pub(super) async fn remember(node: &Node, identity: &str, token: &str) -> Result<()> {
-    let mut memory = memory(node);
-    memory.captures.push((identity.into(), token.into()));
-    let past = memory.captures.len().saturating_sub(REMEMBERED);
-    memory.captures.drain(..past);
-    let content = serde_json::to_string(&memory).map_err(mainstay_model::Error::internal)?;
-    node.put_files(vec![private_file(file(node), content)]).await
+pub(super) async fn record(node: &Node, identity: &str, token: &str) -> Result<()> {
+    let mut recorded = read_record(node);
+    recorded.captures.push((identity.into(), token.into()));
+    let excess = recorded.captures.len().saturating_sub(MAX_RECORDED);
+    recorded.captures.drain(..excess);
+    let content = serde_json::to_string(&recorded).map_err(mainstay_model::Error::internal)?;
+    node.put_files(vec![private_file(record_path(node), content)]).await
 }

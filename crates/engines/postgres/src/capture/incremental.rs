@@ -11,9 +11,9 @@
 
 use super::{
     BackupStart, MANIFEST,
-    changed_blocks::{ChangedBlocks, LsnRange, Shape},
+    changed_blocks::{BlockLayout, ChangedBlocks, LsnRange},
     directory_identity, manifest,
-    pieces::{ManifestEntry, PIECES, PieceChecksums, PieceIndex, Sum},
+    pieces::{FileChecksum, ManifestEntry, PIECES, PieceChecksums, PieceIndex},
     walk::{WalkEntry, modified},
 };
 use crate::connect::Session;
@@ -21,15 +21,17 @@ use mainstay_drivers::{engine::Node, storage::BaseBackup};
 use mainstay_model::{Time, backup::IncrementalState};
 use std::{collections::HashMap, path::Path, sync::Arc};
 
-/// Two changes closer together than this may bear the same time.
-const GRAIN_SECONDS: i64 = 2;
-/// Every so many backups all is read, whatever the times say: a disk that lies is found some day.
-const LONGEST: u32 = IncrementalState::LONGEST_CHAIN;
+/// Two changes that are closer together than this may have the same modification time.
+const MTIME_GRANULARITY_SECONDS: i64 = 2;
+/// A chain of this length ends with a full backup, whatever the modification times say, so that
+/// silent corruption on the disk is found eventually.
+const MAX_CHAIN_LENGTH: u32 = IncrementalState::LONGEST_CHAIN;
 
+/// The backup on which an incremental one builds.
 pub(super) struct PreviousBackup {
-    pub known: Arc<BaseBackup>,
-    pub captured: IncrementalState,
-    lines: HashMap<String, ManifestEntry>,
+    pub stored: Arc<BaseBackup>,
+    pub state: IncrementalState,
+    entries: HashMap<String, ManifestEntry>,
     pieces: PieceIndex,
     changed: Option<ChangedBlocks>,
 }
@@ -37,77 +39,79 @@ pub(super) struct PreviousBackup {
 /// A file of which only some pieces are read.
 pub(super) struct PartialFile {
     pub numbers: Vec<u64>,
-    pub piece: u64,
-    pub old: PieceChecksums,
+    pub piece_bytes: u64,
+    pub old_checksums: PieceChecksums,
 }
 
 impl PreviousBackup {
-    /// The earlier backup, if it may be built on; else why not.
-    pub fn fitting(
+    /// Returns the previous backup if it can be the base of this one, or else the reason why not.
+    pub fn if_usable(
         node: &Node,
-        known: Arc<BaseBackup>,
-        begun: &BackupStart,
+        stored: Arc<BaseBackup>,
+        backup_start: &BackupStart,
         identity: &str,
         now: Time,
     ) -> Result<PreviousBackup, &'static str> {
-        let facts = &known.base.facts;
-        let captured = facts.incremental.clone().ok_or("it does not say how it was made")?;
-        let start = facts.start.as_ref().map_or(u64::MAX, |p| p.bytes);
-        let wrong = [
-            (facts.history != begun.system, "it is from another database system"),
+        let facts = &stored.base.facts;
+        let state = facts.incremental.clone().ok_or("it does not say how it was made")?;
+        let start = facts.start.as_ref().map_or(u64::MAX, |position| position.bytes);
+        let obstacles = [
+            (facts.history != backup_start.system, "it is from another database system"),
             (
-                captured.identity != identity,
+                state.identity != identity,
                 "the data directory, its timeline or its format is different",
             ),
             (
-                !directory_identity::remembers(node, identity, &captured.token),
+                !directory_identity::is_recorded(node, identity, &state.token),
                 "this node has no record of it",
             ),
-            (captured.generation + 1 >= LONGEST, "every few backups, all data is read again"),
-            (captured.began_at > now, "the clock was set back"),
-            // A replica's begins where it last wrote everything down, which may be where the
-            // earlier one did.
-            (start > begun.start, "it started after this one"),
+            (state.generation + 1 >= MAX_CHAIN_LENGTH, "every few backups, all data is read again"),
+            (state.began_at > now, "the clock was set back"),
+            // A replica's backup starts at its last restartpoint, so both may have the same start
+            // LSN.
+            (start > backup_start.start, "it started after this one"),
         ];
-        if let Some((_, why)) = wrong.into_iter().find(|(wrong, _)| *wrong) {
-            return Err(why);
+        if let Some((_, reason)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+            return Err(reason);
         }
         let list =
-            known.base.manifests.get(Path::new(MANIFEST)).ok_or("its list of files is missing")?;
-        let lines = manifest::parse(list).ok_or("its list of files is not readable")?;
-        let pieces = known
+            stored.base.manifests.get(Path::new(MANIFEST)).ok_or("its list of files is missing")?;
+        let entries = manifest::parse(list).ok_or("its list of files is not readable")?;
+        let pieces = stored
             .base
             .manifests
             .get(Path::new(PIECES))
             .and_then(|list| PieceIndex::parse(list))
             .unwrap_or_default();
-        let with_pieces = |line: ManifestEntry| {
+        let with_pieces = |entry: ManifestEntry| {
             (
-                line.path.clone(),
-                ManifestEntry { pieces: pieces.files.get(&line.path).cloned(), ..line },
+                entry.path.clone(),
+                ManifestEntry { pieces: pieces.files.get(&entry.path).cloned(), ..entry },
             )
         };
-        let lines = lines.into_iter().map(with_pieces).collect();
-        Ok(PreviousBackup { known, captured, lines, pieces, changed: None })
+        let entries = entries.into_iter().map(with_pieces).collect();
+        Ok(PreviousBackup { stored, state, entries, pieces, changed: None })
     }
 
-    /// Asks the server which blocks changed since. Only worth it where nobody needs the others.
-    pub async fn ask(&mut self, session: &Session, begun: &BackupStart) {
-        let from = self.known.base.facts.start.as_ref().map(|p| p.bytes);
-        let (Some(from), Some(piece), true) = (from, begun.piece, self.known.is_in_all_storages)
+    /// Asks the server which blocks have changed. That helps only if every storage has the other
+    /// blocks.
+    pub async fn load_changed_blocks(&mut self, session: &Session, backup_start: &BackupStart) {
+        let from = self.stored.base.facts.start.as_ref().map(|position| position.bytes);
+        let (Some(from), Some(piece), true) =
+            (from, backup_start.piece_bytes, self.stored.is_in_all_storages)
         else {
             return;
         };
-        if self.pieces.piece != piece || !piece.is_multiple_of(begun.block_bytes) {
+        if self.pieces.piece_bytes != piece || !piece.is_multiple_of(backup_start.block_bytes) {
             return;
         }
-        let shape = Shape {
-            block_bytes: begun.block_bytes,
-            segment: begun.segment_blocks,
-            piece: piece / begun.block_bytes,
+        let layout = BlockLayout {
+            block_bytes: backup_start.block_bytes,
+            segment_blocks: backup_start.segment_blocks,
+            piece_blocks: piece / backup_start.block_bytes,
         };
-        let stretch = LsnRange { timeline: begun.timeline, from, to: begun.start };
-        match ChangedBlocks::between(session, stretch, shape).await {
+        let lsn_range = LsnRange { timeline: backup_start.timeline, from, to: backup_start.start };
+        match ChangedBlocks::between(session, lsn_range, layout).await {
             Ok(changed) => self.changed = changed,
             Err(e) => tracing::warn!("changed tables are read completely: {e}"),
         }
@@ -118,39 +122,42 @@ impl PreviousBackup {
         }
     }
 
-    /// The pieces of a file that have to be read, where those are not nearly all.
-    pub fn part(&self, found: &WalkEntry) -> Option<PartialFile> {
+    /// Returns the pieces of a file that must be read, unless those are more than nine tenths of
+    /// it.
+    pub fn changed_pieces(&self, file: &WalkEntry) -> Option<PartialFile> {
         let changed = self.changed.as_ref()?;
-        let size = found.metadata.len();
-        let held = self.known.base.files.get(&Path::new("data").join(&found.path))?;
-        let old = self.lines.get(found.path.to_str()?)?.pieces.clone()?;
-        let piece = self.pieces.piece;
-        if held.chunk_size != Some(piece)
-            || old.size != held.size
-            || old.sums.len() as u64 != held.size.div_ceil(piece)
+        let size = file.metadata.len();
+        let stored_file = self.stored.base.files.get(&Path::new("data").join(&file.path))?;
+        let old_checksums = self.entries.get(file.path.to_str()?)?.pieces.clone()?;
+        let piece = self.pieces.piece_bytes;
+        if stored_file.chunk_size != Some(piece)
+            || old_checksums.size != stored_file.size
+            || old_checksums.sums.len() as u64 != stored_file.size.div_ceil(piece)
         {
             return None;
         }
-        let numbers: Vec<u64> = changed.pieces(&found.path, size, held.size)?.into_iter().collect();
+        let numbers: Vec<u64> =
+            changed.pieces_to_read(&file.path, size, stored_file.size)?.into_iter().collect();
         (numbers.len() as u64 * 10 <= size.div_ceil(piece) * 9).then_some(PartialFile {
             numbers,
-            piece,
-            old,
+            piece_bytes: piece,
+            old_checksums,
         })
     }
 
-    /// The line of a file that is as it was.
-    pub fn same(&self, found: &WalkEntry) -> Option<&ManifestEntry> {
-        let held = self.known.base.files.get(&Path::new("data").join(&found.path))?;
-        let size = found.metadata.len();
-        let changed = modified(&found.metadata);
-        let settled = changed < self.captured.began_at.plus_seconds(-GRAIN_SECONDS);
-        let line = self.lines.get(found.path.to_str()?)?;
-        (settled
-            && held.size == size
-            && held.mtime == changed
-            && line.size == size
-            && line.sum != Sum::default())
-        .then_some(line)
+    /// Returns the previous manifest entry of a file that is unchanged.
+    pub fn unchanged_entry(&self, file: &WalkEntry) -> Option<&ManifestEntry> {
+        let stored_file = self.stored.base.files.get(&Path::new("data").join(&file.path))?;
+        let size = file.metadata.len();
+        let mtime = modified(&file.metadata);
+        let is_older_than_backup =
+            mtime < self.state.began_at.plus_seconds(-MTIME_GRANULARITY_SECONDS);
+        let entry = self.entries.get(file.path.to_str()?)?;
+        (is_older_than_backup
+            && stored_file.size == size
+            && stored_file.mtime == mtime
+            && entry.size == size
+            && entry.sum != FileChecksum::default())
+        .then_some(entry)
     }
 }

@@ -16,62 +16,62 @@ pub(super) struct Ledger {
 #[derive(Default)]
 struct State {
     outstanding: usize,
-    lines: Vec<ManifestEntry>,
+    entries: Vec<ManifestEntry>,
     failure: Option<String>,
-    /// The earlier backup is to blame for the failure.
-    differs: bool,
-    /// Bytes that nobody reads.
-    kept: u64,
-    damaged: Vec<Damaged>,
+    /// Whether the failure is a mismatch with the previous backup.
+    differs_from_base: bool,
+    /// The bytes that are reused from the previous backup without being read.
+    reused_bytes: u64,
+    damaged: Vec<DamagedPage>,
 }
 
 impl Ledger {
-    pub fn ticket(self: &Arc<Self>, what: &str) -> LedgerTicket {
+    pub fn ticket(self: &Arc<Self>, path: &str) -> LedgerTicket {
         self.state.lock().outstanding += 1;
-        LedgerTicket { ledger: self.clone(), what: what.into(), done: false }
+        LedgerTicket { ledger: self.clone(), path: path.into(), is_done: false }
     }
 
-    /// The first failure is the one that tells.
-    pub fn fail(&self, why: &str) {
-        self.state.lock().failure.get_or_insert_with(|| why.to_string());
+    /// Fails the backup. Only the first failure is reported.
+    pub fn fail(&self, reason: &str) {
+        self.state.lock().failure.get_or_insert_with(|| reason.to_string());
     }
 
-    /// A file is not what it should be if it were unchanged.
-    pub fn differs(&self, path: &str) {
+    /// Fails the backup because a file that seemed unchanged has another checksum.
+    pub fn fail_as_different(&self, path: &str) {
         let mut state = self.state.lock();
         if state.failure.is_none() {
             state.failure = Some(format!(
                 "{path} differs from the previous backup, but its size and time did not change: the disk or that backup is damaged"
             ));
-            state.differs = true;
+            state.differs_from_base = true;
         }
     }
 
-    pub fn is_of_the_earlier(&self) -> bool {
-        self.state.lock().differs
+    pub fn differs_from_base(&self) -> bool {
+        self.state.lock().differs_from_base
     }
 
-    /// A file that is taken over as it was.
-    pub fn kept(&self, line: ManifestEntry) {
+    /// Records a file that is reused from the previous backup.
+    pub fn add_reused_file(&self, entry: ManifestEntry) {
         let mut state = self.state.lock();
-        state.kept += line.size;
-        state.lines.push(line);
+        state.reused_bytes += entry.size;
+        state.entries.push(entry);
     }
 
-    /// Of a file that is read in part.
-    pub fn spared(&self, bytes: u64) {
-        self.state.lock().kept += bytes;
+    /// Records the reused bytes of a file that is read only in part.
+    pub fn add_reused_bytes(&self, bytes: u64) {
+        self.state.lock().reused_bytes += bytes;
     }
 
-    pub fn kept_bytes(&self) -> u64 {
-        self.state.lock().kept
+    pub fn reused_bytes(&self) -> u64 {
+        self.state.lock().reused_bytes
     }
 
-    pub fn damaged(&self, page: Damaged) {
+    pub fn add_damaged(&self, page: DamagedPage) {
         self.state.lock().damaged.push(page);
     }
 
-    pub fn take_damaged(&self) -> Vec<Damaged> {
+    pub fn take_damaged(&self) -> Vec<DamagedPage> {
         std::mem::take(&mut self.state.lock().damaged)
     }
 
@@ -79,33 +79,34 @@ impl Ledger {
         self.state.lock().failure.clone()
     }
 
-    /// Waits until nobody reads, or for `timeout`; says whether nobody does.
-    pub fn idle_within(&self, timeout: Duration) -> bool {
+    /// Waits up to `timeout` until no file is being read, and returns whether that is so.
+    pub fn wait_until_idle(&self, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        self.changed.wait_while_for(&mut state, |s| s.outstanding > 0, timeout);
+        self.changed.wait_while_for(&mut state, |state| state.outstanding > 0, timeout);
         state.outstanding == 0
     }
 
-    pub fn take_lines(&self) -> Vec<ManifestEntry> {
-        std::mem::take(&mut self.state.lock().lines)
+    pub fn take_entries(&self) -> Vec<ManifestEntry> {
+        std::mem::take(&mut self.state.lock().entries)
     }
 }
 
+/// Stands for one file that is being read.
 pub(super) struct LedgerTicket {
     pub ledger: Arc<Ledger>,
-    pub what: String,
-    pub done: bool,
+    pub path: String,
+    pub is_done: bool,
 }
 
 impl LedgerTicket {
-    /// The file was removed by the server, which the log will do again.
-    pub fn vanished(mut self) {
-        self.done = true;
+    /// Records that the server has deleted the file, which the replay of the WAL will do too.
+    pub fn mark_vanished(mut self) {
+        self.is_done = true;
     }
 
-    pub(crate) fn complete(&mut self, line: Option<ManifestEntry>) {
-        self.done = true;
-        self.ledger.state.lock().lines.extend(line);
+    pub(crate) fn complete(&mut self, entry: Option<ManifestEntry>) {
+        self.is_done = true;
+        self.ledger.state.lock().entries.extend(entry);
     }
 }
 
@@ -113,22 +114,22 @@ impl Drop for LedgerTicket {
     fn drop(&mut self) {
         let mut state = self.ledger.state.lock();
         state.outstanding -= 1;
-        if !self.done {
-            let what = &self.what;
-            state.failure.get_or_insert_with(|| format!("{what} was not read completely"));
+        if !self.is_done {
+            let path = &self.path;
+            state.failure.get_or_insert_with(|| format!("{path} was not read completely"));
         }
         drop(state);
         self.ledger.changed.notify_all();
     }
 }
 
-/// A page whose checksum does not fit it.
+/// A page with a wrong checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Damaged {
-    /// Of its file, relative to the data directory.
+pub(super) struct DamagedPage {
+    /// The path of the page's file, relative to the data directory.
     pub path: String,
-    /// Its number in the relation.
-    pub page: u32,
-    /// The position in the log that it bears.
-    pub written_at: u64,
+    /// The block number of the page in its relation.
+    pub block: u32,
+    /// The LSN in the header of the page.
+    pub lsn: u64,
 }

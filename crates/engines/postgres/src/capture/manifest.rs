@@ -2,21 +2,22 @@
 //! PostgreSQL's own format, so that `pg_verifybackup` can verify a restored directory without
 //! Mainstay.
 
-use super::pieces::{ManifestEntry, Sum};
+use super::pieces::{FileChecksum, ManifestEntry};
 use crate::tools::{format_lsn, parse_lsn};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
 
-/// The log that makes the files consistent.
-pub(super) struct Range {
+/// The range of WAL that makes the files consistent.
+pub(super) struct WalRange {
     pub timeline: u32,
     pub start: u64,
     pub stop: u64,
 }
 
-/// Every version reads format 1; format 2 adds only what incremental backups need.
-pub(super) fn render(files: &[ManifestEntry], range: &Range) -> String {
+/// Writes a manifest in format 1, which every version reads. Format 2 adds only what PostgreSQL's
+/// own incremental backups need.
+pub(super) fn render(files: &[ManifestEntry], range: &WalRange) -> String {
     let mut out = String::from("{ \"PostgreSQL-Backup-Manifest-Version\": 1,\n\"Files\": [\n");
     for (i, file) in files.iter().enumerate() {
         let comma = if i + 1 == files.len() { "" } else { "," };
@@ -25,7 +26,7 @@ pub(super) fn render(files: &[ManifestEntry], range: &Range) -> String {
             "{{ \"Path\": {}, \"Size\": {}, \"Last-Modified\": \"{}\", \"Checksum-Algorithm\": \"{}\", \"Checksum\": \"{}\" }}{comma}",
             serde_json::Value::from(file.path.as_str()),
             file.size,
-            stamp(file.modified),
+            format_time(file.modified),
             file.sum.algorithm,
             file.sum.hex,
         );
@@ -42,10 +43,10 @@ pub(super) fn render(files: &[ManifestEntry], range: &Range) -> String {
     out
 }
 
-const SUM: &str = "\"Manifest-Checksum\"";
+const CHECKSUM_KEY: &str = "\"Manifest-Checksum\"";
 
 #[derive(Deserialize)]
-struct List {
+struct ManifestFiles {
     #[serde(rename = "Files")]
     files: Vec<ManifestJsonEntry>,
 }
@@ -62,17 +63,19 @@ struct ManifestJsonEntry {
     checksum: String,
 }
 
-/// The files of a list that [`render`] wrote; `None` for one that is not as it was written.
-pub(crate) fn parse(list: &[u8]) -> Option<Vec<ManifestEntry>> {
-    let text = std::str::from_utf8(list).ok()?;
-    let body = &text[..text.rfind(SUM)?];
+/// Returns the entries of a manifest that [`render`] wrote, or `None` if it was changed or damaged.
+pub(crate) fn parse(manifest: &[u8]) -> Option<Vec<ManifestEntry>> {
+    let text = std::str::from_utf8(manifest).ok()?;
+    let body = &text[..text.rfind(CHECKSUM_KEY)?];
     if !text.contains(&hex::encode(Sha256::digest(body.as_bytes()))) {
         return None;
     }
-    let line = |f: ManifestJsonEntry| {
-        let modified =
-            jiff::fmt::strtime::parse("%Y-%m-%d %H:%M:%S", f.last_modified.strip_suffix(" GMT")?)
-                .ok()?;
+    let entry = |file: ManifestJsonEntry| {
+        let modified = jiff::fmt::strtime::parse(
+            "%Y-%m-%d %H:%M:%S",
+            file.last_modified.strip_suffix(" GMT")?,
+        )
+        .ok()?;
         let modified = modified
             .to_datetime()
             .ok()?
@@ -81,36 +84,36 @@ pub(crate) fn parse(list: &[u8]) -> Option<Vec<ManifestEntry>> {
             .timestamp()
             .as_second();
         Some(ManifestEntry {
-            path: f.path,
-            size: f.size,
+            path: file.path,
+            size: file.size,
             modified,
-            sum: Sum { algorithm: f.algorithm, hex: f.checksum },
+            sum: FileChecksum { algorithm: file.algorithm, hex: file.checksum },
             pieces: None,
         })
     };
-    serde_json::from_str::<List>(text).ok()?.files.into_iter().map(line).collect()
+    serde_json::from_str::<ManifestFiles>(text).ok()?.files.into_iter().map(entry).collect()
 }
 
-/// The same list without some files; `None` for one that is not as it was written.
-pub(crate) fn without(list: &[u8], is_omitted: impl Fn(&str) -> bool) -> Option<String> {
-    let mut files = parse(list)?;
+/// Returns the same manifest without some files, or `None` if it was changed or damaged.
+pub(crate) fn without_files(manifest: &[u8], is_omitted: impl Fn(&str) -> bool) -> Option<String> {
+    let mut files = parse(manifest)?;
     files.retain(|file| !is_omitted(&file.path));
-    let Ranges { ranges: [range] } = serde_json::from_slice(list).ok()?;
+    let ManifestWalRanges { ranges: [range] } = serde_json::from_slice(manifest).ok()?;
     let timeline = range["Timeline"].as_u64()?.try_into().ok()?;
     let position = |name: &str| parse_lsn(range[name].as_str()?);
     Some(render(
         &files,
-        &Range { timeline, start: position("Start-LSN")?, stop: position("End-LSN")? },
+        &WalRange { timeline, start: position("Start-LSN")?, stop: position("End-LSN")? },
     ))
 }
 
 #[derive(Deserialize)]
-struct Ranges {
+struct ManifestWalRanges {
     #[serde(rename = "WAL-Ranges")]
     ranges: [serde_json::Value; 1],
 }
 
-fn stamp(seconds: i64) -> String {
+fn format_time(seconds: i64) -> String {
     let time = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::UNIX_EPOCH);
     time.strftime("%Y-%m-%d %H:%M:%S GMT").to_string()
 }
@@ -121,33 +124,33 @@ mod tests {
 
     #[test]
     fn it_is_json_and_sums_itself() {
-        let line = ManifestEntry {
+        let entry = ManifestEntry {
             path: "a\"b".into(),
             size: 3,
             modified: 86_400,
-            sum: Sum { algorithm: "SHA256".into(), hex: "00".into() },
+            sum: FileChecksum { algorithm: "SHA256".into(), hex: "00".into() },
             pieces: None,
         };
-        let lines = [
-            line.clone(),
+        let entries = [
+            entry.clone(),
             ManifestEntry {
                 path: "b".into(),
-                sum: Sum { algorithm: "CRC32C".into(), hex: "01".into() },
-                ..line
+                sum: FileChecksum { algorithm: "CRC32C".into(), hex: "01".into() },
+                ..entry
             },
         ];
-        let text = render(&lines, &Range { timeline: 1, start: 0x200_0028, stop: 0x200_0100 });
+        let text = render(&entries, &WalRange { timeline: 1, start: 0x200_0028, stop: 0x200_0100 });
         let json: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(json["Files"][0]["Path"], "a\"b");
         assert_eq!(json["Files"][1]["Last-Modified"], "1970-01-02 00:00:00 GMT");
         assert_eq!(json["WAL-Ranges"][0]["End-LSN"], "0/2000100");
         let body = &text[..text.rfind("\"Manifest-Checksum\"").unwrap()];
         assert_eq!(json["Manifest-Checksum"], hex::encode(Sha256::digest(body.as_bytes())));
-        assert_eq!(parse(text.as_bytes()).unwrap(), lines, "what is written reads back");
-        assert_eq!(without(text.as_bytes(), |_| false).unwrap(), text);
+        assert_eq!(parse(text.as_bytes()).unwrap(), entries, "what is written reads back");
+        assert_eq!(without_files(text.as_bytes(), |_| false).unwrap(), text);
         assert_eq!(
-            parse(without(text.as_bytes(), |path| path == "b").unwrap().as_bytes()).unwrap(),
-            lines[..1]
+            parse(without_files(text.as_bytes(), |path| path == "b").unwrap().as_bytes()).unwrap(),
+            entries[..1]
         );
         for bad in [
             text.replace("\"Size\": 3", "\"Size\": 4"),

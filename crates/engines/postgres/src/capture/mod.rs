@@ -39,21 +39,22 @@ use mainstay_model::{
     node::{NodeRole, WalPosition},
 };
 
-/// The list of files, in the snapshot.
+/// The path of the backup manifest in the snapshot.
 pub(super) const MANIFEST: &str = "late/backup_manifest";
 pub(super) use pieces::PIECES;
 
-/// The pieces in which the repositories of this engine keep files.
-const PIECE: u64 = 64 << 10;
+/// The size of a piece: the fixed-size chunk in which a repository stores this engine's files.
+const PIECE_BYTES: u64 = 64 << 10;
 
-pub(crate) async fn bytes(session: &Session) -> Result<u64> {
+/// Returns the total size of all databases.
+pub(crate) async fn data_size(session: &Session) -> Result<u64> {
     const SIZE: &str = "SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database";
     let total: i64 =
         session.query_one_scalar(SIZE, &[]).await.map_err(sql("reading the size of the data"))?;
     Ok(total.unsigned_abs())
 }
 
-/// The moment the server was told.
+/// The state of the server at `pg_backup_start`.
 struct BackupStart {
     at: Time,
     role: NodeRole,
@@ -62,24 +63,24 @@ struct BackupStart {
     start: u64,
     version: String,
     segment_size: u64,
-    /// Whether pages bear checksums: `on` or `off`.
+    /// The value of `data_checksums`: `on` or `off`.
     checksums: String,
     block_bytes: u64,
-    /// Blocks in one file of a relation.
+    /// The number of blocks in one segment file of a relation.
     segment_blocks: u64,
-    /// In which pieces files are summed up, where the server can say which blocks change.
-    piece: Option<u64>,
+    /// The size of the pieces that get checksums, if the server can list changed blocks.
+    piece_bytes: Option<u64>,
     slot: String,
 }
 
 impl BackupStart {
-    async fn now(node: &Node, session: &Session) -> Result<BackupStart> {
-        let doing = "starting a backup";
+    async fn begin(node: &Node, session: &Session) -> Result<BackupStart> {
+        let action = "starting a backup";
         let at = now();
-        let standing = ServerStatus::read(session).await.map_err(sql(doing))?;
+        let status = ServerStatus::read(session).await.map_err(sql(action))?;
         let slot = format!("mainstay_backup_{:016x}", rand::random::<u64>());
-        const HOLD: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
-        session.execute(HOLD, &[&slot]).await.map_err(sql(doing))?;
+        const CREATE_SLOT: &str = "SELECT FROM pg_create_physical_replication_slot($1, true, true)";
+        session.execute(CREATE_SLOT, &[&slot]).await.map_err(sql(action))?;
         const BEGIN: &str = "SELECT pg_backup_start($1, true)::text, split_part(current_setting('server_version'), ' ', 1),
                                     (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size'),
                                     current_setting('data_checksums'),
@@ -89,24 +90,24 @@ impl BackupStart {
         let row = session
             .query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)])
             .await
-            .map_err(sql(doing))?;
+            .map_err(sql(action))?;
         let start = parse_lsn(row.cell(0)?)
             .ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
         Ok(BackupStart {
             at,
-            role: if standing.is_in_recovery { NodeRole::Replica } else { NodeRole::Primary },
-            timeline: standing.timeline.ok_or_else(|| {
+            role: if status.is_in_recovery { NodeRole::Replica } else { NodeRole::Primary },
+            timeline: status.timeline.ok_or_else(|| {
                 Error::unavailable(
                     ErrorCode::PositionUnknown,
                     "the server does not report its timeline yet",
                 )
             })?,
-            system: standing.system,
+            system: status.system,
             start,
             version: row.cell(1)?,
             segment_size: row.cell::<i64>(2)?.unsigned_abs(),
             checksums: row.cell(3)?,
-            piece: row.cell::<Option<bool>>(4)?.unwrap_or(false).then_some(PIECE),
+            piece_bytes: row.cell::<Option<bool>>(4)?.unwrap_or(false).then_some(PIECE_BYTES),
             block_bytes: row.cell::<i64>(5)?.unsigned_abs(),
             segment_blocks: row.cell::<i64>(6)?.unsigned_abs(),
             slot,

@@ -9,132 +9,137 @@
 //! A page with a wrong checksum and an LSN after the end of the backup counts as damaged: its LSN
 //! itself is corrupt.
 
-use super::ledger::{Damaged, Ledger};
+use super::ledger::{DamagedPage, Ledger};
 use mainstay_checksums::page as checksum;
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc, time::Duration};
 
-/// Read at once: whole pages of any size, and as much as a storage takes.
-const ROOM: usize = 64 << 10;
-const AGAIN: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(2);
+/// The size of one read. It is a multiple of every page size, and as much as a storage takes at
+/// once.
+const BUFFER_BYTES: usize = 64 << 10;
+const REREADS: u32 = 3;
+const REREAD_PAUSE: Duration = Duration::from_millis(2);
 
-/// What is known of the pages of one file.
-pub(super) struct Pages {
+/// Verifies the pages of one file.
+pub(super) struct PageChecker {
     pub ledger: Arc<Ledger>,
     pub path: String,
-    /// Bytes of one page.
-    pub size: usize,
-    /// The number of the file's first page in its relation.
-    pub first: u32,
-    /// Where the backup began in the log.
-    pub start: u64,
+    /// The size of a page in bytes.
+    pub page_bytes: usize,
+    /// The block number of the file's first page in its relation.
+    pub first_block: u32,
+    /// The start LSN of the backup.
+    pub start_lsn: u64,
 }
 
-/// A file whose pages are judged as they are read, where it has any.
+/// A file whose pages, if it has any, are verified as they are read.
 pub(super) struct PageCheckedFile {
     file: File,
-    pages: Option<Pages>,
-    /// What was read last, from `at` on.
-    room: Vec<u8>,
-    at: u64,
+    checker: Option<PageChecker>,
+    /// The bytes of the last read, which began at `buffer_offset`.
+    buffer: Vec<u8>,
+    buffer_offset: u64,
 }
 
 impl PageCheckedFile {
     pub fn new(file: File) -> PageCheckedFile {
-        PageCheckedFile { file, pages: None, room: vec![], at: 0 }
+        PageCheckedFile { file, checker: None, buffer: vec![], buffer_offset: 0 }
     }
 
-    pub fn judging(self, pages: Option<Pages>) -> PageCheckedFile {
-        PageCheckedFile { pages, ..self }
+    pub fn with_page_checker(self, checker: Option<PageChecker>) -> PageCheckedFile {
+        PageCheckedFile { checker, ..self }
     }
 
-    pub fn read_at(&mut self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        let Some(pages) = &self.pages else { return self.file.read_at(buf, at) };
-        let is_here = |room: &[u8], from: u64| (from..from + room.len() as u64).contains(&at);
-        if !is_here(&self.room, self.at) {
-            self.at = at - at % pages.size as u64;
-            read_whole(&self.file, &mut self.room, self.at)?;
-            pages.judge(&self.file, &mut self.room, self.at)?;
+    pub fn read_at(&mut self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        let Some(checker) = &self.checker else { return self.file.read_at(buf, offset) };
+        let is_buffered = |buffer: &[u8], buffer_offset: u64| {
+            (buffer_offset..buffer_offset + buffer.len() as u64).contains(&offset)
+        };
+        if !is_buffered(&self.buffer, self.buffer_offset) {
+            self.buffer_offset = offset - offset % checker.page_bytes as u64;
+            fill_buffer(&self.file, &mut self.buffer, self.buffer_offset)?;
+            checker.check_pages(&self.file, &mut self.buffer, self.buffer_offset)?;
         }
-        let here = usize::try_from(at - self.at).unwrap_or(usize::MAX).min(self.room.len());
-        let n = buf.len().min(self.room.len() - here);
-        buf[..n].copy_from_slice(&self.room[here..here + n]);
-        Ok(n)
+        let start = usize::try_from(offset - self.buffer_offset)
+            .unwrap_or(usize::MAX)
+            .min(self.buffer.len());
+        let length = buf.len().min(self.buffer.len() - start);
+        buf[..length].copy_from_slice(&self.buffer[start..start + length]);
+        Ok(length)
     }
 }
 
-/// As much as there is, so that only a page at the file's end can be a part of one.
-fn read_whole(file: &File, room: &mut Vec<u8>, at: u64) -> io::Result<()> {
-    let left = file.metadata()?.len().saturating_sub(at);
-    let wanted = usize::try_from(left).unwrap_or(ROOM).min(ROOM);
-    if room.len() != wanted {
+/// Fills the buffer as far as the file goes, so that only the file's last page can be incomplete.
+fn fill_buffer(file: &File, buffer: &mut Vec<u8>, offset: u64) -> io::Result<()> {
+    let remaining = file.metadata()?.len().saturating_sub(offset);
+    let wanted = usize::try_from(remaining).unwrap_or(BUFFER_BYTES).min(BUFFER_BYTES);
+    if buffer.len() != wanted {
         // Without optimisation, `resize` takes longer than the read.
-        *room = vec![0; wanted];
+        *buffer = vec![0; wanted];
     }
     let mut filled = 0;
-    while filled < room.len() {
-        match file.read_at(&mut room[filled..], at + filled as u64) {
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,
-            Ok(n) => filled += n,
+            Ok(length) => filled += length,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),
         }
     }
-    room.truncate(filled);
+    buffer.truncate(filled);
     Ok(())
 }
 
-impl Pages {
-    fn judge(&self, file: &File, room: &mut [u8], at: u64) -> io::Result<()> {
-        let first = u32::try_from(at / self.size as u64).unwrap_or(u32::MAX);
-        for (n, page) in room.chunks_exact_mut(self.size).enumerate() {
-            let number = first.wrapping_add(n as u32);
-            if self.fits(page, number) {
+impl PageChecker {
+    fn check_pages(&self, file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let first_in_file = u32::try_from(offset / self.page_bytes as u64).unwrap_or(u32::MAX);
+        for (index, page) in buffer.chunks_exact_mut(self.page_bytes).enumerate() {
+            let number = first_in_file.wrapping_add(index as u32);
+            if self.has_valid_checksum(page, number) {
                 continue;
             }
-            let written_at = match position(page) {
-                since if since >= self.start => Some(since),
+            let lsn = match page_lsn(page) {
+                lsn if lsn >= self.start_lsn => Some(lsn),
                 _ => self.read_again(file, page, number)?,
             };
-            if let Some(written_at) = written_at {
-                self.ledger.damaged(Damaged {
+            if let Some(lsn) = lsn {
+                self.ledger.add_damaged(DamagedPage {
                     path: self.path.clone(),
-                    page: self.first.wrapping_add(number),
-                    written_at,
+                    block: self.first_block.wrapping_add(number),
+                    lsn,
                 });
             }
         }
         Ok(())
     }
 
-    /// Where the page says it was written, where it stays as wrong as it was.
+    /// Reads a page with a wrong checksum again. Returns its LSN if the checksum stays wrong.
     fn read_again(&self, file: &File, page: &mut [u8], number: u32) -> io::Result<Option<u64>> {
-        let offset = u64::from(number) * self.size as u64;
-        for _ in 0..AGAIN {
-            std::thread::sleep(PAUSE);
-            // One that is gone was cut off meanwhile: the log has that.
+        let offset = u64::from(number) * self.page_bytes as u64;
+        for _ in 0..REREADS {
+            std::thread::sleep(REREAD_PAUSE);
+            // A page that is gone was truncated meanwhile, which the WAL has.
             if file.read_at(page, offset)? < page.len() {
                 page.fill(0);
             }
-            if self.fits(page, number) {
+            if self.has_valid_checksum(page, number) {
                 return Ok(None);
             }
         }
-        Ok(Some(position(page)))
+        Ok(Some(page_lsn(page)))
     }
 
-    fn fits(&self, page: &[u8], number: u32) -> bool {
-        is_intact(page, self.first.wrapping_add(number))
+    fn has_valid_checksum(&self, page: &[u8], number: u32) -> bool {
+        is_intact(page, self.first_block.wrapping_add(number))
     }
 }
 
-/// `number` is the page's in its relation.
+/// Whether the page is new or has the right checksum. `number` is its block number in the relation.
 pub(crate) fn is_intact(page: &[u8], number: u32) -> bool {
     is_new(page) || checksum(page, number) == u16::from_le_bytes([page[8], page[9]])
 }
 
-/// The number of a relation file's segment; `None` for files without pages.
-pub(crate) fn segment(path: &Path) -> Option<u32> {
+/// Returns the segment number of a relation's file, or `None` for a file without pages.
+pub(crate) fn segment_number(path: &Path) -> Option<u32> {
     let text = path.to_str()?;
     let file = match text.strip_prefix("base/") {
         Some(rest) => rest.split_once('/')?.1,
@@ -148,15 +153,20 @@ pub(crate) fn segment(path: &Path) -> Option<u32> {
     (is_number(number) && is_number(segment)).then(|| segment.parse().ok())?
 }
 
-/// Positions are two halves of four bytes each, the higher first.
-pub(crate) fn position(page: &[u8]) -> u64 {
-    let half = |at: usize| {
-        u64::from(u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]))
+/// Returns the LSN in a page's header, which has two halves of four bytes, the higher first.
+pub(crate) fn page_lsn(page: &[u8]) -> u64 {
+    let half = |offset: usize| {
+        u64::from(u32::from_le_bytes([
+            page[offset],
+            page[offset + 1],
+            page[offset + 2],
+            page[offset + 3],
+        ]))
     };
     half(0) << 32 | half(4)
 }
 
-/// Nothing was put into it yet: its free space ends at its very beginning.
+/// Whether the page was never initialised: its `pd_upper` is 0.
 pub(crate) fn is_new(page: &[u8]) -> bool {
     page[14..16] == [0, 0]
 }
@@ -168,31 +178,31 @@ mod tests {
 
     const PAGE: usize = 8192;
 
-    /// A page with content, written at `at`.
-    fn page(number: u32, at: u64) -> Vec<u8> {
+    /// Returns a page with content and this LSN.
+    fn page(number: u32, lsn: u64) -> Vec<u8> {
         let mut page: Vec<u8> = (0..PAGE).map(|n| (n * 31 % 251) as u8).collect();
-        page[..4].copy_from_slice(&((at >> 32) as u32).to_le_bytes());
-        page[4..8].copy_from_slice(&(at as u32).to_le_bytes());
+        page[..4].copy_from_slice(&((lsn >> 32) as u32).to_le_bytes());
+        page[4..8].copy_from_slice(&(lsn as u32).to_le_bytes());
         let sum = checksum(&page, number);
         page[8..10].copy_from_slice(&sum.to_le_bytes());
         page
     }
 
-    fn read(content: &[u8], first: u32) -> Vec<Damaged> {
+    fn read(content: &[u8], first_block: u32) -> Vec<DamagedPage> {
         let ledger = Arc::new(Ledger::default());
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(content).unwrap();
-        let pages = Pages {
+        let checker = PageChecker {
             ledger: ledger.clone(),
             path: "base/5/7".into(),
-            size: PAGE,
-            first,
-            start: 1000,
+            page_bytes: PAGE,
+            first_block,
+            start_lsn: 1000,
         };
-        let mut judged = PageCheckedFile::new(file).judging(Some(pages));
+        let mut checked = PageCheckedFile::new(file).with_page_checker(Some(checker));
         let mut out = vec![];
         let mut buf = vec![0; 10_007];
-        while let n @ 1.. = judged.read_at(&mut buf, out.len() as u64).unwrap() {
+        while let n @ 1.. = checked.read_at(&mut buf, out.len() as u64).unwrap() {
             out.extend_from_slice(&buf[..n]);
         }
         assert!(out == content, "what is read is what is there");
@@ -209,19 +219,23 @@ mod tests {
         bad[3] = vec![0; PAGE];
         let found = read(&[bad.concat(), vec![1; 100]].concat(), 100);
         assert_eq!(
-            found.iter().map(|d| d.page).collect::<Vec<_>>(),
+            found.iter().map(|d| d.block).collect::<Vec<_>>(),
             [109, 119],
             "neither one without content nor half of one"
         );
-        assert_eq!(found[0].written_at, 7);
+        assert_eq!(found[0].lsn, 7);
         assert_eq!(read(&all.concat(), 0).len(), 20, "a page in another's place is as wrong");
     }
 
     #[test]
     fn files_with_pages_are_known_by_their_names() {
-        let of = |path: &str| segment(Path::new(path));
+        let segment_of = |path: &str| segment_number(Path::new(path));
         assert_eq!(
-            [of("base/5/16384"), of("base/5/16384_vm.2"), of("global/1260_fsm")],
+            [
+                segment_of("base/5/16384"),
+                segment_of("base/5/16384_vm.2"),
+                segment_of("global/1260_fsm")
+            ],
             [Some(0), Some(2), Some(0)]
         );
         for other in [
@@ -232,7 +246,7 @@ mod tests {
             "base/5/1_new",
             "base/5/t3_9",
         ] {
-            assert_eq!(of(other), None, "{other}");
+            assert_eq!(segment_of(other), None, "{other}");
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Readers of files that note in the ledger what they have read.
+//! Readers for the files of a backup, which report their checksums to the ledger.
 
 use super::{
     ledger::LedgerTicket,
-    pages::{PageCheckedFile, Pages, Pages as Judge},
-    pieces::{ManifestEntry, PieceChecksums, PieceHasher, SHA256, Sum},
+    pages::{PageCheckedFile, PageChecker},
+    pieces::{FileChecksum, ManifestEntry, PieceChecksums, PieceHasher, SHA256},
 };
 use sha2::{Digest, Sha256};
 use std::{
@@ -13,47 +13,47 @@ use std::{
     path::Path,
 };
 
-/// Reads exactly `size` bytes of a file that others write. What it gained since it was measured is
-/// not needed, what it lost is filled with zeros: the log has both.
+/// Reads exactly `size` bytes of a file that the server may be writing. Bytes that were appended
+/// since are not needed, and truncated ones are read as zeros: the WAL repairs both.
 pub(super) struct FullFileReader {
     file: PageCheckedFile,
-    left: u64,
+    remaining: u64,
     crc32c: u32,
-    line: ManifestEntry,
-    fill: bool,
+    entry: ManifestEntry,
+    may_shrink: bool,
     ticket: LedgerTicket,
-    /// What its checksum must be.
-    wanted: Option<Sum>,
-    /// Only if that is one of these.
+    /// The checksum that the file must have.
+    expected: Option<FileChecksum>,
+    /// This is computed only if the expected checksum is a SHA-256.
     sha256: Option<Sha256>,
     pieces: Option<PieceHasher>,
 }
 
 impl FullFileReader {
-    /// `fill` says whether the file may have become shorter.
+    /// `may_shrink` says whether the file may have become shorter.
     pub fn new(
         file: File,
         path: &Path,
         size: u64,
         modified: i64,
-        fill: bool,
+        may_shrink: bool,
         ticket: LedgerTicket,
     ) -> FullFileReader {
-        let line = ManifestEntry {
+        let entry = ManifestEntry {
             path: path.to_string_lossy().into_owned(),
             size,
             modified,
-            sum: Sum::default(),
+            sum: FileChecksum::default(),
             pieces: None,
         };
         let mut reader = FullFileReader {
             file: PageCheckedFile::new(file),
-            left: size,
+            remaining: size,
             crc32c: 0,
-            line,
-            fill,
+            entry,
+            may_shrink,
             ticket,
-            wanted: None,
+            expected: None,
             sha256: None,
             pieces: None,
         };
@@ -61,103 +61,107 @@ impl FullFileReader {
         reader
     }
 
-    pub fn wanting(self, sum: Option<Sum>) -> FullFileReader {
+    /// Fails the backup unless the file has this checksum.
+    pub fn with_expected_checksum(self, sum: Option<FileChecksum>) -> FullFileReader {
         FullFileReader {
             sha256: sum.as_ref().filter(|sum| sum.algorithm == SHA256).map(|_| Sha256::new()),
-            wanted: sum,
+            expected: sum,
             ..self
         }
     }
 
-    /// Looks at the checksums of its pages too.
-    pub fn judging(self, pages: Option<Pages>) -> FullFileReader {
-        FullFileReader { file: self.file.judging(pages), ..self }
+    /// Also verifies the checksums of the file's pages.
+    pub fn with_page_checker(self, checker: Option<PageChecker>) -> FullFileReader {
+        FullFileReader { file: self.file.with_page_checker(checker), ..self }
     }
 
-    /// Sums up its pieces too.
-    pub fn in_pieces(self, piece: Option<u64>) -> FullFileReader {
-        FullFileReader { pieces: piece.map(PieceHasher::new), ..self }
+    /// Also computes the checksum of each piece.
+    pub fn with_piece_checksums(self, piece_bytes: Option<u64>) -> FullFileReader {
+        FullFileReader { pieces: piece_bytes.map(PieceHasher::new), ..self }
     }
 
     pub(super) fn finish_if_read(&mut self) {
-        if self.left == 0 && !self.ticket.done {
-            self.line.sum = Sum::crc32c(self.crc32c);
-            let found = self.sha256.take().map_or_else(|| self.line.sum.clone(), Sum::sha256);
-            if self.wanted.as_ref().is_some_and(|wanted| *wanted != found) {
-                self.ticket.ledger.differs(&self.line.path);
+        if self.remaining == 0 && !self.ticket.is_done {
+            self.entry.sum = FileChecksum::crc32c(self.crc32c);
+            let actual =
+                self.sha256.take().map_or_else(|| self.entry.sum.clone(), FileChecksum::sha256);
+            if self.expected.as_ref().is_some_and(|expected| *expected != actual) {
+                self.ticket.ledger.fail_as_different(&self.entry.path);
             }
-            self.line.pieces = self
+            self.entry.pieces = self
                 .pieces
                 .take()
-                .map(|summing| PieceChecksums { size: self.line.size, sums: summing.finish() });
-            self.ticket.complete(Some(self.line.clone()));
+                .map(|hasher| PieceChecksums { size: self.entry.size, sums: hasher.finish() });
+            self.ticket.complete(Some(self.entry.clone()));
         }
     }
 }
 
 impl Read for FullFileReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let room = usize::try_from(self.left).unwrap_or(usize::MAX).min(buf.len());
-        if room == 0 {
+        let max_length = usize::try_from(self.remaining).unwrap_or(usize::MAX).min(buf.len());
+        if max_length == 0 {
             return Ok(0);
         }
-        let mut n = self.file.read_at(&mut buf[..room], self.line.size - self.left)?;
-        if n == 0 && !self.fill {
+        let mut length =
+            self.file.read_at(&mut buf[..max_length], self.entry.size - self.remaining)?;
+        if length == 0 && !self.may_shrink {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("{} was truncated while it was read", self.line.path),
+                format!("{} was truncated while it was read", self.entry.path),
             ));
         }
-        if n == 0 {
-            buf[..room].fill(0);
-            n = room;
+        if length == 0 {
+            buf[..max_length].fill(0);
+            length = max_length;
         }
-        self.crc32c = crc32c::crc32c_append(self.crc32c, &buf[..n]);
-        self.sha256.iter_mut().for_each(|hash| hash.update(&buf[..n]));
-        self.pieces.iter_mut().for_each(|summing| summing.update(&buf[..n]));
-        self.left -= n as u64;
+        self.crc32c = crc32c::crc32c_append(self.crc32c, &buf[..length]);
+        self.sha256.iter_mut().for_each(|hash| hash.update(&buf[..length]));
+        self.pieces.iter_mut().for_each(|hasher| hasher.update(&buf[..length]));
+        self.remaining -= length as u64;
         self.finish_if_read();
-        Ok(n)
+        Ok(length)
     }
 }
 
-/// Reads the pieces of a file that changed. Its checksum is that of the new pieces and of the old
-/// ones together.
+/// Reads only the changed pieces of a file. The file's checksum is combined from the new pieces and
+/// the old ones.
 pub(super) struct ChangedFileReader {
     changed: RangeReader,
     numbers: std::vec::IntoIter<u64>,
-    piece: u64,
-    summing: PieceHasher,
-    left: u64,
-    line: ManifestEntry,
+    piece_bytes: u64,
+    hasher: PieceHasher,
+    remaining: u64,
+    entry: ManifestEntry,
     pieces: PieceChecksums,
     ticket: LedgerTicket,
 }
 
 impl ChangedFileReader {
-    /// `line` has the file's old pieces, as many as it has pieces now; those named by `numbers` are
-    /// read.
+    /// `pieces` has the checksums from the previous backup. Only the pieces in `numbers` are read.
     pub fn new(
         file: File,
-        line: ManifestEntry,
+        entry: ManifestEntry,
         mut pieces: PieceChecksums,
-        piece: u64,
+        piece_bytes: u64,
         numbers: Vec<u64>,
         ticket: LedgerTicket,
     ) -> ChangedFileReader {
-        let stretches = stretches(numbers.iter().copied(), piece, line.size);
-        let left = stretches.iter().map(|r| r.end - r.start).sum();
-        pieces.size = line.size;
-        pieces.sums.resize(usize::try_from(line.size.div_ceil(piece)).unwrap_or_default(), 0);
-        let changed = RangeReader::new(file, stretches);
+        let ranges = byte_ranges(numbers.iter().copied(), piece_bytes, entry.size);
+        let remaining = ranges.iter().map(|r| r.end - r.start).sum();
+        pieces.size = entry.size;
+        pieces
+            .sums
+            .resize(usize::try_from(entry.size.div_ceil(piece_bytes)).unwrap_or_default(), 0);
+        let changed = RangeReader::new(file, ranges);
         let numbers = numbers.into_iter();
         let mut reader = ChangedFileReader {
             changed,
             numbers,
-            piece,
-            summing: PieceHasher::new(piece),
-            left,
-            line,
+            piece_bytes,
+            hasher: PieceHasher::new(piece_bytes),
+            remaining,
+            entry,
             pieces,
             ticket,
         };
@@ -165,127 +169,132 @@ impl ChangedFileReader {
         reader
     }
 
-    /// Looks at the checksums of the pages that are read.
-    pub fn judging(self, pages: Option<Pages>) -> ChangedFileReader {
-        ChangedFileReader { changed: self.changed.judging(pages), ..self }
+    /// Also verifies the checksums of the pages that are read.
+    pub fn with_page_checker(self, checker: Option<PageChecker>) -> ChangedFileReader {
+        ChangedFileReader { changed: self.changed.with_page_checker(checker), ..self }
     }
 
     pub(super) fn finish_if_read(&mut self) {
-        if self.left > 0 || self.ticket.done {
+        if self.remaining > 0 || self.ticket.is_done {
             return;
         }
-        let summing = std::mem::replace(&mut self.summing, PieceHasher::new(self.piece));
-        for (number, sum) in self.numbers.by_ref().zip(summing.finish()) {
-            if let Some(place) = self.pieces.sums.get_mut(number as usize) {
-                *place = sum;
+        let hasher = std::mem::replace(&mut self.hasher, PieceHasher::new(self.piece_bytes));
+        for (number, sum) in self.numbers.by_ref().zip(hasher.finish()) {
+            if let Some(piece_sum) = self.pieces.sums.get_mut(number as usize) {
+                *piece_sum = sum;
             }
         }
-        self.line.sum = self.pieces.sum(self.piece);
-        self.line.pieces = Some(std::mem::take(&mut self.pieces));
-        self.ticket.complete(Some(self.line.clone()));
+        self.entry.sum = self.pieces.sum(self.piece_bytes);
+        self.entry.pieces = Some(std::mem::take(&mut self.pieces));
+        self.ticket.complete(Some(self.entry.clone()));
     }
 }
 
 impl Read for ChangedFileReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.changed.read(buf)?;
-        self.summing.update(&buf[..n]);
-        self.left -= n as u64;
-        if n > 0 {
+        let length = self.changed.read(buf)?;
+        self.hasher.update(&buf[..length]);
+        self.remaining -= length as u64;
+        if length > 0 {
             self.finish_if_read();
         }
-        Ok(n)
+        Ok(length)
     }
 }
 
-/// One log segment: its bytes up to `valid`, then zeros, so that recovery ends exactly where the
-/// backup does and not at whatever the server wrote there next.
-pub(super) struct Segment {
-    log: io::Take<File>,
+/// Reads a WAL segment: its first `valid` bytes, and then zeros. Recovery thus ends exactly where
+/// the backup does, and not at whatever the server wrote next.
+pub(super) struct WalSegmentReader {
+    wal: io::Take<File>,
     zeros: u64,
     ticket: LedgerTicket,
 }
 
-impl Segment {
-    pub fn new(file: File, valid: u64, size: u64, ticket: LedgerTicket) -> Segment {
-        Segment { log: file.take(valid), zeros: size - valid, ticket }
+impl WalSegmentReader {
+    pub fn new(file: File, valid: u64, size: u64, ticket: LedgerTicket) -> WalSegmentReader {
+        WalSegmentReader { wal: file.take(valid), zeros: size - valid, ticket }
     }
 }
 
-impl Read for Segment {
+impl Read for WalSegmentReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.log.read(buf)?;
-        if n > 0 || buf.is_empty() {
-            return Ok(n);
+        let length = self.wal.read(buf)?;
+        if length > 0 || buf.is_empty() {
+            return Ok(length);
         }
-        if self.log.limit() > 0 {
+        if self.wal.limit() > 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("{} is too short", self.ticket.what),
+                format!("{} is too short", self.ticket.path),
             ));
         }
-        let n = usize::try_from(self.zeros).unwrap_or(usize::MAX).min(buf.len());
-        buf[..n].fill(0);
-        self.zeros -= n as u64;
+        let length = usize::try_from(self.zeros).unwrap_or(usize::MAX).min(buf.len());
+        buf[..length].fill(0);
+        self.zeros -= length as u64;
         if self.zeros == 0 {
             self.ticket.complete(None);
         }
-        Ok(n)
+        Ok(length)
     }
 }
 
-/// Reads stretches of a file, one after the other; what the file has lost since is zeros.
+/// Reads ranges of a file, one after the other. Bytes that were truncated are read as zeros.
 pub(super) struct RangeReader {
     file: PageCheckedFile,
-    left: std::vec::IntoIter<Range<u64>>,
-    now: Range<u64>,
+    remaining: std::vec::IntoIter<Range<u64>>,
+    current: Range<u64>,
 }
 
 impl RangeReader {
-    pub fn new(file: File, stretches: Vec<Range<u64>>) -> RangeReader {
-        RangeReader { file: PageCheckedFile::new(file), left: stretches.into_iter(), now: 0..0 }
+    pub fn new(file: File, ranges: Vec<Range<u64>>) -> RangeReader {
+        RangeReader {
+            file: PageCheckedFile::new(file),
+            remaining: ranges.into_iter(),
+            current: 0..0,
+        }
     }
 
-    pub fn judging(self, judge: Option<Judge>) -> RangeReader {
-        RangeReader { file: self.file.judging(judge), ..self }
+    pub fn with_page_checker(self, checker: Option<PageChecker>) -> RangeReader {
+        RangeReader { file: self.file.with_page_checker(checker), ..self }
     }
 }
 
 impl Read for RangeReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        while self.now.is_empty() {
-            match self.left.next() {
-                Some(next) => self.now = next,
+        while self.current.is_empty() {
+            match self.remaining.next() {
+                Some(next) => self.current = next,
                 None => return Ok(0),
             }
         }
-        let room =
-            usize::try_from(self.now.end - self.now.start).unwrap_or(usize::MAX).min(buf.len());
-        let mut n = self.file.read_at(&mut buf[..room], self.now.start)?;
-        if n == 0 {
-            buf[..room].fill(0);
-            n = room;
+        let max_length = usize::try_from(self.current.end - self.current.start)
+            .unwrap_or(usize::MAX)
+            .min(buf.len());
+        let mut length = self.file.read_at(&mut buf[..max_length], self.current.start)?;
+        if length == 0 {
+            buf[..max_length].fill(0);
+            length = max_length;
         }
-        self.now.start += n as u64;
-        Ok(n)
+        self.current.start += length as u64;
+        Ok(length)
     }
 }
 
-/// Numbers of pieces as stretches of bytes that lie apart from each other.
-pub(super) fn stretches(
+/// Converts the numbers of pieces into ranges of bytes, and joins adjacent ones.
+pub(super) fn byte_ranges(
     pieces: impl IntoIterator<Item = u64>,
-    piece: u64,
+    piece_bytes: u64,
     size: u64,
 ) -> Vec<Range<u64>> {
-    let mut out: Vec<Range<u64>> = vec![];
+    let mut ranges: Vec<Range<u64>> = vec![];
     for number in pieces {
-        let range = number * piece..size.min((number + 1) * piece);
-        match out.last_mut() {
+        let range = number * piece_bytes..size.min((number + 1) * piece_bytes);
+        match ranges.last_mut() {
             Some(last) if last.end == range.start => last.end = range.end,
-            _ => out.push(range),
+            _ => ranges.push(range),
         }
     }
-    out
+    ranges
 }
 
 #[cfg(test)]
@@ -295,27 +304,34 @@ mod tests {
     use std::{io::Write, sync::Arc, time::Duration};
 
     fn file(content: &[u8]) -> File {
-        let mut f = tempfile::tempfile().unwrap();
-        f.write_all(content).unwrap();
-        io::Seek::rewind(&mut f).unwrap();
-        f
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(content).unwrap();
+        io::Seek::rewind(&mut file).unwrap();
+        file
     }
 
     #[test]
     fn a_file_is_as_long_as_it_was_measured() {
         let ledger = Arc::new(Ledger::default());
-        for (content, fill, wanted) in
+        for (content, may_shrink, expected) in
             [(&b"abcdef"[..], true, &b"abcd"[..]), (b"ab", true, b"ab\0\0")]
         {
             let mut out = vec![];
-            FullFileReader::new(file(content), Path::new("f"), 4, 0, fill, ledger.ticket("f"))
-                .read_to_end(&mut out)
-                .unwrap();
-            assert_eq!(out, wanted);
+            FullFileReader::new(
+                file(content),
+                Path::new("f"),
+                4,
+                0,
+                may_shrink,
+                ledger.ticket("f"),
+            )
+            .read_to_end(&mut out)
+            .unwrap();
+            assert_eq!(out, expected);
         }
-        assert!(ledger.idle_within(Duration::ZERO));
+        assert!(ledger.wait_until_idle(Duration::ZERO));
         assert!(ledger.failure().is_none());
-        assert_eq!(ledger.take_lines()[0].sum, Sum::crc32c(crc32c::crc32c(b"abcd")));
+        assert_eq!(ledger.take_entries()[0].sum, FileChecksum::crc32c(crc32c::crc32c(b"abcd")));
         assert!(
             FullFileReader::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f"))
                 .read_to_end(&mut vec![])
@@ -336,17 +352,20 @@ mod tests {
             ledger.ticket("base/1/2"),
         );
         reader.read_exact(&mut [0; 2]).unwrap();
-        assert!(!ledger.idle_within(Duration::ZERO));
+        assert!(!ledger.wait_until_idle(Duration::ZERO));
         drop(reader);
-        assert!(ledger.idle_within(Duration::ZERO));
+        assert!(ledger.wait_until_idle(Duration::ZERO));
         assert_eq!(ledger.failure().as_deref(), Some("base/1/2 was not read completely"));
     }
 
     #[test]
     fn a_file_that_should_be_the_same_and_is_not_is_told_of() {
         let ledger = Arc::new(Ledger::default());
-        let read = |wanted: &[u8]| {
-            let sum = Sum { algorithm: "SHA256".into(), hex: hex::encode(Sha256::digest(wanted)) };
+        let read = |expected: &[u8]| {
+            let sum = FileChecksum {
+                algorithm: "SHA256".into(),
+                hex: hex::encode(Sha256::digest(expected)),
+            };
             let reader = FullFileReader::new(
                 file(b"abcd"),
                 Path::new("base/1/2"),
@@ -355,12 +374,12 @@ mod tests {
                 true,
                 ledger.ticket("base/1/2"),
             );
-            reader.wanting(Some(sum)).read_to_end(&mut vec![]).unwrap();
+            reader.with_expected_checksum(Some(sum)).read_to_end(&mut vec![]).unwrap();
         };
         read(b"abcd");
         assert!(ledger.failure().is_none());
         read(b"abcX");
-        assert!(ledger.is_of_the_earlier());
+        assert!(ledger.differs_from_base());
         assert!(ledger.failure().unwrap().contains("base/1/2"));
     }
 
@@ -371,22 +390,22 @@ mod tests {
         let new = b"aaaaBBBBccccDDDDE".as_slice();
         let mut whole = vec![];
         FullFileReader::new(file(old), Path::new("f"), 14, 0, true, ledger.ticket("f"))
-            .in_pieces(Some(4))
+            .with_piece_checksums(Some(4))
             .read_to_end(&mut whole)
             .unwrap();
-        let earlier = ledger.take_lines().remove(0);
-        let line = ManifestEntry {
+        let previous = ledger.take_entries().remove(0);
+        let entry = ManifestEntry {
             path: "f".into(),
             size: new.len() as u64,
             modified: 1,
-            sum: Sum::default(),
+            sum: FileChecksum::default(),
             pieces: None,
         };
-        let pieces = earlier.pieces.clone().unwrap();
+        let pieces = previous.pieces.clone().unwrap();
         let mut fresh = vec![];
         ChangedFileReader::new(
             file(new),
-            line.clone(),
+            entry.clone(),
             pieces.clone(),
             4,
             vec![1, 3, 4],
@@ -395,19 +414,22 @@ mod tests {
         .read_to_end(&mut fresh)
         .unwrap();
         assert_eq!(fresh, b"BBBBDDDDE");
-        let now = ledger.take_lines().remove(0);
-        assert_eq!(now.sum.hex, hex::encode(crc32c::crc32c(new).to_le_bytes()));
-        // Nothing of it changed, and it is not even looked at.
+        let current = ledger.take_entries().remove(0);
+        assert_eq!(current.sum.hex, hex::encode(crc32c::crc32c(new).to_le_bytes()));
+        // No piece has changed, so the file is not read at all.
         drop(ChangedFileReader::new(
             file(b""),
-            ManifestEntry { size: 14, ..line },
+            ManifestEntry { size: 14, ..entry },
             pieces,
             4,
             vec![],
             ledger.ticket("f"),
         ));
-        assert_eq!(ledger.take_lines()[0].sum.hex, hex::encode(crc32c::crc32c(old).to_le_bytes()));
-        assert!(ledger.idle_within(Duration::ZERO));
+        assert_eq!(
+            ledger.take_entries()[0].sum.hex,
+            hex::encode(crc32c::crc32c(old).to_le_bytes())
+        );
+        assert!(ledger.wait_until_idle(Duration::ZERO));
         assert!(ledger.failure().is_none());
     }
 
@@ -415,10 +437,18 @@ mod tests {
     fn a_segment_ends_in_zeros() {
         let ledger = Arc::new(Ledger::default());
         let mut out = vec![];
-        Segment::new(file(b"logNEXT."), 3, 8, ledger.ticket("s")).read_to_end(&mut out).unwrap();
+        WalSegmentReader::new(file(b"logNEXT."), 3, 8, ledger.ticket("s"))
+            .read_to_end(&mut out)
+            .unwrap();
         assert_eq!(out, b"log\0\0\0\0\0");
-        Segment::new(file(b"log"), 3, 3, ledger.ticket("s")).read_to_end(&mut out).unwrap();
+        WalSegmentReader::new(file(b"log"), 3, 3, ledger.ticket("s"))
+            .read_to_end(&mut out)
+            .unwrap();
         assert!(ledger.failure().is_none());
-        assert!(Segment::new(file(b"lo"), 3, 8, ledger.ticket("s")).read_to_end(&mut out).is_err());
+        assert!(
+            WalSegmentReader::new(file(b"lo"), 3, 8, ledger.ticket("s"))
+                .read_to_end(&mut out)
+                .is_err()
+        );
     }
 }

@@ -1,15 +1,15 @@
 //! Begins a backup, and yields its entries in order.
 
 use super::{
-    BackupStart, bytes,
+    BackupStart,
     changed_blocks::Relation,
-    directory_identity,
+    data_size, directory_identity,
     incremental::{PartialFile, PreviousBackup},
     ledger::Ledger,
     now,
-    pages::{self, Pages},
-    pieces::{ManifestEntry, Sum},
-    readers::{ChangedFileReader, FullFileReader, stretches},
+    pages::{self, PageChecker},
+    pieces::{FileChecksum, ManifestEntry},
+    readers::{ChangedFileReader, FullFileReader, byte_ranges},
     trailer::{self, BackupTrailer, ScanResult},
     walk::{Walk, WalkEntry, dir_entry, modified},
 };
@@ -34,31 +34,33 @@ use mainstay_model::{
 use std::{io, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 
-/// With a `gate` the backup is ended in the server, which is what decides its point, only there.
+/// Starts a backup. With a `gate`, `pg_backup_stop`, which fixes the backup's point in time, waits
+/// until the gate opens.
 pub(crate) async fn capture(
     node: &Node,
-    known: Option<Arc<BaseBackup>>,
+    base: Option<Arc<BaseBackup>>,
     gate: Option<Arc<dyn CaptureGate>>,
     progress: &Progress,
 ) -> Result<Box<dyn SnapshotSource>> {
     let began_at = now();
     let session = connect_admin(node).await?;
     refuse_tablespaces(&session).await?;
-    let before = DatabaseSurvey::take(node, &session).await?;
-    let expected = bytes(&session).await?;
-    progress.set_total(expected);
-    let begun = BackupStart::now(node, &session).await?;
-    let identity = directory_identity::identity(&node.paths.data, &begun);
-    let mut earlier = known.and_then(|known| fitting(node, known, &begun, identity.as_deref()?));
-    if let Some(earlier) = &mut earlier {
-        earlier.ask(&session, &begun).await;
+    let survey_before = DatabaseSurvey::take(node, &session).await?;
+    let expected_bytes = data_size(&session).await?;
+    progress.set_total(expected_bytes);
+    let backup_start = BackupStart::begin(node, &session).await?;
+    let identity = directory_identity::identity(&node.paths.data, &backup_start);
+    let mut previous =
+        base.and_then(|base| usable_base(node, base, &backup_start, identity.as_deref()?));
+    if let Some(previous) = &mut previous {
+        previous.load_changed_blocks(&session, &backup_start).await;
     }
-    let captured = identity.map(|identity| IncrementalState {
+    let incremental = identity.map(|identity| IncrementalState {
         began_at,
         identity,
         token: format!("{:032x}", rand::random::<u128>()),
-        base: earlier.as_ref().map(|e| e.known.backup.clone()),
-        generation: earlier.as_ref().map_or(0, |e| e.captured.generation + 1),
+        base: previous.as_ref().map(|previous| previous.stored.backup.clone()),
+        generation: previous.as_ref().map_or(0, |previous| previous.state.generation + 1),
         kept_bytes: 0,
     });
     let walk = Walk::new(&node.paths.data)?;
@@ -68,40 +70,41 @@ pub(crate) async fn capture(
         gate,
         progress: progress.clone(),
         session,
-        begun,
-        before,
-        expected,
-        earlier,
-        captured,
-        state: State::Top(walk),
+        backup_start,
+        survey_before,
+        expected_bytes,
+        previous,
+        incremental,
+        state: State::Root(walk),
         ledger: Arc::new(Ledger::default()),
-        keeper: None,
+        reflinker: None,
     }))
 }
 
-/// Whatever does not fit costs a full read, and the log says why.
-fn fitting(
+/// Returns the previous backup if this one can build on it. Otherwise it logs why a full backup is
+/// made.
+fn usable_base(
     node: &Node,
-    known: Arc<BaseBackup>,
-    begun: &BackupStart,
+    base: Arc<BaseBackup>,
+    backup_start: &BackupStart,
     identity: &str,
 ) -> Option<PreviousBackup> {
-    let backup = known.backup.clone();
-    match PreviousBackup::fitting(node, known, begun, identity, now()) {
-        Ok(earlier) => Some(earlier),
-        Err(why) => {
-            tracing::info!(node = node.plan.name, backup = %backup, "a full backup is made instead of an incremental one: {why}");
+    let backup = base.backup.clone();
+    match PreviousBackup::if_usable(node, base, backup_start, identity, now()) {
+        Ok(previous) => Some(previous),
+        Err(reason) => {
+            tracing::info!(node = node.plan.name, backup = %backup, "a full backup is made instead of an incremental one: {reason}");
             None
         }
     }
 }
 
-/// Their files lie outside the data directory, and a restore beside the live data would write over
-/// them.
+/// Refuses tablespaces. Their files are outside the data directory, and a restore beside the live
+/// data would overwrite them.
 pub(super) async fn refuse_tablespaces(session: &Session) -> Result<()> {
-    const OWN: &str = "SELECT string_agg(spcname, ', ') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')";
+    const TABLESPACES: &str = "SELECT string_agg(spcname, ', ') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')";
     let found: Option<String> =
-        session.query_one_scalar(OWN, &[]).await.map_err(sql("looking for tablespaces"))?;
+        session.query_one_scalar(TABLESPACES, &[]).await.map_err(sql("looking for tablespaces"))?;
     match found {
         None => Ok(()),
         Some(names) => Err(Error::failed(
@@ -114,57 +117,59 @@ pub(super) async fn refuse_tablespaces(session: &Session) -> Result<()> {
 }
 
 enum State {
-    /// Before the entry `data` itself.
-    Top(Walk),
+    /// The entry for the directory `data` itself comes next.
+    Root(Walk),
     Data(Walk),
-    Late(BackupTrailer),
+    Trailer(BackupTrailer),
 }
 
+/// A running backup, which yields its entries one by one.
 struct Capture {
     handle: Handle,
     node: Node,
     gate: Option<Arc<dyn CaptureGate>>,
     progress: Progress,
     session: Session,
-    begun: BackupStart,
-    before: DatabaseSurvey,
-    expected: u64,
-    earlier: Option<PreviousBackup>,
-    captured: Option<IncrementalState>,
+    backup_start: BackupStart,
+    survey_before: DatabaseSurvey,
+    expected_bytes: u64,
+    previous: Option<PreviousBackup>,
+    incremental: Option<IncrementalState>,
     state: State,
     ledger: Arc<Ledger>,
-    keeper: Option<Arc<dyn Reflinker>>,
+    reflinker: Option<Arc<dyn Reflinker>>,
 }
 
 impl SnapshotSource for Capture {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
         let entry = self.advance();
         if let Err(e) = &entry {
-            // Whoever goes on after an error must not get a good end.
+            // A caller that continues after an error must not be able to finish the backup.
             self.ledger.fail(&e.message);
         }
         entry.transpose()
     }
 
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.healthy()?;
-        let State::Late(late) = &self.state else {
+        self.check_health()?;
+        let State::Trailer(backup_trailer) = &self.state else {
             return Err(Error::internal("a backup was finished before its entries were taken"));
         };
-        if late.remaining() > 0 || !self.ledger.idle_within(Duration::ZERO) {
+        if backup_trailer.remaining() > 0 || !self.ledger.wait_until_idle(Duration::ZERO) {
             return Err(Error::internal("a backup was finished before its entries were read"));
         }
-        self.handle.block_on(trailer::still_held(&self.session, &self.begun.slot))?;
-        let mut facts = late.facts(&self.node, &self.begun, &self.before);
+        self.handle
+            .block_on(trailer::check_wal_retained(&self.session, &self.backup_start.slot))?;
+        let mut facts = backup_trailer.facts(&self.node, &self.backup_start, &self.survey_before);
         facts.incremental = self
-            .captured
+            .incremental
             .clone()
-            .map(|c| IncrementalState { kept_bytes: self.ledger.kept_bytes(), ..c });
-        if let Some(captured) = &facts.incremental
-            && let Err(e) = self.handle.block_on(directory_identity::remember(
+            .map(|state| IncrementalState { kept_bytes: self.ledger.reused_bytes(), ..state });
+        if let Some(state) = &facts.incremental
+            && let Err(e) = self.handle.block_on(directory_identity::record(
                 &self.node,
-                &captured.identity,
-                &captured.token,
+                &state.identity,
+                &state.token,
             ))
         {
             tracing::warn!(
@@ -176,20 +181,20 @@ impl SnapshotSource for Capture {
     }
 
     fn expected_bytes(&self) -> Option<u64> {
-        Some(self.expected)
+        Some(self.expected_bytes)
     }
 
-    fn offer_reflinker(&mut self, keeper: Arc<dyn Reflinker>) {
-        self.keeper = Some(keeper);
+    fn offer_reflinker(&mut self, reflinker: Arc<dyn Reflinker>) {
+        self.reflinker = Some(reflinker);
     }
 }
 
 impl Capture {
     fn advance(&mut self) -> Result<Option<SourceEntry>> {
-        self.healthy()?;
+        self.check_health()?;
         loop {
-            match std::mem::replace(&mut self.state, State::Late(BackupTrailer::default())) {
-                State::Top(walk) => {
+            match std::mem::replace(&mut self.state, State::Trailer(BackupTrailer::default())) {
+                State::Root(walk) => {
                     self.state = State::Data(walk);
                     return Ok(Some(dir_entry("data".into(), 0o700, now())));
                 }
@@ -198,21 +203,21 @@ impl Capture {
                         self.state = State::Data(walk);
                         return self.entry(found?).map(Some);
                     }
-                    None => self.state = State::Late(self.conclude()?),
+                    None => self.state = State::Trailer(self.end_backup()?),
                 },
-                State::Late(mut late) => {
-                    let entry = late.next(&self.ledger);
-                    self.state = State::Late(late);
+                State::Trailer(mut backup_trailer) => {
+                    let entry = backup_trailer.next(&self.ledger);
+                    self.state = State::Trailer(backup_trailer);
                     return entry;
                 }
             }
         }
     }
 
-    /// What has failed so far, so that a long read does not go on for nothing.
-    fn healthy(&self) -> Result<()> {
+    /// Returns the first failure so far, so that a long backup does not continue in vain.
+    fn check_health(&self) -> Result<()> {
         if let Some(failure) = self.ledger.failure() {
-            let code = if self.ledger.is_of_the_earlier() {
+            let code = if self.ledger.differs_from_base() {
                 ErrorCode::BaseDiffers
             } else {
                 ErrorCode::CaptureIncomplete
@@ -226,11 +231,11 @@ impl Capture {
             ));
         }
         if self.session.is_closed() {
-            let sentence = format!(
+            let message = format!(
                 "{} closed the connection of the backup; it was stopped or it crashed",
                 self.node.plan.name
             );
-            return Err(Error::unavailable(ErrorCode::EngineLost, sentence));
+            return Err(Error::unavailable(ErrorCode::EngineLost, message));
         }
         Ok(())
     }
@@ -243,13 +248,12 @@ impl Capture {
             return Ok(dir_entry(path, mode, mtime));
         }
         let may_vanish = found.may_vanish();
-        let same = self
-            .earlier
-            .as_ref()
-            .and_then(|e| Some((e.same(&found)?.clone(), e.known.is_in_all_storages)));
-        if let Some((line, true)) = same {
-            let size = Some(line.size);
-            self.ledger.kept(line);
+        let unchanged = self.previous.as_ref().and_then(|previous| {
+            Some((previous.unchanged_entry(&found)?.clone(), previous.stored.is_in_all_storages))
+        });
+        if let Some((manifest_entry, true)) = unchanged {
+            let size = Some(manifest_entry.size);
+            self.ledger.add_reused_file(manifest_entry);
             let open: FileOpener = Box::new(|| Ok(Box::new(io::empty())));
             return Ok(SourceEntry {
                 path,
@@ -258,12 +262,16 @@ impl Capture {
                 kind: SourceEntryKind::File { size, may_vanish, open, reuse: BaseReuse::Whole },
             });
         }
-        if let Some(part) = self.earlier.as_ref().and_then(|e| e.part(&found)) {
-            return Ok(self.in_part(found, part, mode, mtime));
+        if let Some(partial) =
+            self.previous.as_ref().and_then(|previous| previous.changed_pieces(&found))
+        {
+            return Ok(self.partial_entry(found, partial, mode, mtime));
         }
-        // Read for those that lack it. That the others have the same is seen then, too.
-        let reuse = if same.is_some() { BaseReuse::Whole } else { BaseReuse::Nothing };
-        let (size, open) = self.opener(&path, found, same.map(|(line, _)| line))?;
+        // An unchanged file is read for the storages that lack it, which also verifies the copy in
+        // the others.
+        let reuse = if unchanged.is_some() { BaseReuse::Whole } else { BaseReuse::Nothing };
+        let (size, open) =
+            self.opener(&path, found, unchanged.map(|(manifest_entry, _)| manifest_entry))?;
         Ok(SourceEntry {
             path,
             mode,
@@ -272,30 +280,44 @@ impl Capture {
         })
     }
 
-    /// A relation of which only the changed pieces are read.
-    fn in_part(&self, found: WalkEntry, part: PartialFile, mode: u32, mtime: Time) -> SourceEntry {
+    /// Returns the entry for a relation file of which only the changed pieces are read.
+    fn partial_entry(
+        &self,
+        found: WalkEntry,
+        partial: PartialFile,
+        mode: u32,
+        mtime: Time,
+    ) -> SourceEntry {
         let size = found.metadata.len();
-        let changed = stretches(part.numbers.iter().copied(), part.piece, found.metadata.len());
+        let changed =
+            byte_ranges(partial.numbers.iter().copied(), partial.piece_bytes, found.metadata.len());
         let reuse = BaseReuse::Except(changed);
-        self.ledger.spared(reuse.reused_bytes(size));
-        let full = self.node.paths.data.join(&found.path);
+        self.ledger.add_reused_bytes(reuse.reused_bytes(size));
+        let full_path = self.node.paths.data.join(&found.path);
         let path = found.path.to_string_lossy().into_owned();
         let ticket = self.ledger.ticket(&path);
-        let pages = self.pages(&found.path);
-        let line = ManifestEntry {
+        let checker = self.page_checker(&found.path);
+        let manifest_entry = ManifestEntry {
             path,
             size,
             modified: found.metadata.mtime(),
-            sum: Sum::default(),
+            sum: FileChecksum::default(),
             pieces: None,
         };
-        let open = move || match files::open(&full) {
+        let open = move || match files::open(&full_path) {
             Ok(file) => Ok(Box::new(
-                ChangedFileReader::new(file, line, part.old, part.piece, part.numbers, ticket)
-                    .judging(pages),
+                ChangedFileReader::new(
+                    file,
+                    manifest_entry,
+                    partial.old_checksums,
+                    partial.piece_bytes,
+                    partial.numbers,
+                    ticket,
+                )
+                .with_page_checker(checker),
             ) as Box<dyn io::Read + Send>),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                ticket.vanished();
+                ticket.mark_vanished();
                 Err(e)
             }
             Err(e) => Err(e),
@@ -309,31 +331,32 @@ impl Capture {
         SourceEntry { path: Path::new("data").join(&found.path), mode, mtime, kind }
     }
 
-    /// Relations are opened when their turn comes. The few files that are replaced as a whole are
-    /// opened now, so that size and content are of the same file.
+    /// Returns the size of a file and its opener. A relation file is opened when it is read. The
+    /// few files that the server replaces as a whole are opened now, so that size and content
+    /// belong to the same file.
     fn opener(
         &self,
         entry: &Path,
         found: WalkEntry,
-        same: Option<ManifestEntry>,
+        unchanged: Option<ManifestEntry>,
     ) -> Result<(u64, FileOpener)> {
-        let keeper = self.keeper.clone();
+        let reflinker = self.reflinker.clone();
         let entry = entry.to_owned();
-        let kept = move |file, size| match keeper {
-            Some(keeper) => keeper.reflink(&entry, file, size),
+        let reflinked = move |file, size| match reflinker {
+            Some(reflinker) => reflinker.reflink(&entry, file, size),
             None => file,
         };
-        let full = self.node.paths.data.join(&found.path);
+        let full_path = self.node.paths.data.join(&found.path);
         let ticket = self.ledger.ticket(&found.path.to_string_lossy());
-        let wanted = same.map(|line| line.sum);
-        let piece = self
-            .begun
-            .piece
-            .filter(|piece| found.metadata.len() > *piece && Relation::of(&found.path).is_some());
+        let expected = unchanged.map(|manifest_entry| manifest_entry.sum);
+        let piece_bytes = self.backup_start.piece_bytes.filter(|piece_bytes| {
+            found.metadata.len() > *piece_bytes && Relation::from_path(&found.path).is_some()
+        });
         if !found.may_vanish() {
-            let file = files::open(&full).map_err(|e| Error::from(e).context(full.display()))?;
+            let file =
+                files::open(&full_path).map_err(|e| Error::from(e).context(full_path.display()))?;
             let metadata = file.metadata()?;
-            let file = kept(file, metadata.len());
+            let file = reflinked(file, metadata.len());
             let reader = FullFileReader::new(
                 file,
                 &found.path,
@@ -342,22 +365,28 @@ impl Capture {
                 false,
                 ticket,
             )
-            .wanting(wanted);
+            .with_expected_checksum(expected);
             return Ok((metadata.len(), Box::new(move || Ok(Box::new(reader)))));
         }
         let size = found.metadata.len();
         let mtime = found.metadata.mtime();
-        let pages = self.pages(&found.path);
-        let open = move || match files::open(&full) {
+        let checker = self.page_checker(&found.path);
+        let open = move || match files::open(&full_path) {
             Ok(file) => {
-                let reader =
-                    FullFileReader::new(kept(file, size), &found.path, size, mtime, true, ticket)
-                        .wanting(wanted)
-                        .in_pieces(piece);
-                Ok(Box::new(reader.judging(pages)) as Box<dyn io::Read + Send>)
+                let reader = FullFileReader::new(
+                    reflinked(file, size),
+                    &found.path,
+                    size,
+                    mtime,
+                    true,
+                    ticket,
+                )
+                .with_expected_checksum(expected)
+                .with_piece_checksums(piece_bytes);
+                Ok(Box::new(reader.with_page_checker(checker)) as Box<dyn io::Read + Send>)
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                ticket.vanished();
+                ticket.mark_vanished();
                 Err(e)
             }
             Err(e) => Err(e),
@@ -365,37 +394,41 @@ impl Capture {
         Ok((size, Box::new(open)))
     }
 
-    /// How the pages of a file are judged; `None` where they bear no checksums.
-    fn pages(&self, path: &Path) -> Option<Pages> {
-        let begun = &self.begun;
-        let segment = pages::segment(path).filter(|_| self.begun.checksums == "on")?;
-        let size = usize::try_from(begun.block_bytes).ok().filter(|size| size.is_power_of_two())?;
-        let first = u32::try_from(begun.segment_blocks).unwrap_or(u32::MAX).wrapping_mul(segment);
-        Some(Pages {
+    /// Returns the checker for a file's pages, or `None` if they have no checksums.
+    fn page_checker(&self, path: &Path) -> Option<PageChecker> {
+        let backup_start = &self.backup_start;
+        let segment =
+            pages::segment_number(path).filter(|_| self.backup_start.checksums == "on")?;
+        let page_bytes = usize::try_from(backup_start.block_bytes)
+            .ok()
+            .filter(|page_bytes| page_bytes.is_power_of_two())?;
+        let first_block =
+            u32::try_from(backup_start.segment_blocks).unwrap_or(u32::MAX).wrapping_mul(segment);
+        Some(PageChecker {
             ledger: self.ledger.clone(),
             path: path.to_string_lossy().into_owned(),
-            size,
-            first,
-            start: begun.start,
+            page_bytes,
+            first_block,
+            start_lsn: backup_start.start,
         })
     }
 
-    /// All of `data` was handed out: wait until it was read, then end the backup in the server.
-    fn conclude(&self) -> Result<BackupTrailer> {
-        while !self.ledger.idle_within(Duration::from_millis(200)) {
-            self.healthy()?;
+    /// Waits until all files of `data` were read, and then ends the backup in the server.
+    fn end_backup(&self) -> Result<BackupTrailer> {
+        while !self.ledger.wait_until_idle(Duration::from_millis(200)) {
+            self.check_health()?;
         }
-        self.healthy()?;
+        self.check_health()?;
         if let Some(gate) = &self.gate {
             gate.wait_until_open()?;
         }
-        let read =
-            ScanResult { lines: self.ledger.take_lines(), damaged: self.ledger.take_damaged() };
+        let scanned =
+            ScanResult { entries: self.ledger.take_entries(), damaged: self.ledger.take_damaged() };
         self.handle.block_on(BackupTrailer::gather(
             &self.node,
             &self.session,
-            &self.begun,
-            read,
+            &self.backup_start,
+            scanned,
             self.gate.as_deref(),
         ))
     }

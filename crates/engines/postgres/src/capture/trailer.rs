@@ -3,11 +3,11 @@
 
 use super::{
     BackupStart, MANIFEST, damage,
-    ledger::{Damaged, Ledger},
-    manifest::{self, Range},
+    ledger::{DamagedPage, Ledger},
+    manifest::{self, WalRange},
     now,
-    pieces::{ManifestEntry, PIECES, PieceIndex, Sum},
-    readers::Segment,
+    pieces::{FileChecksum, ManifestEntry, PIECES, PieceIndex},
+    readers::WalSegmentReader,
     walk::{self, dir_entry},
 };
 use crate::{
@@ -42,78 +42,95 @@ use std::{
 enum TrailerItem {
     Dir,
     Bytes(Vec<u8>),
-    /// One log segment of `size`, of which `valid` bytes belong to the backup.
-    Segment {
+    /// A WAL segment of `size` bytes, of which the first `valid` belong to the backup.
+    WalSegment {
         file: PathBuf,
         valid: u64,
         size: u64,
     },
 }
 
-/// What was read of the data directory.
+/// The results of reading the data directory.
 pub(super) struct ScanResult {
-    pub lines: Vec<ManifestEntry>,
-    pub damaged: Vec<Damaged>,
+    pub entries: Vec<ManifestEntry>,
+    pub damaged: Vec<DamagedPage>,
 }
 
-/// Entries below `late`, in path order, and what they tell.
+/// The entries below `late` in path order, and the facts about the end of the backup.
 #[derive(Default)]
 pub(super) struct BackupTrailer {
     items: VecDeque<(PathBuf, TrailerItem)>,
     stop: u64,
-    after: DatabaseSurvey,
+    survey_after: DatabaseSurvey,
     damaged: Vec<DamagedTable>,
-    at: Time,
+    stopped_at: Time,
     as_of: Time,
 }
 
 impl BackupTrailer {
+    /// Ends the backup in the server, and prepares the last entries.
     pub async fn gather(
         node: &Node,
         session: &Session,
-        begun: &BackupStart,
-        read: ScanResult,
+        backup_start: &BackupStart,
+        scanned: ScanResult,
         gate: Option<&dyn CaptureGate>,
     ) -> Result<BackupTrailer> {
-        let mut lines = read.lines;
+        let mut entries = scanned.entries;
         let data = node.paths.data.clone();
-        let control = read_settled(&data.join(walk::CONTROL)).await?;
-        let as_of = data_as_of(session, begun).await?;
-        let (stop, label) = end(session, begun).await?;
+        let control = read_stable(&data.join(walk::CONTROL_FILE)).await?;
+        let as_of = data_as_of(session, backup_start).await?;
+        let (stop, label) = stop_backup(session, backup_start).await?;
         if let Some(gate) = gate {
             gate.report_point_fixed();
         }
-        let after = DatabaseSurvey::take(node, session).await?;
-        let damaged =
-            damage::named(node, session, damage::lasting(read.damaged, begun.start, stop)).await?;
-        let at = now();
+        let survey_after = DatabaseSurvey::take(node, session).await?;
+        let damaged = damage::group_by_table(
+            node,
+            session,
+            damage::not_repaired_by_wal(scanned.damaged, backup_start.start, stop),
+        )
+        .await?;
+        let stopped_at = now();
         for (path, bytes) in
-            [("backup_label", label.as_bytes()), (walk::CONTROL, control.as_slice())]
+            [("backup_label", label.as_bytes()), (walk::CONTROL_FILE, control.as_slice())]
         {
-            let sum = Sum::crc32c(crc32c::crc32c(bytes));
-            lines.push(ManifestEntry {
+            let sum = FileChecksum::crc32c(crc32c::crc32c(bytes));
+            entries.push(ManifestEntry {
                 path: path.into(),
                 size: bytes.len() as u64,
-                modified: at.micros() / 1_000_000,
+                modified: stopped_at.micros() / 1_000_000,
                 sum,
                 pieces: None,
             });
         }
-        let pieces = begun.piece.map(|piece| PieceIndex::of(piece, &lines));
-        let list =
-            manifest::render(&lines, &Range { timeline: begun.timeline, start: begun.start, stop });
-        let mut items: BTreeMap<PathBuf, TrailerItem> = log(&data.join("pg_wal"), begun, stop)?;
+        let pieces = backup_start
+            .piece_bytes
+            .map(|piece_bytes| PieceIndex::from_entries(piece_bytes, &entries));
+        let manifest_text = manifest::render(
+            &entries,
+            &WalRange { timeline: backup_start.timeline, start: backup_start.start, stop },
+        );
+        let mut items: BTreeMap<PathBuf, TrailerItem> =
+            wal_items(&data.join("pg_wal"), backup_start, stop)?;
         items.insert("late".into(), TrailerItem::Dir);
         items.insert("late/backup_label".into(), TrailerItem::Bytes(label.into_bytes()));
-        items.insert(MANIFEST.into(), TrailerItem::Bytes(list.into_bytes()));
+        items.insert(MANIFEST.into(), TrailerItem::Bytes(manifest_text.into_bytes()));
         items.insert("late/global".into(), TrailerItem::Dir);
-        items.insert(Path::new("late").join(walk::CONTROL), TrailerItem::Bytes(control));
+        items.insert(Path::new("late").join(walk::CONTROL_FILE), TrailerItem::Bytes(control));
         items.insert("late/pg_wal".into(), TrailerItem::Dir);
         if let Some(pieces) = pieces {
             items.insert("pieces".into(), TrailerItem::Dir);
             items.insert(PIECES.into(), TrailerItem::Bytes(pieces.render()));
         }
-        Ok(BackupTrailer { items: items.into_iter().collect(), stop, after, damaged, at, as_of })
+        Ok(BackupTrailer {
+            items: items.into_iter().collect(),
+            stop,
+            survey_after,
+            damaged,
+            stopped_at,
+            as_of,
+        })
     }
 
     pub fn remaining(&self) -> usize {
@@ -122,26 +139,31 @@ impl BackupTrailer {
 
     pub fn next(&mut self, ledger: &Arc<Ledger>) -> Result<Option<SourceEntry>> {
         let Some((path, item)) = self.items.pop_front() else { return Ok(None) };
-        let (size, open): (u64, mainstay_drivers::storage::FileOpener) = match item {
-            TrailerItem::Dir => return Ok(Some(dir_entry(path, 0o700, self.at))),
-            TrailerItem::Bytes(bytes) => {
-                (bytes.len() as u64, Box::new(move || Ok(Box::new(Cursor::new(bytes)))))
-            }
-            TrailerItem::Segment { file, valid, size } => {
-                let ticket = ledger.ticket(&file.to_string_lossy());
-                (
-                    size,
-                    Box::new(move || {
-                        Ok(Box::new(Segment::new(files::open(&file)?, valid, size, ticket))
-                            as Box<dyn io::Read + Send>)
-                    }),
-                )
-            }
-        };
+        let (size, open): (u64, mainstay_drivers::storage::FileOpener) =
+            match item {
+                TrailerItem::Dir => return Ok(Some(dir_entry(path, 0o700, self.stopped_at))),
+                TrailerItem::Bytes(bytes) => {
+                    (bytes.len() as u64, Box::new(move || Ok(Box::new(Cursor::new(bytes)))))
+                }
+                TrailerItem::WalSegment { file, valid, size } => {
+                    let ticket = ledger.ticket(&file.to_string_lossy());
+                    (
+                        size,
+                        Box::new(move || {
+                            Ok(Box::new(WalSegmentReader::new(
+                                files::open(&file)?,
+                                valid,
+                                size,
+                                ticket,
+                            )) as Box<dyn io::Read + Send>)
+                        }),
+                    )
+                }
+            };
         Ok(Some(SourceEntry {
             path,
             mode: 0o600,
-            mtime: self.at,
+            mtime: self.stopped_at,
             kind: SourceEntryKind::File {
                 size: Some(size),
                 may_vanish: false,
@@ -154,8 +176,8 @@ impl BackupTrailer {
     pub fn facts(
         &self,
         node: &Node,
-        begun: &BackupStart,
-        before: &DatabaseSurvey,
+        backup_start: &BackupStart,
+        survey_before: &DatabaseSurvey,
     ) -> BackupMetadata {
         let user = &node.plan.accounts.user;
         let names = [("role", Some(user.user.clone())), ("database", user.database.clone())];
@@ -166,84 +188,97 @@ impl BackupTrailer {
             provenance: None,
             contents: None,
             engine: node.plan.engine.clone(),
-            engine_version: begun.version.clone(),
+            engine_version: backup_start.version.clone(),
             builds: vec![],
             packages: Default::default(),
-            history: begun.system.clone(),
-            start: Some(begun.position(begun.start)),
-            stop: Some(begun.position(self.stop)),
-            exact: before.unchanged_counts(&self.after),
-            estimates: self.after.rows.clone(),
-            names: names.into_iter().filter_map(|(k, v)| Some((k.to_string(), v?))).collect(),
-            roles: self.after.roles.clone(),
+            history: backup_start.system.clone(),
+            start: Some(backup_start.position(backup_start.start)),
+            stop: Some(backup_start.position(self.stop)),
+            exact: survey_before.unchanged_counts(&self.survey_after),
+            estimates: self.survey_after.rows.clone(),
+            names: names
+                .into_iter()
+                .filter_map(|(key, value)| Some((key.to_string(), value?)))
+                .collect(),
+            roles: self.survey_after.roles.clone(),
             memory_bytes: None,
             node: node.plan.name.clone(),
-            role: Some(begun.role),
+            role: Some(backup_start.role),
             damaged: self.damaged.clone(),
             is_unverified: is_unverified(&node.paths.data),
-            unlogged: self.after.unlogged.clone(),
+            unlogged: self.survey_after.unlogged.clone(),
             memory_tables: vec![],
-            tools: std::iter::once(("postgres".to_string(), begun.version.clone()))
-                .chain(self.after.extension.clone())
+            tools: std::iter::once(("postgres".to_string(), backup_start.version.clone()))
+                .chain(self.survey_after.extension.clone())
                 .collect(),
             incremental: None,
             has_node_directories: false,
-            stopped_at: Some(self.at),
+            stopped_at: Some(self.stopped_at),
             as_of: Some(self.as_of),
         }
     }
 }
 
-/// A replica may lag. It had caught up when the backup began, and has every transaction up to the
-/// last that it replayed.
-async fn data_as_of(session: &Session, begun: &BackupStart) -> Result<Time> {
+/// Returns the time up to which the backup has all transactions. A replica may lag: it had caught
+/// up when the backup began, and has every transaction up to the last that it replayed.
+async fn data_as_of(session: &Session, backup_start: &BackupStart) -> Result<Time> {
     const LAST: &str =
         "SELECT (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000000)::bigint";
-    if begun.role == NodeRole::Primary {
+    if backup_start.role == NodeRole::Primary {
         return Ok(now());
     }
     let last: Option<i64> =
         session.query_one_scalar(LAST, &[]).await.map_err(sql("finishing the backup"))?;
-    Ok(last.map_or(begun.at, |micros| Time::from_micros(micros).min(now()).max(begun.at)))
+    Ok(last.map_or(backup_start.at, |micros| {
+        Time::from_micros(micros).min(now()).max(backup_start.at)
+    }))
 }
 
-/// Ends the backup in the server, and returns how far its log goes. A replica answers with the
-/// position where its files are consistent, which may be long before what it has replayed.
-async fn end(session: &Session, begun: &BackupStart) -> Result<(u64, String)> {
+/// Calls `pg_backup_stop`, and returns the stop LSN and the backup label. A replica returns the LSN
+/// at which its files are consistent, which may be long before its replay LSN; the later one is
+/// used.
+async fn stop_backup(session: &Session, backup_start: &BackupStart) -> Result<(u64, String)> {
     const END: &str = "SELECT lsn::text, labelfile FROM pg_backup_stop(wait_for_archive := false)";
     let row = session.query_one(END, &[]).await.map_err(sql("finishing the backup"))?;
     let stop = parse_lsn(row.cell(0)?)
         .ok_or_else(|| Error::internal("pg_backup_stop returned no log position"))?;
-    let now = ServerStatus::read(session).await.map_err(sql("finishing the backup"))?;
-    if now.timeline != Some(begun.timeline) || stop <= begun.start {
-        let sentence = "the cluster got a new primary during the backup; start the backup again";
-        return Err(Error::failed(ErrorCode::TimelineChanged, sentence));
+    let status = ServerStatus::read(session).await.map_err(sql("finishing the backup"))?;
+    if status.timeline != Some(backup_start.timeline) || stop <= backup_start.start {
+        let message = "the cluster got a new primary during the backup; start the backup again";
+        return Err(Error::failed(ErrorCode::TimelineChanged, message));
     }
     Ok((
-        now.replay_lsn.filter(|_| now.is_in_recovery).map_or(stop, |replayed| replayed.max(stop)),
+        status
+            .replay_lsn
+            .filter(|_| status.is_in_recovery)
+            .map_or(stop, |replayed| replayed.max(stop)),
         row.cell(1)?,
     ))
 }
 
-/// The WAL from the first needed byte to the last, and the histories of all timelines.
-fn log(pg_wal: &Path, begun: &BackupStart, stop: u64) -> Result<BTreeMap<PathBuf, TrailerItem>> {
-    let size = begun.segment_size;
+/// Returns the WAL segments from the start LSN to `stop`, and the history files of all timelines.
+fn wal_items(
+    pg_wal: &Path,
+    backup_start: &BackupStart,
+    stop: u64,
+) -> Result<BTreeMap<PathBuf, TrailerItem>> {
+    let size = backup_start.segment_size;
     let mut items = BTreeMap::new();
-    for number in begun.start / size..=(stop - 1) / size {
-        let name = segment_name(begun.timeline, number, size);
+    for number in backup_start.start / size..=(stop - 1) / size {
+        let name = segment_name(backup_start.timeline, number, size);
         let file = pg_wal.join(&name);
         let length = files::metadata(&file).map(|m| m.len()).unwrap_or(0);
         if length != size {
-            let sentence = format!(
+            let message = format!(
                 "the server has already deleted WAL segment {name}, which this backup needs up to {}",
                 format_lsn(stop)
             );
-            return Err(Error::failed(ErrorCode::LogMissing, sentence));
+            return Err(Error::failed(ErrorCode::LogMissing, message));
         }
         let valid = (stop - number * size).min(size);
         items.insert(
             Path::new("late/pg_wal").join(name),
-            TrailerItem::Segment { file, valid, size },
+            TrailerItem::WalSegment { file, valid, size },
         );
     }
     for entry in files::read_dir(pg_wal)? {
@@ -258,8 +293,8 @@ fn log(pg_wal: &Path, begun: &BackupStart, stop: u64) -> Result<BTreeMap<PathBuf
     Ok(items)
 }
 
-/// The server rewrites this file in place: read it until two looks agree.
-async fn read_settled(file: &Path) -> Result<Vec<u8>> {
+/// Reads a file that the server rewrites in place, until two reads agree.
+async fn read_stable(file: &Path) -> Result<Vec<u8>> {
     let mut last = unblocked::read(file).await?;
     for _ in 0..100 {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -275,12 +310,12 @@ async fn read_settled(file: &Path) -> Result<Vec<u8>> {
     ))
 }
 
-/// Whether the slot kept the log to the end: a segment that was recycled while it was read holds
-/// other bytes than its name says.
-pub(super) async fn still_held(session: &Session, slot: &str) -> Result<()> {
-    const HELD: &str = "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1";
+/// Fails unless the slot has retained the WAL until now. A segment that was recycled while it was
+/// read has other bytes than its name says.
+pub(super) async fn check_wal_retained(session: &Session, slot: &str) -> Result<()> {
+    const WAL_STATUS: &str = "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1";
     let status: Option<Option<String>> = session
-        .query_opt_scalar(HELD, &[&slot])
+        .query_opt_scalar(WAL_STATUS, &[&slot])
         .await
         .map_err(sql("looking for the replication slot of the backup"))?;
     match status.flatten().as_deref() {

@@ -20,8 +20,9 @@ use std::{
     vec::IntoIter,
 };
 
-/// Directories captured empty. The log comes later and only as far as it is needed.
-const EMPTIED: [&str; 8] = [
+/// The directories that are listed without their contents. The WAL is added later, and only as far
+/// as it is needed.
+const EXCLUDED_CONTENTS: [&str; 8] = [
     "pg_dynshmem",
     "pg_notify",
     "pg_replslot",
@@ -32,8 +33,9 @@ const EMPTIED: [&str; 8] = [
     "pg_wal",
 ];
 
-/// Files at the top that are of this process, of this node's role, or of an earlier backup.
-const LEFT_OUT: [&str; 12] = [
+/// The top-level files that belong to the running server, to this node's role, or to an earlier
+/// backup.
+const EXCLUDED_FILES: [&str; 12] = [
     "postmaster.pid",
     "postmaster.opts",
     "backup_label",
@@ -48,8 +50,8 @@ const LEFT_OUT: [&str; 12] = [
     "postgresql.auto.conf.tmp",
 ];
 
-/// Read last of all, when it covers everything read before.
-pub(super) const CONTROL: &str = "global/pg_control";
+/// The control file is read last, so that it covers everything read before.
+pub(super) const CONTROL_FILE: &str = "global/pg_control";
 
 pub(super) struct WalkEntry {
     /// Relative to the data directory.
@@ -58,9 +60,9 @@ pub(super) struct WalkEntry {
 }
 
 impl WalkEntry {
-    /// Whether the log repairs the absence of this file: relations and transaction state may be
-    /// removed while the backup runs, a map or a configuration file may not. The mark of a rewind
-    /// is removed when the verification ends.
+    /// Whether the WAL repairs the absence of this file. Relations and transaction state may be
+    /// removed while the backup runs, but a map or a configuration file may not. The marker of a
+    /// rewind is removed when the verification ends.
     pub fn may_vanish(&self) -> bool {
         let is_nested = self.path.components().count() > 1;
         self.path == Path::new(UNVERIFIED_FILE)
@@ -70,7 +72,7 @@ impl WalkEntry {
 
 pub(super) struct Walk {
     data: PathBuf,
-    /// Open directories from the top down: where they are, and the names still to come.
+    /// The open directories from the top down, each with its path and its remaining names.
     open: Vec<(PathBuf, IntoIter<OsString>)>,
 }
 
@@ -81,23 +83,23 @@ impl Walk {
     }
 
     fn visit(&mut self, path: PathBuf) -> Result<Option<WalkEntry>> {
-        let full = self.data.join(&path);
-        let metadata = match files::metadata(&full) {
+        let full_path = self.data.join(&path);
+        let metadata = match files::metadata(&full_path) {
             Ok(m) => m,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(Error::from(e).context(full.display())),
+            Err(e) => return Err(Error::from(e).context(full_path.display())),
         };
         if !metadata.is_dir() && !metadata.is_file() {
-            let sentence = format!(
+            let message = format!(
                 "{} is neither a file nor a directory; a data directory with such entries cannot be backed up",
-                full.display()
+                full_path.display()
             );
-            return Err(Error::failed(ErrorCode::OddFile, sentence));
+            return Err(Error::failed(ErrorCode::OddFile, message));
         }
         if metadata.is_dir() {
-            let emptied = path.parent() == Some(Path::new(""))
-                && EMPTIED.iter().any(|name| path == Path::new(name));
-            let names = if emptied { vec![] } else { names_in(&self.data, &path)? };
+            let is_emptied = path.parent() == Some(Path::new(""))
+                && EXCLUDED_CONTENTS.iter().any(|name| path == Path::new(name));
+            let names = if is_emptied { vec![] } else { names_in(&self.data, &path)? };
             self.open.push((path.clone(), names.into_iter()));
         }
         Ok(Some(WalkEntry { path, metadata }))
@@ -121,48 +123,49 @@ impl Iterator for Walk {
     }
 }
 
-/// Names in one directory that belong into a backup, in byte order. A directory that is gone (its
-/// database was dropped) is an empty one.
+/// Returns the names in one directory that belong in a backup, in byte order. A directory that is
+/// gone, because its database was dropped, counts as empty.
 fn names_in(data: &Path, dir: &Path) -> Result<Vec<OsString>> {
     let listed = match files::read_dir(data.join(dir)) {
         Ok(entries) => entries.map(|e| e.map(|e| e.file_name())).collect::<io::Result<Vec<_>>>()?,
         Err(e) if e.kind() == io::ErrorKind::NotFound => vec![],
         Err(e) => return Err(Error::from(e).context(data.join(dir).display())),
     };
-    let unlogged = unlogged(&listed);
+    let unlogged = unlogged_relations(&listed);
     let mut names: Vec<_> = listed
         .into_iter()
-        .filter(|name| belongs(dir, &name.to_string_lossy(), &unlogged))
+        .filter(|name| is_included(dir, &name.to_string_lossy(), &unlogged))
         .collect();
     names.sort();
     Ok(names)
 }
 
-fn belongs(dir: &Path, name: &str, unlogged: &HashSet<String>) -> bool {
+fn is_included(dir: &Path, name: &str, unlogged: &HashSet<String>) -> bool {
     if name.starts_with("pgsql_tmp") || name.starts_with("pg_internal.init") {
         return false;
     }
     if dir == Path::new("") {
-        return !LEFT_OUT.contains(&name);
+        return !EXCLUDED_FILES.contains(&name);
     }
     if !(dir.starts_with("base") || dir == Path::new("global")) {
         return true;
     }
-    let rewritten = unlogged.contains(relation(name)) && !name.ends_with("_init");
-    !rewritten && !is_temporary(name) && dir.join(name) != Path::new(CONTROL)
+    let is_reset = unlogged.contains(filenode(name)) && !name.ends_with("_init");
+    !is_reset && !is_temporary(name) && dir.join(name) != Path::new(CONTROL_FILE)
 }
 
-/// Relations with an init fork: at the end of recovery the server makes them anew from it.
-fn unlogged(names: &[OsString]) -> HashSet<String> {
+/// Returns the relations with an init fork, from which the server resets them at the end of
+/// recovery.
+fn unlogged_relations(names: &[OsString]) -> HashSet<String> {
     names.iter().filter_map(|n| n.to_str()?.strip_suffix("_init")).map(String::from).collect()
 }
 
-/// `16384_fsm.1` -> `16384`
-fn relation(name: &str) -> &str {
+/// Returns the filenode in a file's name, such as `16384` in `16384_fsm.1`.
+fn filenode(name: &str) -> &str {
     name.split(['_', '.']).next().unwrap_or(name)
 }
 
-/// A session's temporary relation: `t<backend>_<relation>`.
+/// Whether the name is that of a temporary relation: `t<backend>_<filenode>`.
 fn is_temporary(name: &str) -> bool {
     let parts = name.strip_prefix('t').and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(backend, rest)| {

@@ -19,27 +19,28 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The largest message that is held.
-const HELD: usize = 2 << 20;
-/// What each message begins with: its kind and its length.
-const HEADER: usize = 5;
-const CONNECT: Duration = Duration::from_secs(5);
+/// The largest message that is buffered.
+const MAX_MESSAGE_BYTES: usize = 2 << 20;
+/// The size of a message's header, which has its tag and its length.
+const HEADER_BYTES: usize = 5;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Login<'a> {
     pub address: SocketAddr,
     pub user: &'a str,
     pub database: &'a str,
     pub password: &'a Secret,
-    pub whom: &'a str,
+    pub node_name: &'a str,
 }
 
+/// A connection to the server.
 pub(super) struct Wire {
     stream: TcpStream,
     buffer: BytesMut,
-    /// Bytes of a message that are still to be passed over, or passed on.
-    over: usize,
-    passes_on: bool,
-    /// Whether output of `COPY` that is larger than what is held comes in parts.
+    /// The remaining bytes of an oversized message, which are skipped or forwarded.
+    oversized_remaining: usize,
+    is_forwarding: bool,
+    /// Whether an oversized row of `COPY` is forwarded in parts, instead of being skipped.
     pub copies_in_parts: bool,
     status: u8,
     settings: HashMap<String, String>,
@@ -49,47 +50,46 @@ pub(super) enum WireEvent {
     Message(Message),
     /// A part of a row of `COPY`.
     Copied(Bytes),
-    /// A message of so many bytes went by.
+    /// A message of this many bytes was skipped.
     TooLong(usize),
 }
 
-/// Both time-outs are of the session: a user may set others, and Mainstay's own limits hold all the
-/// same. With the last the server itself ends what runs for somebody who is gone, however that
-/// came.
+/// The timeouts are only the session's defaults: a user may set others, and Mainstay's own limits
+/// still apply. With the last option, the server cancels a statement whose client has disconnected.
 const OPTIONS: &str = "-c statement_timeout=600000 -c idle_in_transaction_session_timeout=900000 -c client_connection_check_interval=5000";
 
-pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, Cancel)> {
+pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, CancelKey)> {
     let unreachable = |e: io::Error| {
         Error::unavailable(
             ErrorCode::EngineUnreachable,
-            format!("node {} does not answer: {e}", login.whom),
+            format!("node {} does not answer: {e}", login.node_name),
         )
     };
-    let late = |_| unreachable(io::ErrorKind::TimedOut.into());
-    let stream = tokio::time::timeout(CONNECT, TcpStream::connect(login.address))
+    let timed_out = |_| unreachable(io::ErrorKind::TimedOut.into());
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(login.address))
         .await
-        .map_err(late)?
+        .map_err(timed_out)?
         .map_err(unreachable)?;
     let _ = stream.set_nodelay(true);
     let mut wire = Wire {
         stream,
         buffer: BytesMut::new(),
-        over: 0,
-        passes_on: false,
+        oversized_remaining: 0,
+        is_forwarding: false,
         copies_in_parts: false,
         status: b'I',
         settings: HashMap::new(),
     };
-    let start = [
+    let parameters = [
         ("user", login.user),
         ("database", login.database),
         ("client_encoding", "UTF8"),
         ("application_name", "mainstay terminal"),
         ("options", OPTIONS),
     ];
-    wire.send(|out| frontend::startup_message(start, out)).await?;
+    wire.send(|out| frontend::startup_message(parameters, out)).await?;
     wire.log_in(login).await?;
-    let cancel = wire.ready(login).await?;
+    let cancel = wire.wait_until_ready(login).await?;
     Ok((wire, cancel))
 }
 
@@ -100,50 +100,53 @@ impl Wire {
     ) -> Result<()> {
         let mut out = BytesMut::new();
         write(&mut out).map_err(Error::internal)?;
-        self.stream.write_all(&out).await.map_err(lost)
+        self.stream.write_all(&out).await.map_err(connection_lost)
     }
 
-    /// The next message. May be dropped while it waits.
+    /// Returns the next message. The future is safe to cancel.
     pub async fn next(&mut self) -> Result<WireEvent> {
         loop {
-            let part = self.buffer.split_to(self.over.min(self.buffer.len()));
-            self.over -= part.len();
-            if self.passes_on && !part.is_empty() {
+            let part = self.buffer.split_to(self.oversized_remaining.min(self.buffer.len()));
+            self.oversized_remaining -= part.len();
+            if self.is_forwarding && !part.is_empty() {
                 return Ok(WireEvent::Copied(part.freeze()));
             }
-            if self.over == 0
-                && let Some(came) = self.whole()?
+            if self.oversized_remaining == 0
+                && let Some(event) = self.parse_buffered()?
             {
-                return Ok(came);
+                return Ok(event);
             }
             self.buffer.reserve(16 << 10);
-            if self.stream.read_buf(&mut self.buffer).await.map_err(lost)? == 0 {
-                return Err(lost(io::ErrorKind::UnexpectedEof.into()));
+            if self.stream.read_buf(&mut self.buffer).await.map_err(connection_lost)? == 0 {
+                return Err(connection_lost(io::ErrorKind::UnexpectedEof.into()));
             }
         }
     }
 
-    fn whole(&mut self) -> Result<Option<WireEvent>> {
-        let Some(header) = Header::parse(&self.buffer).map_err(lost)? else { return Ok(None) };
+    /// Parses the next message, if it is completely buffered or too large to buffer.
+    fn parse_buffered(&mut self) -> Result<Option<WireEvent>> {
+        let Some(header) = Header::parse(&self.buffer).map_err(connection_lost)? else {
+            return Ok(None);
+        };
         let length = header.len() as usize + 1;
-        if length > HELD {
-            self.over = length;
-            self.passes_on = header.tag() == COPY_DATA_TAG && self.copies_in_parts;
-            if self.passes_on {
-                self.buffer.advance(HEADER);
-                self.over -= HEADER;
+        if length > MAX_MESSAGE_BYTES {
+            self.oversized_remaining = length;
+            self.is_forwarding = header.tag() == COPY_DATA_TAG && self.copies_in_parts;
+            if self.is_forwarding {
+                self.buffer.advance(HEADER_BYTES);
+                self.oversized_remaining -= HEADER_BYTES;
                 return Ok(Some(WireEvent::Copied(Bytes::new())));
             }
             return Ok(Some(WireEvent::TooLong(length)));
         }
-        let Some(message) = Message::parse(&mut self.buffer).map_err(lost)? else {
+        let Some(message) = Message::parse(&mut self.buffer).map_err(connection_lost)? else {
             return Ok(None);
         };
         match &message {
             Message::ReadyForQuery(ready) => self.status = ready.status(),
-            Message::ParameterStatus(set) => {
-                let name = set.name().map_err(lost)?;
-                let value = set.value().map_err(lost)?;
+            Message::ParameterStatus(parameter) => {
+                let name = parameter.name().map_err(connection_lost)?;
+                let value = parameter.value().map_err(connection_lost)?;
                 self.settings.insert(name.into(), value.into());
             }
             _ => {}
@@ -151,7 +154,7 @@ impl Wire {
         Ok(Some(WireEvent::Message(message)))
     }
 
-    /// `I`, `T` in a transaction, `E` in one that failed.
+    /// The transaction status: `I` if idle, `T` in a transaction, `E` in a failed one.
     pub fn status(&self) -> u8 {
         self.status
     }
@@ -160,61 +163,75 @@ impl Wire {
         self.settings.get(name).map(String::as_str)
     }
 
-    /// A password in the clear or hashed the old way is never sent.
+    /// Logs in with SCRAM. A password is never sent in plain text or as an MD5 hash.
     async fn log_in(&mut self, login: &Login<'_>) -> Result<()> {
         let mut scram = None;
         loop {
-            let WireEvent::Message(message) = self.next().await? else { return Err(unexpected()) };
+            let WireEvent::Message(message) = self.next().await? else {
+                return Err(unsupported_login());
+            };
             match message {
                 Message::AuthenticationOk => return Ok(()),
                 Message::AuthenticationSasl(body) => {
-                    let offered: Vec<String> =
-                        body.mechanisms().map(|m| Ok(m.to_string())).collect().map_err(lost)?;
+                    let offered: Vec<String> = body
+                        .mechanisms()
+                        .map(|m| Ok(m.to_string()))
+                        .collect()
+                        .map_err(connection_lost)?;
                     if !offered.iter().any(|m| m == SCRAM_SHA_256) {
-                        return Err(unexpected());
+                        return Err(unsupported_login());
                     }
-                    let begun = ScramSha256::new(
+                    let exchange = ScramSha256::new(
                         login.password.reveal().as_bytes(),
                         ChannelBinding::unsupported(),
                     );
                     self.send(|out| {
-                        frontend::sasl_initial_response(SCRAM_SHA_256, begun.message(), out)
+                        frontend::sasl_initial_response(SCRAM_SHA_256, exchange.message(), out)
                     })
                     .await?;
-                    scram = Some(begun);
+                    scram = Some(exchange);
                 }
                 Message::AuthenticationSaslContinue(body) => {
-                    let scram = scram.as_mut().ok_or_else(unexpected)?;
-                    // Thousands of rounds of hashing, once for each terminal.
-                    scram.update(body.data()).map_err(|_| unexpected())?;
+                    let scram = scram.as_mut().ok_or_else(unsupported_login)?;
+                    // This blocks for thousands of rounds of hashing, but only once for each
+                    // terminal.
+                    scram.update(body.data()).map_err(|_| unsupported_login())?;
                     self.send(|out| frontend::sasl_response(scram.message(), out)).await?;
                 }
                 Message::AuthenticationSaslFinal(body) => {
                     scram
                         .as_mut()
-                        .ok_or_else(unexpected)?
+                        .ok_or_else(unsupported_login)?
                         .finish(body.data())
-                        .map_err(|_| unexpected())?;
+                        .map_err(|_| unsupported_login())?;
                 }
                 Message::ErrorResponse(body) => {
-                    return Err(refused(login.whom, &super::describe::failure(body.fields(), "")));
+                    return Err(login_error(
+                        login.node_name,
+                        &super::describe::parse_error(body.fields(), ""),
+                    ));
                 }
                 Message::NoticeResponse(_) => {}
-                _ => return Err(unexpected()),
+                _ => return Err(unsupported_login()),
             }
         }
     }
 
-    async fn ready(&mut self, login: &Login<'_>) -> Result<Cancel> {
-        let mut cancel = Cancel { address: login.address, process: 0, secret: 0 };
+    /// Waits for the first ReadyForQuery, and returns the cancel key that precedes it.
+    async fn wait_until_ready(&mut self, login: &Login<'_>) -> Result<CancelKey> {
+        let mut cancel = CancelKey { address: login.address, process_id: 0, secret: 0 };
         loop {
             match self.next().await? {
                 WireEvent::Message(Message::BackendKeyData(key)) => {
-                    (cancel.process, cancel.secret) = (key.process_id(), key.secret_key())
+                    cancel.process_id = key.process_id();
+                    cancel.secret = key.secret_key();
                 }
                 WireEvent::Message(Message::ReadyForQuery(_)) => return Ok(cancel),
                 WireEvent::Message(Message::ErrorResponse(body)) => {
-                    return Err(refused(login.whom, &super::describe::failure(body.fields(), "")));
+                    return Err(login_error(
+                        login.node_name,
+                        &super::describe::parse_error(body.fields(), ""),
+                    ));
                 }
                 _ => {}
             }
@@ -222,10 +239,10 @@ impl Wire {
     }
 }
 
-fn refused(whom: &str, said: &mainstay_model::console::ConsoleError) -> Error {
-    let text = format!("node {whom} accepts no connections: {}", said.message);
-    match said.code.as_deref() {
-        // Starting, stopping, or full.
+fn login_error(node_name: &str, error: &mainstay_model::console::ConsoleError) -> Error {
+    let text = format!("node {node_name} accepts no connections: {}", error.message);
+    match error.code.as_deref() {
+        // The server is starting, is stopping, or has no free connection.
         Some("57P03" | "57P01" | "53300") => Error::unavailable(ErrorCode::EngineBusy, text),
         _ => Error::failed(
             ErrorCode::EngineLogin,
@@ -234,42 +251,43 @@ fn refused(whom: &str, said: &mainstay_model::console::ConsoleError) -> Error {
     }
 }
 
-fn unexpected() -> Error {
+fn unsupported_login() -> Error {
     Error::failed(
         ErrorCode::EngineLogin,
         "the server requires a login method that Mainstay does not support",
     )
 }
 
-fn lost(e: io::Error) -> Error {
-    let why = if e.kind() == io::ErrorKind::UnexpectedEof {
+fn connection_lost(e: io::Error) -> Error {
+    let reason = if e.kind() == io::ErrorKind::UnexpectedEof {
         "the connection was closed".into()
     } else {
         e.to_string()
     };
-    Error::unavailable(ErrorCode::EngineLost, why)
+    Error::unavailable(ErrorCode::EngineLost, reason)
 }
 
-/// What a running statement is ended with, over a connection of its own.
-pub(super) struct Cancel {
+/// The key that cancels a running statement, which is sent over a separate connection.
+pub(super) struct CancelKey {
     address: SocketAddr,
-    process: i32,
+    process_id: i32,
     secret: i32,
 }
 
 #[async_trait]
-impl Interrupter for Cancel {
+impl Interrupter for CancelKey {
     async fn interrupt(&self) -> Result<()> {
-        let asking = async {
+        let request = async {
             let mut stream = TcpStream::connect(self.address).await?;
             let mut out = BytesMut::new();
-            frontend::cancel_request(self.process, self.secret, &mut out);
+            frontend::cancel_request(self.process_id, self.secret, &mut out);
             stream.write_all(&out).await?;
-            // Closed when it was passed on: what is asked after this is not hit by it.
+            // The server closes the connection once it has passed the request on, so no later
+            // statement is cancelled.
             stream.read_to_end(&mut Vec::new()).await.map(drop)
         };
-        match tokio::time::timeout(CONNECT, asking).await {
-            Ok(asked) => asked.map_err(lost),
+        match tokio::time::timeout(CONNECT_TIMEOUT, request).await {
+            Ok(result) => result.map_err(connection_lost),
             Err(_) => Err(Error::timed_out("the server did not accept the cancel request")),
         }
     }

@@ -7,8 +7,8 @@ use postgres_protocol::message::backend::{DataRowBody, ErrorFields, RowDescripti
 use std::io;
 use tokio_postgres::types::{Kind, Type};
 
-/// Characters of a line that are shown around a place in it.
-const EXCERPT: usize = 200;
+/// The number of characters that are shown around the position of an error.
+const EXCERPT_CHARS: usize = 200;
 
 pub(super) fn columns(body: &RowDescriptionBody) -> io::Result<Vec<ConsoleColumn>> {
     body.fields()
@@ -17,14 +17,14 @@ pub(super) fn columns(body: &RowDescriptionBody) -> io::Result<Vec<ConsoleColumn
             let numeric = known.as_ref().is_some_and(is_numeric);
             Ok(ConsoleColumn {
                 name: field.name().into(),
-                r#type: known.map(|t| named(&t)),
+                r#type: known.map(|t| type_name(&t)),
                 numeric,
             })
         })
         .collect()
 }
 
-fn is_numeric(of: &Type) -> bool {
+fn is_numeric(column_type: &Type) -> bool {
     [
         Type::INT2,
         Type::INT4,
@@ -35,28 +35,28 @@ fn is_numeric(of: &Type) -> bool {
         Type::OID,
         Type::MONEY,
     ]
-    .contains(of)
+    .contains(column_type)
 }
 
-/// `_int4` is what the catalogue calls `int4[]`.
-fn named(of: &Type) -> String {
-    match of.kind() {
+/// Returns a type's name as users write it: `int4[]` for the catalogue's `_int4`.
+fn type_name(column_type: &Type) -> String {
+    match column_type.kind() {
         Kind::Array(inner) => format!("{}[]", inner.name()),
-        _ => of.name().into(),
+        _ => column_type.name().into(),
     }
 }
 
-/// Shortened for a screen, or in full.
+/// Returns the values of a row, shortened for the screen unless `is_full`.
 pub(super) fn values(body: &DataRowBody, is_full: bool) -> io::Result<Vec<Option<String>>> {
     let text = |bytes: &[u8]| match String::from_utf8_lossy(bytes) {
         text if is_full => text.into_owned(),
-        text => short(&text),
+        text => shorten(&text),
     };
     body.ranges().map(|range| Ok(range.map(|r| text(&body.buffer()[r])))).collect()
 }
 
-/// What is longer says that it is.
-fn short(value: &str) -> String {
+/// Shortens a long value, and appends its full size.
+fn shorten(value: &str) -> String {
     if value.len() <= MAX_VALUE_CHARS {
         return value.into();
     }
@@ -67,49 +67,52 @@ fn short(value: &str) -> String {
     cut
 }
 
-/// The texts of a report by their letter.
-fn texts(mut fields: ErrorFields<'_>) -> impl Fn(u8) -> Option<String> {
-    let mut all = Vec::new();
+/// Returns a lookup for the fields of an error or notice, by their type letter.
+fn field_lookup(mut fields: ErrorFields<'_>) -> impl Fn(u8) -> Option<String> {
+    let mut texts = Vec::new();
     while let Ok(Some(field)) = fields.next() {
-        all.push((field.type_(), short(&String::from_utf8_lossy(field.value_bytes()))));
+        texts.push((field.type_(), shorten(&String::from_utf8_lossy(field.value_bytes()))));
     }
-    move |letter| all.iter().find(|(l, _)| *l == letter).map(|(_, text)| text.clone())
+    move |letter| texts.iter().find(|(l, _)| *l == letter).map(|(_, text)| text.clone())
 }
 
-pub(super) fn failure(fields: ErrorFields<'_>, statement: &str) -> ConsoleError {
-    let of = texts(fields);
-    let position = of(b'P').and_then(|p| p.parse().ok());
+pub(super) fn parse_error(fields: ErrorFields<'_>, statement: &str) -> ConsoleError {
+    let field = field_lookup(fields);
+    let position = field(b'P').and_then(|p| p.parse().ok());
     ConsoleError {
-        message: of(b'M')
+        message: field(b'M')
             .unwrap_or_else(|| "the server reported an error without a message".into()),
-        code: of(b'C'),
-        detail: of(b'D'),
-        hint: of(b'H'),
-        place: position.and_then(|p| place(statement, p)),
+        code: field(b'C'),
+        detail: field(b'D'),
+        hint: field(b'H'),
+        place: position.and_then(|p| locate(statement, p)),
     }
 }
 
-pub(super) fn notice(fields: ErrorFields<'_>) -> String {
-    let of = texts(fields);
-    let more =
-        [of(b'D'), of(b'H')].into_iter().flatten().map(|t| format!("; {t}")).collect::<String>();
+pub(super) fn format_notice(fields: ErrorFields<'_>) -> String {
+    let field = field_lookup(fields);
+    let more = [field(b'D'), field(b'H')]
+        .into_iter()
+        .flatten()
+        .map(|t| format!("; {t}"))
+        .collect::<String>();
     format!(
         "{}: {}{more}",
-        of(b'S').unwrap_or_else(|| "NOTICE".into()),
-        of(b'M').unwrap_or_default()
+        field(b'S').unwrap_or_else(|| "NOTICE".into()),
+        field(b'M').unwrap_or_default()
     )
 }
 
-/// The line of the character that the server means, counted from 1 in the whole statement.
-pub(super) fn place(statement: &str, position: usize) -> Option<ErrorPosition> {
+/// Finds the line and column of a `position`, which counts the statement's characters from 1.
+pub(super) fn locate(statement: &str, position: usize) -> Option<ErrorPosition> {
     let mut before = position.checked_sub(1)?;
-    for (at, line) in statement.split('\n').enumerate() {
+    for (index, line) in statement.split('\n').enumerate() {
         let length = line.chars().count();
         if before <= length {
-            let first = before.saturating_sub(EXCERPT / 2);
-            let text = line.chars().skip(first).take(EXCERPT).collect();
+            let first = before.saturating_sub(EXCERPT_CHARS / 2);
+            let text = line.chars().skip(first).take(EXCERPT_CHARS).collect();
             return Some(ErrorPosition {
-                line: at as u32 + 1,
+                line: index as u32 + 1,
                 column: (before - first) as u32 + 1,
                 text,
             });
@@ -126,14 +129,16 @@ mod tests {
     #[test]
     fn a_position_is_a_line_and_a_column_in_characters() {
         let statement = "SELECT 'ä'\n  FORM x;";
-        let of = |position| place(statement, position).map(|p| (p.line, p.column, p.text));
-        assert_eq!(of(1), Some((1, 1, "SELECT 'ä'".into())));
-        assert_eq!(of(14), Some((2, 3, "  FORM x;".into())));
-        assert_eq!((of(0), of(99)), (None, None));
+        let locate_at = |position| {
+            locate(statement, position).map(|found| (found.line, found.column, found.text))
+        };
+        assert_eq!(locate_at(1), Some((1, 1, "SELECT 'ä'".into())));
+        assert_eq!(locate_at(14), Some((2, 3, "  FORM x;".into())));
+        assert_eq!((locate_at(0), locate_at(99)), (None, None));
         let long = format!("SELECT {} x", "1,".repeat(300));
-        let p = place(&long, 608).unwrap();
-        assert!(p.text.chars().count() <= EXCERPT, "{p:?}");
-        assert!(p.text.chars().nth(p.column as usize - 1) == Some(' '), "{p:?}");
+        let found = locate(&long, 608).unwrap();
+        assert!(found.text.chars().count() <= EXCERPT_CHARS, "{found:?}");
+        assert!(found.text.chars().nth(found.column as usize - 1) == Some(' '), "{found:?}");
     }
 
     #[test]
@@ -145,17 +150,17 @@ mod tests {
         let Ok(Some(Message::ErrorResponse(body))) = Message::parse(&mut bytes) else {
             panic!("{bytes:?}")
         };
-        let said = failure(body.fields(), "");
+        let error = parse_error(body.fields(), "");
         assert_eq!(
-            (said.message.as_str(), said.code.as_deref(), bytes.len()),
+            (error.message.as_str(), error.code.as_deref(), bytes.len()),
             ("not allowed", Some("28000"), 0)
         );
     }
 
     #[test]
     fn a_long_value_is_cut_and_says_so() {
-        assert_eq!(short("ä"), "ä");
-        let cut = short(&"ä".repeat(MAX_VALUE_CHARS + 1));
+        assert_eq!(shorten("ä"), "ä");
+        let cut = shorten(&"ä".repeat(MAX_VALUE_CHARS + 1));
         assert!(
             cut.ends_with(&format!("… ({} bytes in total)", 2 * (MAX_VALUE_CHARS + 1))),
             "{}",

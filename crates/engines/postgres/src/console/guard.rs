@@ -9,54 +9,55 @@ pub(super) struct SqlGuardContext {
     pub user: String,
 }
 
-const KEPT: &str = "Mainstay needs its own accounts to run the cluster; they cannot be changed";
+const OWN_ACCOUNTS_MESSAGE: &str =
+    "Mainstay needs its own accounts to run the cluster; they cannot be changed";
 
-/// Why a statement is not asked, and what does it instead.
-pub(super) fn refuses(about: &SqlGuardContext, statement: &str) -> Option<String> {
+/// Returns the reason why a statement is refused, with the alternative to use.
+pub(super) fn refusal_reason(context: &SqlGuardContext, statement: &str) -> Option<String> {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let cluster = &about.cluster;
+    let cluster = &context.cluster;
     match words.as_slice() {
         ["alter", "system", ..] => Some(format!(
             "change server settings with `mainstay cluster settings {cluster} --set NAME=VALUE`"
         )),
         ["alter", "role" | "user", name, rest @ ..]
-            if is_user(about, name) && touches_login(rest) =>
+            if is_cluster_user(context, name) && changes_login(rest) =>
         {
             Some(format!(
                 "change the password of {} with `mainstay cluster rotate {cluster}`, so that Mainstay knows the new one",
-                about.user
+                context.user
             ))
         }
         ["alter" | "drop" | "reassign", "role" | "user" | "group" | "owned", rest @ ..]
-            if rest.iter().any(|w| is_ours(w)) =>
+            if rest.iter().any(|word| is_mainstay_role(word)) =>
         {
-            Some(KEPT.into())
+            Some(OWN_ACCOUNTS_MESSAGE.into())
         }
         ["grant" | "revoke", rest @ ..]
-            if !rest.contains(&"on") && rest.iter().any(|w| is_ours(w)) =>
+            if !rest.contains(&"on") && rest.iter().any(|word| is_mainstay_role(word)) =>
         {
-            Some(KEPT.into())
+            Some(OWN_ACCOUNTS_MESSAGE.into())
         }
         ["set", "session", "authorization", ..] => Some(
             "a terminal always uses the cluster's user; change to one of its roles with SET ROLE"
                 .into(),
         ),
-        ["set", rest @ ..] if takes_role(rest) => {
+        ["set", rest @ ..] if sets_mainstay_role(rest) => {
             Some("Mainstay's own accounts cannot be used here".into())
         }
         ["set", "client_encoding" | "names", ..]
         | ["set", "local" | "session", "client_encoding" | "names", ..] => {
             Some("a terminal always uses UTF-8".into())
         }
-        ["copy", rest @ ..] => copies(rest, cluster),
+        ["copy", rest @ ..] => copy_refusal(rest, cluster),
         ["load", ..] => Some("a terminal cannot load libraries".into()),
         _ => None,
     }
 }
 
-/// All of a table or more than that.
-pub(super) fn deletes(statement: &str) -> bool {
+/// Whether the statement deletes all rows of a table, or more than that.
+pub(super) fn is_destructive(statement: &str) -> bool {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
@@ -66,22 +67,23 @@ pub(super) fn deletes(statement: &str) -> bool {
     }
 }
 
-/// `SET [SESSION | LOCAL] ROLE mainstay…`.
-fn takes_role(rest: &[&str]) -> bool {
+/// Whether the words after `SET` are `[SESSION | LOCAL] ROLE mainstay…`.
+fn sets_mainstay_role(rest: &[&str]) -> bool {
     match rest {
-        ["session" | "local", rest @ ..] => takes_role(rest),
-        ["role", rest @ ..] => rest.iter().any(|w| is_ours(w)),
+        ["session" | "local", rest @ ..] => sets_mainstay_role(rest),
+        ["role", rest @ ..] => rest.iter().any(|word| is_mainstay_role(word)),
         _ => false,
     }
 }
 
-/// Programs and files of the host are the server's user's, whoever asks.
-fn copies(rest: &[&str], cluster: &str) -> Option<String> {
-    let to = rest.iter().rposition(|w| matches!(*w, "from" | "to"))?;
-    match rest.get(to + 1).copied() {
+/// Refuses a `COPY` that uses a program, a file or standard input. Programs and files would be
+/// accessed as the server's operating-system user.
+fn copy_refusal(rest: &[&str], cluster: &str) -> Option<String> {
+    let direction = rest.iter().rposition(|word| matches!(*word, "from" | "to"))?;
+    match rest.get(direction + 1).copied() {
         Some("program") => Some("a terminal cannot start programs".into()),
         Some("stdout") => None,
-        Some("stdin") => Some(loads(cluster)),
+        Some("stdin") => Some(loading_message(cluster)),
         _ => Some(
             "a terminal cannot access files on the host; use COPY … TO STDOUT, or your own client"
                 .into(),
@@ -89,29 +91,31 @@ fn copies(rest: &[&str], cluster: &str) -> Option<String> {
     }
 }
 
-/// Also where somebody pipes a dump in.
-pub(super) fn loads(cluster: &str) -> String {
+/// Returns the message for an attempt to load data, such as a dump that is piped in.
+pub(super) fn loading_message(cluster: &str) -> String {
     format!(
         "a terminal cannot load data; load a dump with `psql URL <FILE`; `mainstay cluster credentials {cluster}` shows the URL"
     )
 }
 
-fn is_user(about: &SqlGuardContext, name: &str) -> bool {
-    name == about.user || matches!(name, "current_user" | "session_user" | "current_role")
+fn is_cluster_user(context: &SqlGuardContext, name: &str) -> bool {
+    name == context.user || matches!(name, "current_user" | "session_user" | "current_role")
 }
 
-fn is_ours(word: &str) -> bool {
+fn is_mainstay_role(word: &str) -> bool {
     [ADMIN, REPLICATION].contains(&word)
 }
 
-fn touches_login(rest: &[&str]) -> bool {
-    rest.iter().any(|w| matches!(*w, "password" | "nologin" | "valid" | "rename" | "connection"))
+fn changes_login(rest: &[&str]) -> bool {
+    rest.iter()
+        .any(|word| matches!(*word, "password" | "nologin" | "valid" | "rename" | "connection"))
 }
 
-/// The statement's words outside of quotes and comments, in lower case; quoted names as they are.
+/// Returns the statement's words outside of strings and comments, in lower case. Quoted names keep
+/// their case.
 fn words(statement: &str) -> Vec<String> {
-    /// Enough for what is looked for.
-    const MOST: usize = 400;
+    /// The keywords that matter are within this many words.
+    const MAX_WORDS: usize = 400;
     let mut words = Vec::new();
     let mut chars = statement.chars().peekable();
     while let Some(c) = chars.next() {
@@ -129,7 +133,7 @@ fn words(statement: &str) -> Vec<String> {
             }
             _ => {}
         }
-        if words.len() >= MOST {
+        if words.len() >= MAX_WORDS {
             break;
         }
     }
@@ -142,13 +146,19 @@ fn skip_to(chars: &mut impl Iterator<Item = char>, end: char) {
 
 fn skip_comment(chars: &mut impl Iterator<Item = char>) {
     let mut depth = 1;
-    let mut before = ' ';
+    let mut previous = ' ';
     chars.next();
     for c in chars {
-        match (before, c) {
-            ('/', '*') => (depth, before) = (depth + 1, ' '),
-            ('*', '/') => (depth, before) = (depth - 1, ' '),
-            _ => before = c,
+        match (previous, c) {
+            ('/', '*') => {
+                depth += 1;
+                previous = ' ';
+            }
+            ('*', '/') => {
+                depth -= 1;
+                previous = ' ';
+            }
+            _ => previous = c,
         }
         if depth == 0 {
             return;
@@ -161,28 +171,31 @@ mod tests {
     use super::*;
 
     fn refused(statement: &str) -> Option<String> {
-        refuses(&SqlGuardContext { cluster: "my-shop".into(), user: "my_shop".into() }, statement)
+        refusal_reason(
+            &SqlGuardContext { cluster: "my-shop".into(), user: "my_shop".into() },
+            statement,
+        )
     }
 
     #[test]
     fn what_empties_a_table_is_asked_about() {
-        for all in [
+        for destructive in [
             "DROP TABLE t;",
             "drop /* x */ schema public cascade;",
             "DROP DATABASE d;",
             "TRUNCATE t;",
             "DELETE FROM t;",
         ] {
-            assert!(deletes(all), "{all}");
+            assert!(is_destructive(destructive), "{destructive}");
         }
-        for fine in [
+        for harmless in [
             "DELETE FROM t WHERE a = 1;",
             "DROP INDEX i;",
             "SELECT 'drop table t';",
             "INSERT INTO t VALUES (1);",
             "",
         ] {
-            assert!(!deletes(fine), "{fine}");
+            assert!(!is_destructive(harmless), "{harmless}");
         }
     }
 
@@ -205,8 +218,8 @@ mod tests {
             ("LOAD 'x';", "cannot load libraries"),
             ("SET client_encoding = 'LATIN1';", "UTF-8"),
         ] {
-            let why = refused(statement).unwrap_or_else(|| panic!("{statement}"));
-            assert!(why.contains(part), "{statement}: {why}");
+            let reason = refused(statement).unwrap_or_else(|| panic!("{statement}"));
+            assert!(reason.contains(part), "{statement}: {reason}");
         }
     }
 

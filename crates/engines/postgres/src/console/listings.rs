@@ -3,7 +3,7 @@
 
 use crate::connect::literal;
 
-const OWN_SCHEMAS: &str =
+const USER_SCHEMAS: &str =
     "schema <> 'information_schema' AND schema !~ '^(pg_(?!temp_)|_timescaledb_|timescaledb_)'";
 
 const DATABASES: &str = "SELECT datname AS name, pg_get_userbyid(datdba) AS owner, pg_encoding_to_char(encoding) AS encoding
@@ -64,8 +64,8 @@ fn relations(kinds: &str, has_sizes: bool) -> String {
     )
 }
 
-/// Columns, constraints, indexes and triggers are one result, since scripts get one result for each
-/// statement.
+/// Returns the query for `\d NAME`. Columns, constraints, indexes and triggers are one result,
+/// since scripts get one result for each statement.
 fn definition(name: &str) -> String {
     let table = format!("{}::text::regclass", literal(name));
     format!(
@@ -92,12 +92,13 @@ fn by_name(listing: &str, pattern: &str) -> String {
     )
 }
 
-/// The system's schemas are listed only if the pattern names a schema.
+/// Filters a listing by a pattern for schema and name. The system's schemas are listed only if the
+/// pattern names a schema.
 fn in_schemas(listing: &str, pattern: &str) -> String {
     let mut parts = like_patterns(pattern);
     let name = literal(&parts.pop().unwrap_or_default());
     let schemas = if parts.is_empty() {
-        OWN_SCHEMAS.to_string()
+        USER_SCHEMAS.to_string()
     } else {
         format!("schema LIKE {}", literal(&parts.join(".")))
     };

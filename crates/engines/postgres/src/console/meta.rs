@@ -1,6 +1,6 @@
 //! The console's built-in commands: help, quit, and the error for unsupported `psql` commands.
 
-use super::guard::loads;
+use super::guard::loading_message;
 use mainstay_drivers::{Result, console::ConsoleSink};
 use mainstay_model::{
     Error, ErrorCode,
@@ -19,14 +19,14 @@ These commands accept a pattern, such as ord* or public.*:
   \\di, \\ds, \\df      list indexes, sequences, functions
   \\l, \\dn, \\du, \\dx  list databases, schemas, roles, extensions";
 
-/// A line of its own that is no SQL.
-pub(super) fn is_one(line: &str) -> bool {
+/// Whether the line is a console command, and not SQL.
+pub(super) fn is_command(line: &str) -> bool {
     let word = line.trim().trim_end_matches(';').trim();
     word.starts_with('\\') || ["exit", "quit", "help"].iter().any(|w| word.eq_ignore_ascii_case(w))
 }
 
-/// The database that a line `\c NAME` names, with or without quotes.
-pub(super) fn database(line: &str) -> Option<String> {
+/// Returns the database that a line `\c NAME` names, with or without quotes.
+pub(super) fn connect_target(line: &str) -> Option<String> {
     let (command, name) = line.trim().split_once(' ')?;
     let name = name.trim_end_matches(';').trim();
     let unquoted = name
@@ -37,22 +37,26 @@ pub(super) fn database(line: &str) -> Option<String> {
         .then(|| unquoted.unwrap_or_else(|| name.into()))
 }
 
-pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn ConsoleSink) -> Result<()> {
+pub(super) async fn run_command(
+    line: &str,
+    cluster: &str,
+    sink: &mut dyn ConsoleSink,
+) -> Result<()> {
     let word = line.trim().trim_end_matches(';').trim().to_ascii_lowercase();
     match word.as_str() {
         "exit" | "quit" | "\\q" => Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
         "help" | "\\?" | "\\h" => {
-            to.send(ConsoleOutput::Text { text: HELP.into() }).await?;
-            to.send(ConsoleOutput::Done(ConsoleDone::default())).await
+            sink.send(ConsoleOutput::Text { text: HELP.into() }).await?;
+            sink.send(ConsoleOutput::Done(ConsoleDone::default())).await
         }
-        // The first and the last line of what `pg_dump` writes.
+        // These are the first and the last line of a dump by `pg_dump`.
         dump if dump.starts_with("\\restrict") || dump.starts_with("\\unrestrict") => {
-            to.send(ConsoleOutput::refused(loads(cluster))).await
+            sink.send(ConsoleOutput::refused(loading_message(cluster))).await
         }
         _ => {
             let shown =
                 mainstay_model::error::sanitize(line.split_whitespace().next().unwrap_or_default());
-            to.send(ConsoleOutput::refused(format!(
+            sink.send(ConsoleOutput::refused(format!(
                 "{shown} is not one of the psql commands that this terminal has; `help` lists them"
             )))
             .await
@@ -62,15 +66,15 @@ pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn ConsoleSink) 
 
 #[cfg(test)]
 mod tests {
-    use super::is_one;
+    use super::is_command;
 
     #[test]
     fn commands_stand_alone_on_their_line() {
-        for one in ["\\d", " \\! id", "exit", "QUIT;", "help", "\\q"] {
-            assert!(is_one(one), "{one}");
+        for command in ["\\d", " \\! id", "exit", "QUIT;", "help", "\\q"] {
+            assert!(is_command(command), "{command}");
         }
-        for none in ["select 1; \\q", "exits", "select '\\d';", "", "help me"] {
-            assert!(!is_one(none), "{none}");
+        for other in ["select 1; \\q", "exits", "select '\\d';", "", "help me"] {
+            assert!(!is_command(other), "{other}");
         }
     }
 }

@@ -16,8 +16,8 @@ pub(super) use split::Splitter;
 
 use crate::{Postgres, access::port, connect::cluster_database};
 use async_trait::async_trait;
-use connection::{Cancel, Wire, WireEvent};
-use describe::{columns, failure, notice, values};
+use connection::{CancelKey, Wire, WireEvent};
+use describe::{columns, format_notice, parse_error, values};
 use mainstay_drivers::{
     Result,
     console::{Console, ConsoleSession, ConsoleSink, Interrupter},
@@ -34,7 +34,7 @@ use postgres_protocol::message::{backend::Message, frontend};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::Mutex;
 
-/// Rows and bytes that are passed on together.
+/// The most rows and bytes that are sent to the terminal in one batch.
 const BATCH_ROWS: usize = 100;
 const BATCH_BYTES: usize = 64 << 10;
 
@@ -58,7 +58,7 @@ impl Console for Postgres {
             language: ConsoleLanguage::Sql,
             writable,
         };
-        let about = guard::SqlGuardContext {
+        let guard_context = guard::SqlGuardContext {
             cluster: node.plan.cluster_name.to_string(),
             user: user.user.clone(),
         };
@@ -66,14 +66,14 @@ impl Console for Postgres {
             node: node.clone(),
             wire,
             opened,
-            about,
+            guard_context,
             cancel: Arc::new(CancelSlot(Mutex::new(Arc::new(cancel)))),
             splitter: Splitter::default(),
         }))
     }
 }
 
-async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
+async fn log_in(node: &Node, database: &str) -> Result<(Wire, CancelKey)> {
     let user = &node.plan.accounts.user;
     let address = (node.plan.address, port(node)).into();
     connection::connect(&connection::Login {
@@ -81,13 +81,13 @@ async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
         user: &user.user,
         database,
         password: &user.password,
-        whom: &node.plan.name,
+        node_name: &node.plan.name,
     })
     .await
 }
 
-/// Cancels in the connection that the terminal has now.
-struct CancelSlot(Mutex<Arc<Cancel>>);
+/// The cancel key of the terminal's current connection.
+struct CancelSlot(Mutex<Arc<CancelKey>>);
 
 #[async_trait]
 impl Interrupter for CancelSlot {
@@ -98,14 +98,15 @@ impl Interrupter for CancelSlot {
 }
 
 impl PostgresConsole {
-    /// If that fails, the terminal stays where it is.
+    /// Connects to another database. If that fails, the terminal keeps its connection.
     async fn change_database(&mut self, database: String) -> ConsoleOutput {
         if self.wire.status() != b'I' {
             return ConsoleOutput::refused("end the transaction with COMMIT or ROLLBACK first");
         }
         match log_in(&self.node, &database).await {
             Ok((wire, cancel)) => {
-                (self.wire, self.opened.database) = (wire, Some(database));
+                self.wire = wire;
+                self.opened.database = Some(database);
                 *self.cancel.0.lock().await = Arc::new(cancel);
                 ConsoleOutput::Done(ConsoleDone::default())
             }
@@ -118,7 +119,7 @@ struct PostgresConsole {
     node: Node,
     wire: Wire,
     opened: ConsoleOpened,
-    about: guard::SqlGuardContext,
+    guard_context: guard::SqlGuardContext,
     cancel: Arc<CancelSlot>,
     splitter: Splitter,
 }
@@ -131,15 +132,15 @@ impl ConsoleSession for PostgresConsole {
 
     fn prompt(&self) -> ConsolePrompt {
         let more = self.splitter.is_unfinished();
-        let mark = match self.wire.status() {
+        let transaction_mark = match self.wire.status() {
             b'T' => "*",
             b'E' => "!",
             _ => "",
         };
-        let turn = if more { "-" } else { "=" };
+        let continuation = if more { "-" } else { "=" };
         let database = self.opened.database.as_deref().unwrap_or_default();
         ConsolePrompt {
-            text: format!("{database}{turn}{mark}> "),
+            text: format!("{database}{continuation}{transaction_mark}> "),
             more,
             in_transaction: self.wire.status() != b'I',
             confirm: None,
@@ -147,84 +148,86 @@ impl ConsoleSession for PostgresConsole {
     }
 
     fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
-        if !self.splitter.is_unfinished() && meta::is_one(line) {
+        if !self.splitter.is_unfinished() && meta::is_command(line) {
             return Ok(vec![line.trim().to_string()]);
         }
         if self.splitter.len() + line.len() > MAX_STATEMENT_BYTES {
-            let why = format!(
+            let reason = format!(
                 "a statement can have at most {} KiB; load data with COPY from your own client",
                 MAX_STATEMENT_BYTES >> 10
             );
-            return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, why));
+            return Err(Error::new(ErrorKind::TooLarge, ErrorCode::TooLarge, reason));
         }
-        Ok(self.splitter.line(line))
+        Ok(self.splitter.push_line(line))
     }
 
     fn clear_input(&mut self) {
         self.splitter = Splitter::default();
     }
 
-    /// What can still be rolled back is not asked about.
+    /// A statement in a transaction needs no confirmation, as it can be rolled back.
     fn is_destructive(&self, statement: &str) -> bool {
-        self.wire.status() == b'I' && guard::deletes(statement)
+        self.wire.status() == b'I' && guard::is_destructive(statement)
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
-        if let Some(database) = meta::database(statement) {
-            return to.send(self.change_database(database).await).await;
+    async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
+        if let Some(database) = meta::connect_target(statement) {
+            return sink.send(self.change_database(database).await).await;
         }
         let listing = listings::query(statement);
-        if listing.is_none() && meta::is_one(statement) {
-            return meta::answer(statement, &self.about.cluster, to).await;
+        if listing.is_none() && meta::is_command(statement) {
+            return meta::run_command(statement, &self.guard_context.cluster, sink).await;
         }
-        if let Some(why) = guard::refuses(&self.about, statement) {
-            return to.send(ConsoleOutput::refused(why)).await;
+        if let Some(reason) = guard::refusal_reason(&self.guard_context, statement) {
+            return sink.send(ConsoleOutput::refused(reason)).await;
         }
         if statement.contains('\0') {
-            return to.send(ConsoleOutput::refused("a statement cannot contain zero bytes")).await;
+            return sink
+                .send(ConsoleOutput::refused("a statement cannot contain zero bytes"))
+                .await;
         }
-        let begun = Instant::now();
-        self.wire.copies_in_parts = to.wants_full_output();
+        let started = Instant::now();
+        self.wire.copies_in_parts = sink.wants_full_output();
         self.wire.send(|out| frontend::query(listing.as_deref().unwrap_or(statement), out)).await?;
-        let mut answer = StatementOutput::new(statement, to, begun);
+        let mut output = StatementOutput::new(statement, sink, started);
         loop {
-            let came = match self.wire.next().await {
-                Ok(came) => came,
-                Err(e) => return Err(answer.broken(e).await),
+            let event = match self.wire.next().await {
+                Ok(event) => event,
+                Err(e) => return Err(output.connection_error(e).await),
             };
-            match came {
+            match event {
                 WireEvent::Message(Message::ReadyForQuery(_)) => break,
                 WireEvent::Message(Message::CopyInResponse(_)) => {
                     self.wire
                         .send(|out| frontend::copy_fail("a terminal cannot send data", out))
                         .await?;
                 }
-                WireEvent::Message(message) => answer.heard(message).await?,
-                WireEvent::Copied(part) => answer.to.send_raw(&part).await?,
-                WireEvent::TooLong(length) => answer.too_long(length),
+                WireEvent::Message(message) => output.handle_message(message).await?,
+                WireEvent::Copied(part) => output.sink.send_raw(&part).await?,
+                WireEvent::TooLong(length) => output.record_skipped(length),
             }
         }
-        answer.end().await
+        output.finish().await
     }
 
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
             match self.wire.next().await? {
-                WireEvent::Message(Message::NotificationResponse(n)) => {
-                    let channel = n.channel().unwrap_or_default();
+                WireEvent::Message(Message::NotificationResponse(body)) => {
+                    let channel = body.channel().unwrap_or_default();
                     return Ok(ConsoleOutput::notice(format!(
                         "notification on \"{channel}\": {}",
-                        n.message().unwrap_or_default()
+                        body.message().unwrap_or_default()
                     )));
                 }
-                WireEvent::Message(Message::NoticeResponse(n)) => {
-                    return Ok(ConsoleOutput::notice(notice(n.fields())));
+                WireEvent::Message(Message::NoticeResponse(body)) => {
+                    return Ok(ConsoleOutput::notice(format_notice(body.fields())));
                 }
-                // The last word of a server that stops, or that was told to end this session.
+                // A server sends this error when it shuts down, or when the session is terminated.
                 WireEvent::Message(Message::ErrorResponse(e)) => {
                     return Err(Error::unavailable(
                         ErrorCode::EngineLost,
-                        failure(e.fields(), "").message,
+                        parse_error(e.fields(), "").message,
                     ));
                 }
                 WireEvent::Message(_) | WireEvent::Copied(_) | WireEvent::TooLong(_) => {}
@@ -237,46 +240,46 @@ impl ConsoleSession for PostgresConsole {
     }
 }
 
-/// What one statement says, as it comes. It ends with one word, although the server may say
-/// several.
+/// Forwards the output of one statement as it arrives. It ends with one result, although the server
+/// may send several.
 struct StatementOutput<'a> {
     statement: &'a str,
-    to: &'a mut dyn ConsoleSink,
-    begun: Instant,
+    sink: &'a mut dyn ConsoleSink,
+    started: Instant,
     rows: Vec<Vec<Option<String>>>,
     bytes: usize,
-    counted: u64,
+    row_count: u64,
     has_rows: bool,
-    /// Rows or lines that were too large to be held.
-    passed_over: Option<usize>,
-    end: Option<ConsoleOutput>,
+    /// The size of the largest row that was too large to buffer.
+    largest_skipped: Option<usize>,
+    result: Option<ConsoleOutput>,
 }
 
 impl<'a> StatementOutput<'a> {
-    fn new(statement: &'a str, to: &'a mut dyn ConsoleSink, begun: Instant) -> Self {
+    fn new(statement: &'a str, sink: &'a mut dyn ConsoleSink, started: Instant) -> Self {
         StatementOutput {
             statement,
-            to,
-            begun,
+            sink,
+            started,
             rows: vec![],
             bytes: 0,
-            counted: 0,
+            row_count: 0,
             has_rows: false,
-            passed_over: None,
-            end: None,
+            largest_skipped: None,
+            result: None,
         }
     }
 
-    async fn heard(&mut self, message: Message) -> Result<()> {
+    async fn handle_message(&mut self, message: Message) -> Result<()> {
         match message {
             Message::RowDescription(body) => {
                 self.has_rows = true;
                 let columns = columns(&body)?;
-                self.to.send(ConsoleOutput::Columns { columns }).await
+                self.sink.send(ConsoleOutput::Columns { columns }).await
             }
             Message::DataRow(body) => {
-                self.counted += 1;
-                let row = values(&body, self.to.wants_full_output())?;
+                self.row_count += 1;
+                let row = values(&body, self.sink.wants_full_output())?;
                 self.bytes += row.iter().flatten().map(String::len).sum::<usize>();
                 self.rows.push(row);
                 if self.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES {
@@ -285,48 +288,50 @@ impl<'a> StatementOutput<'a> {
                     Ok(())
                 }
             }
-            Message::CopyData(body) => self.to.send_raw(body.data()).await,
+            Message::CopyData(body) => self.sink.send_raw(body.data()).await,
             Message::CommandComplete(body) => {
                 self.flush().await?;
                 let tag = body.tag()?.to_string();
-                self.end = Some(ConsoleOutput::Done(ConsoleDone {
+                self.result = Some(ConsoleOutput::Done(ConsoleDone {
                     tag: Some(tag),
                     ..ConsoleDone::default()
                 }));
                 Ok(())
             }
             Message::EmptyQueryResponse => {
-                self.end = Some(ConsoleOutput::Done(ConsoleDone::default()));
+                self.result = Some(ConsoleOutput::Done(ConsoleDone::default()));
                 Ok(())
             }
             Message::ErrorResponse(body) => {
                 self.flush().await?;
-                self.end = Some(ConsoleOutput::Error(failure(body.fields(), self.statement)));
+                self.result =
+                    Some(ConsoleOutput::Error(parse_error(body.fields(), self.statement)));
                 Ok(())
             }
             Message::NoticeResponse(body) => {
-                self.to.send(ConsoleOutput::notice(notice(body.fields()))).await
+                self.sink.send(ConsoleOutput::notice(format_notice(body.fields()))).await
             }
             _ => Ok(()),
         }
     }
 
-    /// The connection went. What the server said last tells more than that.
-    async fn broken(mut self, e: Error) -> Error {
-        match self.end.take() {
-            Some(ConsoleOutput::Error(said)) => {
-                let why = said.message.clone();
-                let _ = self.to.send(ConsoleOutput::Error(said)).await;
-                Error::unavailable(ErrorCode::EngineLost, why)
+    /// Returns the error for a lost connection. The server's last error, if there is one, explains
+    /// more.
+    async fn connection_error(mut self, e: Error) -> Error {
+        match self.result.take() {
+            Some(ConsoleOutput::Error(error)) => {
+                let reason = error.message.clone();
+                let _ = self.sink.send(ConsoleOutput::Error(error)).await;
+                Error::unavailable(ErrorCode::EngineLost, reason)
             }
             _ => e,
         }
     }
 
-    /// A row is counted although it is not held.
-    fn too_long(&mut self, length: usize) {
-        self.counted += u64::from(self.has_rows);
-        self.passed_over = Some(self.passed_over.unwrap_or(0).max(length));
+    /// Records a row that was too large to buffer. It still counts as a row.
+    fn record_skipped(&mut self, length: usize) {
+        self.row_count += u64::from(self.has_rows);
+        self.largest_skipped = Some(self.largest_skipped.unwrap_or(0).max(length));
     }
 
     async fn flush(&mut self) -> Result<()> {
@@ -334,26 +339,26 @@ impl<'a> StatementOutput<'a> {
             return Ok(());
         }
         self.bytes = 0;
-        self.to.send(ConsoleOutput::Rows { rows: std::mem::take(&mut self.rows) }).await
+        self.sink.send(ConsoleOutput::Rows { rows: std::mem::take(&mut self.rows) }).await
     }
 
-    async fn end(mut self) -> Result<()> {
+    async fn finish(mut self) -> Result<()> {
         self.flush().await?;
-        let end = match self.end.take() {
+        let result = match self.result.take() {
             Some(ConsoleOutput::Done(done)) => ConsoleOutput::Done(ConsoleDone {
-                rows: self.has_rows.then_some(self.counted),
-                cut: self.passed_over.map(|n| {
+                rows: self.has_rows.then_some(self.row_count),
+                cut: self.largest_skipped.map(|bytes| {
                     format!(
                         "truncated: a row of {} MiB is too large to show; select fewer columns or part of a value, or use COPY in a script",
-                        n >> 20
+                        bytes >> 20
                     )
                 }),
-                seconds: self.begun.elapsed().as_secs_f64(),
+                seconds: self.started.elapsed().as_secs_f64(),
                 ..done
             }),
             Some(error) => error,
-            None => ConsoleOutput::Done(ConsoleDone { seconds: self.begun.elapsed().as_secs_f64(), ..ConsoleDone::default() }),
+            None => ConsoleOutput::Done(ConsoleDone { seconds: self.started.elapsed().as_secs_f64(), ..ConsoleDone::default() }),
         };
-        self.to.send(end).await
+        self.sink.send(result).await
     }
 }

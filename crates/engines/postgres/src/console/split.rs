@@ -1,92 +1,94 @@
-//! Where a statement ends: at a semicolon outside of quotes, comments, parentheses and the body of
-//! an SQL function, as `psql` sees it.
+//! Splits SQL into statements as `psql` does: at each semicolon outside of quotes, comments,
+//! parentheses and the body of an SQL function.
 
 use std::ops::Range;
 
-/// Lines of a statement that is not whole yet.
+/// Collects the lines of a statement until it is complete.
 #[derive(Default)]
 pub(crate) struct Splitter {
     text: String,
-    at: SqlLexerState,
+    state: SqlLexerState,
     parens: u32,
-    /// There is more than space and comments.
+    /// Whether the text has more than spaces and comments.
     has_code: bool,
-    /// The first words of the statement, to know the one kind that has semicolons inside.
+    /// The first words of the statement, which show whether it creates a routine with semicolons in
+    /// its body.
     words: Vec<String>,
-    /// `BEGIN`s and `CASE`s that are open in it.
+    /// The number of open `BEGIN` and `CASE` blocks in that body.
     blocks: u32,
-    /// A backslash escapes in every string, as after `SET standard_conforming_strings = off`.
+    /// Whether a backslash escapes in every string, as after `SET standard_conforming_strings =
+    /// off`.
     pub has_escapes: bool,
 }
 
-/// What stands around the next character.
+/// The quote or comment that the next character is in.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 enum SqlLexerState {
     #[default]
     Plain,
-    Single {
+    SingleQuoted {
         escapes: bool,
     },
-    Double,
-    Dollar(String),
-    Block(u32),
+    DoubleQuoted,
+    DollarQuoted(String),
+    BlockComment(u32),
 }
 
 impl Splitter {
     pub fn is_unfinished(&self) -> bool {
-        self.has_code || self.at != SqlLexerState::Plain
+        self.has_code || self.state != SqlLexerState::Plain
     }
 
     pub fn len(&self) -> usize {
         self.text.len()
     }
 
-    /// One more line, and the statements that are whole with it.
-    pub fn line(&mut self, line: &str) -> Vec<String> {
+    /// Adds a line, and returns the statements that it completes.
+    pub fn push_line(&mut self, line: &str) -> Vec<String> {
         let chars: Vec<char> = line.chars().chain(['\n']).collect();
-        let mut at = 0;
-        let mut whole = Vec::new();
-        while at < chars.len() {
-            let taken = self.step(&chars[at..]);
-            self.text.extend(&chars[at..at + taken]);
-            at += taken;
+        let mut index = 0;
+        let mut statements = Vec::new();
+        while index < chars.len() {
+            let taken = self.step(&chars[index..]);
+            self.text.extend(&chars[index..index + taken]);
+            index += taken;
             let ends = taken == 1
-                && chars[at - 1] == ';'
-                && self.at == SqlLexerState::Plain
+                && chars[index - 1] == ';'
+                && self.state == SqlLexerState::Plain
                 && self.parens == 0
                 && self.blocks == 0;
             if ends {
-                let whole_one = self.reset();
-                // Semicolons with nothing before them are nothing.
-                whole.extend(whole_one.has_code.then(|| whole_one.text.trim().to_string()));
+                let completed = self.reset();
+                // An empty statement is skipped.
+                statements.extend(completed.has_code.then(|| completed.text.trim().to_string()));
             }
         }
         if !self.is_unfinished() {
             self.reset();
         }
-        whole
+        statements
     }
 
     fn reset(&mut self) -> Splitter {
         std::mem::replace(self, Splitter { has_escapes: self.has_escapes, ..Splitter::default() })
     }
 
-    /// The words, quoted texts and signs of a statement, without spaces and comments, as ranges of
-    /// its bytes.
+    /// Returns the byte ranges of a statement's words, quoted texts and punctuation, without spaces
+    /// and comments.
     pub fn tokens(&self, statement: &str) -> impl Iterator<Item = Range<usize>> + use<> {
-        let mut reader = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
+        let mut lexer = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
         let chars = statement.chars().collect::<Vec<_>>();
-        let mut at = 0;
+        let mut index = 0;
         let mut byte = 0;
         std::iter::from_fn(move || {
             let mut start = byte;
-            reader.has_code = false;
-            while at < chars.len() {
-                let taken = reader.step(&chars[at..]);
-                byte += chars[at..at + taken].iter().map(|c| c.len_utf8()).sum::<usize>();
-                at += taken;
-                match reader.at {
-                    SqlLexerState::Plain if reader.has_code => return Some(start..byte),
+            lexer.has_code = false;
+            while index < chars.len() {
+                let taken = lexer.step(&chars[index..]);
+                byte += chars[index..index + taken].iter().map(|c| c.len_utf8()).sum::<usize>();
+                index += taken;
+                match lexer.state {
+                    SqlLexerState::Plain if lexer.has_code => return Some(start..byte),
                     SqlLexerState::Plain => start = byte,
                     _ => {}
                 }
@@ -95,26 +97,26 @@ impl Splitter {
         })
     }
 
-    /// Looks at what comes next, and says how many characters of it belong together.
+    /// Advances the lexer by one unit at the start of `next`, and returns its length in characters.
     fn step(&mut self, next: &[char]) -> usize {
         let pair = (next[0], next.get(1).copied().unwrap_or('\n'));
-        match (&mut self.at, pair) {
-            (SqlLexerState::Plain, _) => return self.plain(next, pair),
-            (SqlLexerState::Single { escapes: true }, ('\\', _)) => return next.len().min(2),
-            (SqlLexerState::Single { .. }, ('\'', '\'')) | (SqlLexerState::Double, ('"', '"')) => {
+        match (&mut self.state, pair) {
+            (SqlLexerState::Plain, _) => return self.step_plain(next, pair),
+            (SqlLexerState::SingleQuoted { escapes: true }, ('\\', _)) => return next.len().min(2),
+            (SqlLexerState::SingleQuoted { .. }, ('\'', '\''))
+            | (SqlLexerState::DoubleQuoted, ('"', '"')) => {
                 return 2;
             }
-            (SqlLexerState::Single { .. }, ('\'', _)) | (SqlLexerState::Double, ('"', _)) => {
-                self.at = SqlLexerState::Plain
-            }
-            (SqlLexerState::Block(_), ('/', '*')) => self.deeper(1),
-            (SqlLexerState::Block(_), ('*', '/')) => {
-                self.deeper(-1);
+            (SqlLexerState::SingleQuoted { .. }, ('\'', _))
+            | (SqlLexerState::DoubleQuoted, ('"', _)) => self.state = SqlLexerState::Plain,
+            (SqlLexerState::BlockComment(_), ('/', '*')) => self.change_comment_depth(1),
+            (SqlLexerState::BlockComment(_), ('*', '/')) => {
+                self.change_comment_depth(-1);
                 return 2;
             }
-            (SqlLexerState::Dollar(tag), ('$', _)) if starts(next, tag) => {
+            (SqlLexerState::DollarQuoted(tag), ('$', _)) if starts_with(next, tag) => {
                 let length = tag.chars().count();
-                self.at = SqlLexerState::Plain;
+                self.state = SqlLexerState::Plain;
                 return length;
             }
             _ => return 1,
@@ -122,16 +124,16 @@ impl Splitter {
         if pair == ('/', '*') { 2 } else { 1 }
     }
 
-    fn deeper(&mut self, by: i32) {
-        if let SqlLexerState::Block(depth) = &mut self.at {
+    fn change_comment_depth(&mut self, by: i32) {
+        if let SqlLexerState::BlockComment(depth) = &mut self.state {
             *depth = depth.saturating_add_signed(by);
             if *depth == 0 {
-                self.at = SqlLexerState::Plain;
+                self.state = SqlLexerState::Plain;
             }
         }
     }
 
-    fn plain(&mut self, next: &[char], pair: (char, char)) -> usize {
+    fn step_plain(&mut self, next: &[char], pair: (char, char)) -> usize {
         let comments = matches!(pair, ('-', '-') | ('/', '*'));
         self.has_code |= !comments && pair.0 != ';' && !pair.0.is_whitespace();
         match pair {
@@ -139,36 +141,36 @@ impl Splitter {
                 return next.iter().position(|c| matches!(c, '\n' | '\r')).unwrap_or(next.len());
             }
             ('/', '*') => {
-                self.at = SqlLexerState::Block(1);
+                self.state = SqlLexerState::BlockComment(1);
                 return 2;
             }
-            ('\'', _) => self.at = SqlLexerState::Single { escapes: self.has_escapes },
-            ('"', _) => self.at = SqlLexerState::Double,
+            ('\'', _) => self.state = SqlLexerState::SingleQuoted { escapes: self.has_escapes },
+            ('"', _) => self.state = SqlLexerState::DoubleQuoted,
             ('(', _) => self.parens += 1,
             (')', _) => self.parens = self.parens.saturating_sub(1),
             ('$', _) => {
-                if let Some(tag) = dollar(next) {
+                if let Some(tag) = dollar_tag(next) {
                     let length = tag.chars().count();
-                    self.at = SqlLexerState::Dollar(tag);
+                    self.state = SqlLexerState::DollarQuoted(tag);
                     return length;
                 }
             }
-            (c, _) if is_word(c) => return self.word(next),
+            (c, _) if is_word(c) => return self.step_word(next),
             _ => {}
         }
         1
     }
 
-    fn word(&mut self, next: &[char]) -> usize {
+    fn step_word(&mut self, next: &[char]) -> usize {
         let length = next.iter().position(|c| !is_word(*c) && *c != '$').unwrap_or(next.len());
         let word: String = next[..length].iter().collect::<String>().to_ascii_lowercase();
         if word == "e" && next.get(1) == Some(&'\'') {
-            self.at = SqlLexerState::Single { escapes: true };
+            self.state = SqlLexerState::SingleQuoted { escapes: true };
             return 2;
         }
         match word.as_str() {
-            // `BEGIN ATOMIC` of a function, and nothing else that begins.
-            "begin" if self.parens == 0 && self.makes_routine() => self.blocks += 1,
+            // Only the `BEGIN ATOMIC` of a routine opens a block.
+            "begin" if self.parens == 0 && self.creates_routine() => self.blocks += 1,
             "case" if self.parens == 0 && self.blocks > 0 => self.blocks += 1,
             "end" if self.parens == 0 => self.blocks = self.blocks.saturating_sub(1),
             _ => {}
@@ -179,7 +181,7 @@ impl Splitter {
         length
     }
 
-    fn makes_routine(&self) -> bool {
+    fn creates_routine(&self) -> bool {
         let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         let rest = match words.as_slice() {
             ["create", "or", "replace", rest @ ..] => rest,
@@ -194,17 +196,18 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-fn starts(next: &[char], text: &str) -> bool {
+fn starts_with(next: &[char], text: &str) -> bool {
     let mut chars = next.iter();
     text.chars().all(|c| chars.next() == Some(&c))
 }
 
-/// `$tag$` or `$$`; `$1` is a parameter.
-fn dollar(next: &[char]) -> Option<String> {
+/// Returns the `$tag$` or `$$` at the start of `next`. `$1` is a parameter.
+fn dollar_tag(next: &[char]) -> Option<String> {
     let end = next.iter().skip(1).position(|c| *c == '$')? + 1;
     let tag = &next[1..end];
-    let good = tag.iter().all(|c| is_word(*c)) && tag.first().is_none_or(|c| !c.is_ascii_digit());
-    good.then(|| next[..=end].iter().collect())
+    let is_valid =
+        tag.iter().all(|c| is_word(*c)) && tag.first().is_none_or(|c| !c.is_ascii_digit());
+    is_valid.then(|| next[..=end].iter().collect())
 }
 
 #[cfg(test)]
@@ -213,21 +216,21 @@ mod tests {
 
     fn split(text: &str) -> (Vec<String>, bool) {
         let mut splitter = Splitter::default();
-        let whole = text.lines().flat_map(|line| splitter.line(line)).collect();
-        (whole, splitter.is_unfinished())
+        let statements = text.lines().flat_map(|line| splitter.push_line(line)).collect();
+        (statements, splitter.is_unfinished())
     }
 
     #[test]
     fn statements_end_at_their_semicolons() {
-        let (whole, rest) = split("select 1; select\n2;;\n ; select 3");
-        assert_eq!((whole, rest), (vec!["select 1;".into(), "select\n2;".into()], true));
+        let (statements, rest) = split("select 1; select\n2;;\n ; select 3");
+        assert_eq!((statements, rest), (vec!["select 1;".into(), "select\n2;".into()], true));
         assert_eq!(split("  \n-- nothing;\n;"), (vec![], false));
         assert_eq!(split(""), (vec![], false));
     }
 
     #[test]
     fn semicolons_inside_are_none() {
-        for one in [
+        for statement in [
             "select ';', '''; ', \"a;\"\"b\";",
             r"select E'\';', 'a\';",
             r"select E'a''\';';",
@@ -241,7 +244,7 @@ mod tests {
             "do $body$ begin perform 1; end $body$;",
             "select 'two\nlines;';",
         ] {
-            assert_eq!(split(one), (vec![one.to_string()], false), "{one}");
+            assert_eq!(split(statement), (vec![statement.to_string()], false), "{statement}");
         }
     }
 

@@ -57,7 +57,7 @@ pub(super) async fn load(node: &Node, dump: DumpFile, is_archive: bool) -> Resul
     };
     while let Some(line) = loader.lines.next().await? {
         let place = loader.lines.number;
-        loader.line(line).await.map_err(|e| {
+        loader.push_line(line).await.map_err(|e| {
             if is_archive { e } else { e.context(format!("line {place} of the dump")) }
         })?;
     }
@@ -106,7 +106,7 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    async fn line(&mut self, line: Bytes) -> Result<()> {
+    async fn push_line(&mut self, line: Bytes) -> Result<()> {
         const NOT_UTF8: &str = "the text is not UTF-8; create the dump with pg_dump --encoding=UTF8 --file, or name its encoding in a \
             first line such as SET client_encoding = 'LATIN1';";
         let line = self.decoder.decode(line).await?;
@@ -130,7 +130,7 @@ impl Loader<'_> {
                 _ => {}
             }
         }
-        for text in self.splitter.line(text) {
+        for text in self.splitter.push_line(text) {
             self.perform(Statement::new(text, &self.splitter)).await?;
         }
         Ok(())

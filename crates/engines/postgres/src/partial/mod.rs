@@ -50,7 +50,7 @@ impl PartialRestores for Postgres {
     async fn remove_from_manifest(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         let path = node.paths.data.join("backup_manifest");
         let list = unblocked::read(&path).await?;
-        let shorter = manifest::without(&list, |file| omitted.contains_key(Path::new(file)));
+        let shorter = manifest::without_files(&list, |file| omitted.contains_key(Path::new(file)));
         let shorter = shorter
             .ok_or_else(|| Error::integrity("the backup's list of files is not readable"))?;
         node.put_files(vec![private_file(path, shorter)]).await

@@ -1,7 +1,7 @@
 //! Which relation a file belongs to. A relation is restored with all of its segments and forks, or
 //! omitted with all of them.
 
-use crate::capture::pages::segment;
+use crate::capture::pages::segment_number;
 use mainstay_drivers::partial::OmittedFiles;
 use std::{collections::BTreeSet, path::Path};
 
@@ -20,7 +20,7 @@ impl Relation {
     /// `None` for files that are never omitted. These include the fork from which recovery resets
     /// an unlogged relation.
     pub fn from_path(path: &Path) -> Option<Relation> {
-        segment(path)?;
+        segment_number(path)?;
         let (database, name) = path
             .to_str()
             .filter(|path| !path.contains("_init"))?

@@ -6,7 +6,7 @@
 
 use super::scan::{control_value, unless_missing};
 use crate::{
-    capture::pages::{is_new, position, segment},
+    capture::pages::{is_new, page_lsn, segment_number},
     connect::{connect_admin, sql},
     tools::{parse_lsn, read_control_data},
 };
@@ -91,14 +91,14 @@ async fn judge_all(
 /// The WAL position in the header of a page: 0 if the page is empty, and `None` if it is gone.
 fn last_change(data: &Path, at: &ScanPosition) -> Result<Option<u64>> {
     // The name comes from another host.
-    if segment(Path::new(&at.file)).is_none() {
+    if segment_number(Path::new(&at.file)).is_none() {
         return Err(Error::invalid("file", "it is not a file of a table or an index"));
     }
     let Some(file) = unless_missing(files::open(data.join(&at.file)))? else { return Ok(None) };
     let mut header = [0; 16];
     match file.read_exact_at(&mut header, at.offset) {
         Ok(()) if is_new(&header) => Ok(Some(0)),
-        Ok(()) => Ok(Some(position(&header))),
+        Ok(()) => Ok(Some(page_lsn(&header))),
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
         Err(e) => Err(Error::from(e).context(format!("reading {}", at.file))),
     }

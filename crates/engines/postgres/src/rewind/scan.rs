@@ -2,7 +2,7 @@
 //! `pg_rewind` has replaced every other file.
 
 use crate::{
-    capture::pages::{is_intact, is_new, position, segment},
+    capture::pages::{is_intact, is_new, page_lsn, segment_number},
     tools::read_control_data,
 };
 use mainstay_drivers::{
@@ -164,7 +164,7 @@ impl Scanner {
             for entry in entries.into_iter().flatten() {
                 let path = dir.join(entry?.file_name());
                 let name = path.to_string_lossy().into_owned();
-                if let Some(number) = segment(&path).filter(|_| !name.contains('_')) {
+                if let Some(number) = segment_number(&path).filter(|_| !name.contains('_')) {
                     found.insert(name, number);
                 }
             }
@@ -217,7 +217,7 @@ impl Scanner {
         if !is_intact(page, number) {
             return Some(Doubt::Invalid);
         }
-        let changed = position(page);
+        let changed = page_lsn(page);
         (changed > self.newest).then_some(Doubt::Changed(changed))
     }
 }
