@@ -146,7 +146,7 @@ async fn ensure_roles_and_database(session: &Session, node: &Node) -> Result<()>
         for account in &accounts.users {
             user_logins::ensure(session, node, account).await?;
         }
-        privileges::keep_or_warn(node).await;
+        privileges::ensure_or_warn(node).await;
     }
     // This comes last, so that an earlier failure leaves Mainstay's own login unchanged.
     ensure_role(session, ADMIN, "LOGIN SUPERUSER", &accounts.admin).await

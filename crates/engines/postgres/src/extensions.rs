@@ -206,7 +206,7 @@ impl Extensions for Postgres {
         };
         let action = format!("creating extension {name}");
         session.batch_execute(&statements).await.map_err(sql(&action))?;
-        privileges::keep_or_warn(node).await;
+        privileges::ensure_or_warn(node).await;
         if available.is_trusted { Ok(()) } else { add_to_search_path(&session).await }
     }
 

@@ -13,13 +13,13 @@ impl ServerMaintenance for Postgres {
     async fn repair(&self, node: &Node) -> Result<()> {
         monitoring::repair(node).await?;
         grants::update_earlier_users(&connect_admin(node).await?, node).await?;
-        privileges::keep_or_warn(node).await;
+        privileges::ensure_or_warn(node).await;
         roles::ensure_manageable(node).await?;
         configure::trust_extensions(node, Compare::All).await
     }
 
     async fn maintain(&self, node: &Node) -> Result<()> {
-        let granted = privileges::keep(node).await;
+        let granted = privileges::ensure(node).await;
         granted.and(configure::trust_extensions(node, Compare::Controls).await)
     }
 

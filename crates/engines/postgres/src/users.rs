@@ -106,7 +106,7 @@ impl UserManager for Postgres {
                     self.enforce(node, name).await?;
                 }
                 user_logins::ensure(&session, node, account).await?;
-                privileges::keep(node).await
+                privileges::ensure(node).await
             }
             None => {
                 if let Some(second) =

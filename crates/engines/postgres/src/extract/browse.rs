@@ -2,9 +2,9 @@
 
 use super::{
     super::connect::{Session, connect_admin, connect_admin_by_name, literal, sql},
-    find::{FAMILY, Table, TableKind, find, kind, tables},
+    find::{FAMILY, Table, TableKind, find_table, list_tables, table_kind},
     qualified,
-    transfer::{conninfo, tool},
+    transfer::{admin_tool, dbname_argument},
 };
 use crate::{cells::Cells, connect::list_databases, names::Name, reader::Reader};
 use futures::TryStreamExt;
@@ -26,9 +26,9 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
         "SELECT format('%I.%I', n.nspname, c.relname), CASE WHEN c.reltuples >= 0 AND c.relkind = 'r' THEN c.reltuples::bigint END
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
        WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 1";
-    let all = list_databases(&connect_admin(source).await?).await?;
-    // `postgres` is where Mainstay itself works.
-    let databases = all
+    let all_databases = list_databases(&connect_admin(source).await?).await?;
+    // The database `postgres` is left out, as only Mainstay uses it.
+    let databases = all_databases
         .iter()
         .filter_map(|(_, name)| name.as_str())
         .filter(|name| *name != "postgres")
@@ -51,7 +51,7 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
     })
 }
 
-/// Readers of the file learn from the error that it is not complete.
+/// Writes a table to `output`. After an error, the file is incomplete.
 pub(super) async fn export(
     source: &Node,
     name: &str,
@@ -59,13 +59,16 @@ pub(super) async fn export(
     output: File,
 ) -> Result<()> {
     let session = connect_admin_by_name(source, database(source)).await?;
-    let all = tables(&session).await?;
-    let table = find(name, &all)?;
-    match (kind(&session, table).await?, format) {
+    let all_tables = list_tables(&session).await?;
+    let table = find_table(name, &all_tables)?;
+    match (table_kind(&session, table).await?, format) {
         (_, ExportFormat::Csv) => {
             copy_out(
                 source,
-                &format!("(SELECT * FROM {}) TO STDOUT WITH (FORMAT csv, HEADER)", quoted(table)),
+                &format!(
+                    "(SELECT * FROM {}) TO STDOUT WITH (FORMAT csv, HEADER)",
+                    quoted_name(table)
+                ),
                 output,
             )
             .await
@@ -74,17 +77,17 @@ pub(super) async fn export(
             export_hypertable(source, &session, table, output).await
         }
         (_, ExportFormat::Sql) => {
-            dump(source, patterns(&session, table.id).await?, Some(output)).await.map(drop)
+            dump(source, table_arguments(&session, table.id).await?, Some(output)).await.map(drop)
         }
     }
 }
 
-fn quoted(table: &Table) -> String {
+fn quoted_name(table: &Table) -> String {
     format!("{}.{}", table.quoted.0, table.quoted.1)
 }
 
-/// `pg_dump` finds no rows in a hypertable, and its chunks mean nothing without TimescaleDB's
-/// catalogue. The file has a plain table.
+/// Exports a hypertable as a plain table. `pg_dump` finds no rows in a hypertable, and its chunks
+/// are useless without TimescaleDB's catalogue.
 async fn export_hypertable(
     source: &Node,
     session: &Session,
@@ -106,26 +109,26 @@ async fn export_hypertable(
         ];
         dump(source, args, None)
     };
-    let before = section("pre-data").await?;
-    let after = section("post-data").await?;
-    let name = quoted(table);
+    let pre_data = section("pre-data").await?;
+    let post_data = section("post-data").await?;
+    let name = quoted_name(table);
     let convert = format!(
         "SELECT create_hypertable({}, 'TIME_COLUMN', migrate_data => true);",
         literal(&name)
     )
     .replace(['\n', '\r'], " ");
-    let first = format!(
+    let header = format!(
         "-- The rows of a hypertable, in a plain table. To make it a hypertable again, run:\n-- {convert}\n"
     );
-    write(&output, format!("{first}{before}COPY {name} ({columns}) FROM stdin;\n")).await?;
+    write(&output, format!("{header}{pre_data}COPY {name} ({columns}) FROM stdin;\n")).await?;
     copy_out(source, &format!("(SELECT {columns} FROM {name}) TO STDOUT"), output.try_clone()?)
         .await?;
     // This trigger refuses every row of a table that is no hypertable.
-    let after: String = after
+    let post_data: String = post_data
         .split_inclusive('\n')
         .filter(|line| !line.starts_with("CREATE TRIGGER ts_insert_blocker "))
         .collect();
-    write(&output, format!("\\.\n\n{after}")).await
+    write(&output, format!("\\.\n\n{post_data}")).await
 }
 
 async fn write(output: &File, text: String) -> Result<()> {
@@ -135,12 +138,13 @@ async fn write(output: &File, text: String) -> Result<()> {
         .map_err(Error::internal)??)
 }
 
-/// `what` follows `COPY`. Intervals are written so that every server reads the same.
-async fn copy_out(source: &Node, what: &str, output: File) -> Result<()> {
+/// Runs `COPY` with `arguments`, and writes its output. Intervals get a format that every server
+/// reads in the same way.
+async fn copy_out(source: &Node, arguments: &str, output: File) -> Result<()> {
     const DOING: &str = "reading the table";
     let session = Reader::open(source, &Name::new(database(source).as_bytes())).await?.session;
     session.batch_execute("SET intervalstyle = postgres").await.map_err(sql(DOING))?;
-    let mut rows = pin!(session.copy_out(&format!("COPY {what}")).await.map_err(sql(DOING))?);
+    let mut rows = pin!(session.copy_out(&format!("COPY {arguments}")).await.map_err(sql(DOING))?);
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
     while let Some(row) = rows.try_next().await.map_err(sql(DOING))? {
         output.write_all(&row).await?;
@@ -148,14 +152,14 @@ async fn copy_out(source: &Node, what: &str, output: File) -> Result<()> {
     Ok(output.flush().await?)
 }
 
-/// Without an `output`, the reply is what the program printed. It copies tables without planning a
-/// query, so it can be the administrator.
+/// Runs `pg_dump`. Without an `output`, it returns the dump. The tool copies tables without
+/// planning a query, so it may run as the administrator.
 async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Result<String> {
     args.extend(
         ["--no-owner", "--no-privileges", "--strict-names", "--no-password"].map(String::from),
     );
-    args.push(conninfo(database(source)));
-    let out = tool("pg_dump", args, source)
+    args.push(dbname_argument(database(source)));
+    let out = admin_tool("pg_dump", args, source)
         .run_with_streams(source, ToolStreams { input: None, output })
         .await?;
     match out.status {
@@ -167,13 +171,13 @@ async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Res
     }
 }
 
-/// Arguments of `pg_dump` for all tables that have rows of this one. In quotes, as patterns of
-/// names have them too.
-async fn patterns(session: &Session, table: u32) -> Result<Vec<String>> {
-    let all = format!(
+/// Returns the arguments of `pg_dump` that select a table with its partitions and children. The
+/// names are quoted, as the tool reads them as patterns.
+async fn table_arguments(session: &Session, table: u32) -> Result<Vec<String>> {
+    let query = format!(
         "SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid IN ({FAMILY})"
     );
-    let rows = session.query(&all, &[&table]).await.map_err(sql("listing the partitions"))?;
+    let rows = session.query(&query, &[&table]).await.map_err(sql("listing the partitions"))?;
     rows.iter()
         .map(|row| Ok(format!("--table={}", qualified(row.cell(0)?, row.cell(1)?))))
         .collect()

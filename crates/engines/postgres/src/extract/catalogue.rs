@@ -15,12 +15,12 @@ use mainstay_model::text::pluralize;
 use std::collections::BTreeSet;
 use tokio_postgres::error::SqlState;
 
-const DOING: &str = "comparing the definitions";
-/// Of each list; the rest is counted.
-const NAMED: usize = 50;
+const ACTION: &str = "comparing the definitions";
+/// The most objects that one list names. The rest is only counted.
+const MAX_NAMED: usize = 50;
 
-/// Constraints that the server names itself: copies for partitions, and from version 18 on
-/// `NOT NULL`.
+/// A condition for the constraints that the server names itself: copies for partitions, and from
+/// version 18 on `NOT NULL`.
 const IS_DERIVED: &str = "(d.classid = 'pg_constraint'::regclass
     AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = d.objid AND (k.conparentid <> 0 OR k.contype = 'n')))";
 
@@ -39,8 +39,8 @@ UNION SELECT format('privilege %s of %s on %s', a.privilege_type, coalesce(nulli
         FROM (SELECT name, relacl AS acl, relowner FROM relations UNION ALL SELECT name, attacl, relowner FROM columns) o, aclexplode(o.acl) a
        WHERE a.grantee <> o.relowner AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
 
-/// A table with its partitions and all that is dropped with them.
-pub(super) async fn of_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
+/// Describes a table, its partitions, and everything that is dropped with them.
+pub(super) async fn describe_table(session: &Session, table: u32) -> Result<BTreeSet<String>> {
     let query = format!(
         "WITH tree AS ({TREE}), parts AS (
     SELECT 'pg_class'::regclass::oid AS classid, id AS objid FROM tree
@@ -53,11 +53,12 @@ columns AS (SELECT a.*, r.relowner, pg_describe_object('pg_class'::regclass, att
               FROM pg_attribute a JOIN relations r ON r.oid = attrelid WHERE attnum > 0 AND NOT attisdropped AND r.relkind <> 'S')
 {PROPERTIES}"
     );
-    first_column(&session.query(&query, &[&table]).await.map_err(sql(DOING))?)
+    first_column(&session.query(&query, &[&table]).await.map_err(sql(ACTION))?)
 }
 
-/// All that users made in the session's database, and where they changed privileges.
-pub(super) async fn of_database(session: &Session) -> Result<BTreeSet<String>> {
+/// Describes all objects that users have created in the session's database, and their changed
+/// privileges.
+pub(super) async fn describe_database(session: &Session) -> Result<BTreeSet<String>> {
     let query = format!(
         "WITH objects AS (
     SELECT d.classid, d.objid FROM pg_depend d WHERE d.objid >= 16384 AND d.deptype IN ('n', 'a') AND NOT {IS_DERIVED}
@@ -76,31 +77,32 @@ SELECT what FROM (
     UNION SELECT 'privileges on ' || pg_describe_object(classid, objid, 0) FROM (TABLE objects INTERSECT TABLE granted) o) x (what)
  WHERE what !~ 'pg_toast|pg_temp_'"
     );
-    first_column(&session.query(&query, &[]).await.map_err(sql(DOING))?)
+    first_column(&session.query(&query, &[]).await.map_err(sql(ACTION))?)
 }
 
-/// What `wanted` has and `got` lacks, each with the `remark` behind it.
+/// Lists the entries of `wanted` that `actual` lacks, each followed by `remark`.
 pub(super) fn missing(
     wanted: &BTreeSet<String>,
-    got: &BTreeSet<String>,
+    actual: &BTreeSet<String>,
     remark: &str,
 ) -> Vec<String> {
-    let mut all: Vec<String> =
-        wanted.difference(got).map(|what| format!("{what}{remark}")).collect();
-    if all.len() > NAMED {
-        let more = all.split_off(NAMED).len() as u64;
-        all.push(format!("{}{remark}", pluralize(more, "more object")));
+    let mut lines: Vec<String> =
+        wanted.difference(actual).map(|object| format!("{object}{remark}")).collect();
+    if lines.len() > MAX_NAMED {
+        let more = lines.split_off(MAX_NAMED).len() as u64;
+        lines.push(format!("{}{remark}", pluralize(more, "more object")));
     }
-    all
+    lines
 }
 
-/// What `DROP TABLE … CASCADE` took with it, such as views and foreign keys of other tables.
-/// `placed` turns a name of the copy's schema into the final one.
-pub(super) async fn dependants(
-    there: &Session,
-    here: &Session,
+/// Lists the objects that use the table in the backup but are missing in the cluster, such as the
+/// views and foreign keys that `DROP TABLE … CASCADE` has dropped. `final_name` replaces the
+/// staging schema in a name with the final one.
+pub(super) async fn missing_dependants(
+    backup: &Session,
+    cluster: &Session,
     table: u32,
-    placed: impl Fn(&str) -> String,
+    final_name: impl Fn(&str) -> String,
 ) -> Result<Vec<String>> {
     let query = format!(
         "WITH tree AS ({TREE}), parts AS (
@@ -113,24 +115,29 @@ SELECT DISTINCT pg_describe_object(o.class, o.id, d.objsubid), a.type, a.object_
  WHERE d.deptype = 'n' AND (d.refclassid, d.refobjid) IN (TABLE parts) AND (d.classid, d.objid) NOT IN (TABLE parts) AND NOT {IS_DERIVED}
  ORDER BY 1"
     );
-    // Looking for an object locks it, and one that is locked is there.
-    here.batch_execute("SET lock_timeout = '1s'").await.map_err(sql(DOING))?;
+    // Looking up an object locks it, so a lock timeout shows that it exists.
+    cluster.batch_execute("SET lock_timeout = '1s'").await.map_err(sql(ACTION))?;
     let mut missing = vec![];
-    for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
-        let names = |at: usize| {
-            row.cell::<Vec<&str>>(at)
-                .map(|names| names.into_iter().map(&placed).collect::<Vec<_>>())
+    for row in backup.query(&query, &[&table]).await.map_err(sql(ACTION))? {
+        let names = |column: usize| {
+            row.cell::<Vec<&str>>(column)
+                .map(|names| names.into_iter().map(&final_name).collect::<Vec<_>>())
         };
-        let (kind, names, arguments): (&str, _, _) = (row.cell(1)?, names(2)?, names(3)?);
-        match here
-            .execute("SELECT pg_get_object_address($1, $2, $3)::text", &[&kind, &names, &arguments])
+        let kind: &str = row.cell(1)?;
+        let object_names = names(2)?;
+        let arguments = names(3)?;
+        match cluster
+            .execute(
+                "SELECT pg_get_object_address($1, $2, $3)::text",
+                &[&kind, &object_names, &arguments],
+            )
             .await
         {
-            Err(e) if e.code().is_none() => return Err(sql(DOING)(e)),
+            Err(e) if e.code().is_none() => return Err(sql(ACTION)(e)),
             Err(e) if e.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                 missing.push(format!(
                     "{}, which uses this table in the backup but is not in the cluster",
-                    placed(row.cell(0)?)
+                    final_name(row.cell(0)?)
                 ));
             }
             _ => {}

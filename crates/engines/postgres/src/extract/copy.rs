@@ -2,10 +2,10 @@
 
 use super::{
     super::connect::{Session, connect_admin_by_name, ident, literal, sql},
-    TREE, at_once, catalogue, database, existing,
-    find::{Table, TableKind, find, kind, tables},
+    TREE, catalogue, database, execute_atomically,
+    find::{Table, TableKind, find_table, list_tables, table_kind},
     links::{self, Parent},
-    moves, note, only_table, qualified, rows,
+    move_statements, only_table, qualified, rows, schema_comment, table_oid,
     transfer::Transfer,
 };
 use crate::{
@@ -23,71 +23,82 @@ use mainstay_model::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What the table was in the backup, before it was set apart.
+/// The table as it was in the backup, before it was moved to the staging schema.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Origin {
     name: String,
     is_renamed: bool,
     parents: Vec<Parent>,
-    /// Partitions in other schemas than their table.
+    /// The partitions in other schemas than their table's.
     elsewhere: Vec<String>,
 }
 
-/// The administrator and the table on both sides.
+/// The administrator's sessions on the backup and on the cluster, and the table's OID on each.
 struct TablePair<'a> {
-    there: &'a Session,
-    here: &'a Session,
+    backup: &'a Session,
+    cluster: &'a Session,
     original: u32,
     copy: u32,
-    /// The schema and the name that the copy is to have.
-    place: (&'a str, &'a str),
+    /// The final schema and name of the copy.
+    final_name: (&'a str, &'a str),
 }
 
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     table: &str,
     progress: &Progress,
 ) -> Result<CopiedItem> {
-    let stage = part.stage.as_str();
-    let database = database(target, part);
-    let there = connect_admin_by_name(source, database).await?;
-    let here = connect_admin_by_name(target, database).await?;
-    let origin = set_apart(&there, part, table).await?;
-    detach_partition(source, &there, database, stage).await?;
-    let interrupted = format!(
+    let stage = spec.stage.as_str();
+    let database = database(target, spec);
+    let backup = connect_admin_by_name(source, database).await?;
+    let cluster = connect_admin_by_name(target, database).await?;
+    let origin = move_to_staging(&backup, spec, table).await?;
+    detach_partition(source, &backup, database, stage).await?;
+    let drop_leftovers = format!(
         "DROP SCHEMA IF EXISTS {}, {} CASCADE",
         ident(stage),
-        ident(&links::attaching(part))
+        ident(&links::attach_schema(spec))
     );
-    here.batch_execute(&interrupted).await.map_err(sql("removing an interrupted copy"))?;
+    cluster.batch_execute(&drop_leftovers).await.map_err(sql("removing an interrupted copy"))?;
     let transfer = Transfer { source, target, database, schema: stage };
     progress.start_phase("copying the rows");
-    transfer.data().await?;
-    // Where the table belongs is not left to how the tools treat comments.
-    let schema = note(&there, stage).await?.unwrap_or_default();
-    here.batch_execute(&format!("COMMENT ON SCHEMA {} IS {}", ident(stage), literal(&schema)))
+    transfer.copy_tables().await?;
+    // The comment names the final schema. It is set here, so that this does not depend on how the
+    // tools treat comments.
+    let schema = schema_comment(&backup, stage).await?.unwrap_or_default();
+    cluster
+        .batch_execute(&format!("COMMENT ON SCHEMA {} IS {}", ident(stage), literal(&schema)))
         .await
         .map_err(sql("describing the copy"))?;
     progress.start_phase("comparing the rows");
     let (rows, mut left_out) = rows::compare(source, target, database, Some(stage)).await?;
     progress.start_phase("creating indexes and constraints");
-    let mut reasons = transfer.rest().await?;
-    same_indexes(&there, &here, stage, &reasons).await?;
-    reasons.extend(give(&there, &here, stage, &target.plan.accounts.user.user).await?);
-    let gone = || Error::failed(ErrorCode::CopyGone, "the copy was deleted while it was made");
-    let ((original, name), (copy, _)) =
-        only_table(&there, stage).await?.zip(only_table(&here, stage).await?).ok_or_else(gone)?;
-    let sides = TablePair { there: &there, here: &here, original, copy, place: (&schema, &name) };
+    let mut reasons = transfer.copy_post_data().await?;
+    check_index_count(&backup, &cluster, stage, &reasons).await?;
+    reasons
+        .extend(copy_privileges(&backup, &cluster, stage, &target.plan.accounts.user.user).await?);
+    let deleted = || Error::failed(ErrorCode::CopyGone, "the copy was deleted while it was made");
+    let in_backup = only_table(&backup, stage).await?;
+    let in_cluster = only_table(&cluster, stage).await?;
+    let (original, name) = in_backup.ok_or_else(deleted)?;
+    let (copy, _) = in_cluster.ok_or_else(deleted)?;
+    let pair = TablePair {
+        backup: &backup,
+        cluster: &cluster,
+        original,
+        copy,
+        final_name: (&schema, &name),
+    };
     if origin.is_renamed {
         left_out.extend(origin.parents.iter().map(|parent| {
-            parent.left_out(&qualified(&schema, &name), "the copy has another name")
+            parent.not_attached_note(&qualified(&schema, &name), "the copy has another name")
         }));
     } else if !origin.parents.is_empty() {
-        let owner = rows::session(target.clone(), database).await?;
+        let owner = rows::owner_session(target.clone(), database).await?;
         left_out.extend(
-            links::plan_attaching(&here, &owner, part, sides.place, &origin.parents).await?,
+            links::plan_attaching(&cluster, &owner, spec, pair.final_name, &origin.parents).await?,
         );
     }
     left_out.extend(
@@ -96,7 +107,7 @@ pub(super) async fn copy(
             .iter()
             .map(|partition| format!("the schema of partition {partition}: it is now in {schema}")),
     );
-    left_out.extend(connect_and_compare(&sides, part, origin.is_renamed, &origin.elsewhere).await?);
+    left_out.extend(publish_and_compare(&pair, spec, origin.is_renamed, &origin.elsewhere).await?);
     let reasons: Vec<String> = BTreeSet::from_iter(reasons)
         .into_iter()
         .map(|reason| reason.replace(stage, &schema))
@@ -108,36 +119,38 @@ pub(super) async fn copy(
     Ok(CopiedItem { name: origin.name, rows, left_out })
 }
 
-/// A table that takes the place of another gets the publications of that one. The reply is all that
-/// the copy lacks of either.
-async fn connect_and_compare(
-    sides: &TablePair<'_>,
-    part: &ExtractSpec,
+/// Adds the copy to its publications; if it replaces a table, to those of that table. Returns
+/// everything that the copy lacks of the original or of the replaced table.
+async fn publish_and_compare(
+    pair: &TablePair<'_>,
+    spec: &ExtractSpec,
     is_renamed: bool,
     moved: &[String],
 ) -> Result<Vec<String>> {
-    let TablePair { there, here, original, copy, place: (schema, name) } = *sides;
-    let current = if part.replace { existing(here, &qualified(schema, name)).await? } else { None };
+    let TablePair { backup, cluster, original, copy, final_name: (schema, name) } = *pair;
+    let current =
+        if spec.replace { table_oid(cluster, &qualified(schema, name)).await? } else { None };
     let mut left_out = match current {
-        Some(current) => links::publish_like(here, current, here, &part.stage).await?,
+        Some(current) => links::publish_like(cluster, current, cluster, &spec.stage).await?,
         None if is_renamed => vec![],
-        None => links::publish_like(there, original, here, &part.stage).await?,
+        None => links::publish_like(backup, original, cluster, &spec.stage).await?,
     };
-    let quoted: String = here
+    let quoted: String = cluster
         .query_one_scalar("SELECT quote_ident($1)", &[&schema])
         .await
         .map_err(sql("naming the schema"))?;
-    let placed = |text: &str| {
-        if text == part.stage { schema.to_string() } else { text.replace(&part.stage, &quoted) }
+    let with_final_schema = |text: &str| {
+        if text == spec.stage { schema.to_string() } else { text.replace(&spec.stage, &quoted) }
     };
-    let all_placed =
-        |all: BTreeSet<String>| all.iter().map(|text| placed(text)).collect::<BTreeSet<_>>();
-    let got = all_placed(catalogue::of_table(here, copy).await?);
-    let wanted = all_placed(catalogue::of_table(there, original).await?);
-    left_out.extend(catalogue::missing(&wanted, &got, ""));
+    let all_with_final_schema = |objects: BTreeSet<String>| {
+        objects.iter().map(|text| with_final_schema(text)).collect::<BTreeSet<_>>()
+    };
+    let actual = all_with_final_schema(catalogue::describe_table(cluster, copy).await?);
+    let wanted = all_with_final_schema(catalogue::describe_table(backup, original).await?);
+    left_out.extend(catalogue::missing(&wanted, &actual, ""));
     if let Some(current) = current {
-        let known = got.union(&wanted).cloned().collect();
-        let mut replaced = catalogue::of_table(here, current).await?;
+        let known = actual.union(&wanted).cloned().collect();
+        let mut replaced = catalogue::describe_table(cluster, current).await?;
         // Partitions that have moved to the table's schema are listed already, and not lost.
         replaced.retain(|object| {
             !object.split(' ').any(|word| moved.iter().any(|partition| word == partition))
@@ -148,25 +161,32 @@ async fn connect_and_compare(
             ", which only the replaced table had",
         ));
     }
-    left_out.extend(links::shared_sequences(there, here, original).await?);
-    left_out.extend(links::large_objects(there, original).await?);
+    left_out.extend(links::shared_sequence_notes(backup, cluster, original).await?);
+    left_out.extend(links::large_object_notes(backup, original).await?);
     if !is_renamed {
-        left_out.extend(catalogue::dependants(there, here, original, placed).await?);
+        left_out.extend(
+            catalogue::missing_dependants(backup, cluster, original, with_final_schema).await?,
+        );
     }
     Ok(left_out)
 }
 
-/// Moves the table into the schema of the copy, under its final name. What it was a part of stays.
-async fn set_apart(session: &Session, part: &ExtractSpec, typed: &str) -> Result<Origin> {
-    let before = format!("{}_from", part.stage);
-    if let Some(kept) = note(session, &before).await? {
-        // Earlier releases kept only the name.
-        return Ok(serde_json::from_str(&kept)
-            .unwrap_or_else(|_| Origin { name: kept.clone(), ..Origin::default() }));
+/// Moves the table in the backup to the staging schema, under its final name. Its parent tables
+/// stay where they are.
+async fn move_to_staging(
+    session: &Session,
+    spec: &ExtractSpec,
+    table_name: &str,
+) -> Result<Origin> {
+    let origin_schema = format!("{}_from", spec.stage);
+    if let Some(stored) = schema_comment(session, &origin_schema).await? {
+        // Earlier releases stored only the name.
+        return Ok(serde_json::from_str(&stored)
+            .unwrap_or_else(|_| Origin { name: stored.clone(), ..Origin::default() }));
     }
-    let all = tables(session).await?;
-    let table = find(typed, &all)?;
-    refuse_without_rows(session, table).await?;
+    let all_tables = list_tables(session).await?;
+    let table = find_table(table_name, &all_tables)?;
+    refuse_inherited(session, table).await?;
     let elsewhere = format!(
         "SELECT oid::regclass::text FROM pg_class WHERE oid IN ({TREE}) AND relnamespace <> $2::text::regnamespace"
     );
@@ -174,21 +194,21 @@ async fn set_apart(session: &Session, part: &ExtractSpec, typed: &str) -> Result
         .query(&elsewhere, &[&table.id, &table.quoted.0])
         .await
         .map_err(sql("listing the partitions"))?;
-    let rename = part.rename.as_ref().filter(|name| **name != table.name);
+    let rename = spec.rename.as_ref().filter(|name| **name != table.name);
     let origin = Origin {
         name: table.full(),
         is_renamed: rename.is_some(),
-        parents: Parent::all_of(session, table.id).await?,
+        parents: Parent::list_for(session, table.id).await?,
         elsewhere: first_column(&elsewhere)?,
     };
-    let stage = ident(&part.stage);
-    let mark = ident(&before);
+    let stage = ident(&spec.stage);
+    let quoted_origin_schema = ident(&origin_schema);
     let mut statements = vec![
         format!("CREATE SCHEMA {stage}"),
         format!("COMMENT ON SCHEMA {stage} IS {}", literal(&table.schema)),
-        format!("CREATE SCHEMA {mark}"),
+        format!("CREATE SCHEMA {quoted_origin_schema}"),
         format!(
-            "COMMENT ON SCHEMA {mark} IS {}",
+            "COMMENT ON SCHEMA {quoted_origin_schema} IS {}",
             literal(&serde_json::to_string(&origin).map_err(Error::internal)?)
         ),
     ];
@@ -199,27 +219,27 @@ async fn set_apart(session: &Session, part: &ExtractSpec, typed: &str) -> Result
             .filter(|parent| !parent.is_partitioned())
             .map(|parent| parent.detach(&qualified(&table.schema, &table.name))),
     );
-    statements.extend(moves(session, table.id, &part.stage).await?);
+    statements.extend(move_statements(session, table.id, &spec.stage).await?);
     statements.extend(rename.map(|name| {
-        format!("ALTER TABLE {} RENAME TO {}", qualified(&part.stage, &table.name), ident(name))
+        format!("ALTER TABLE {} RENAME TO {}", qualified(&spec.stage, &table.name), ident(name))
     }));
-    at_once(session, "preparing the table in the backup", &statements).await?;
+    execute_atomically(session, "preparing the table in the backup", &statements).await?;
     Ok(origin)
 }
 
-/// Detaching runs the functions of the partition key, so a role without other rights gets the
-/// parent for it.
+/// Detaches a staged partition from its parent. That runs the functions of the partition key, so an
+/// unprivileged role becomes the parent's owner and does it.
 async fn detach_partition(
     source: &Node,
     admin: &Session,
     database: &str,
     stage: &str,
 ) -> Result<()> {
-    const DOING: &str = "detaching the partition in the backup";
+    const ACTION: &str = "detaching the partition in the backup";
     const ATTACHED: &str = "SELECT p.oid::regclass::text, c.oid::regclass::text
         FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class p ON p.oid = i.inhparent
        WHERE p.relkind = 'p' AND c.relnamespace = $1::text::regnamespace AND p.relnamespace <> c.relnamespace";
-    let Some(row) = admin.query_opt(ATTACHED, &[&stage]).await.map_err(sql(DOING))? else {
+    let Some(row) = admin.query_opt(ATTACHED, &[&stage]).await.map_err(sql(ACTION))? else {
         return Ok(());
     };
     let parent: &str = row.cell(0)?;
@@ -228,18 +248,18 @@ async fn detach_partition(
     admin
         .batch_execute(&format!("ALTER TABLE {parent} OWNER TO {}", reader.role))
         .await
-        .map_err(sql(DOING))?;
+        .map_err(sql(ACTION))?;
     reader
         .session
         .batch_execute(&format!("ALTER TABLE {parent} DETACH PARTITION {partition}"))
         .await
-        .map_err(sql(DOING))
+        .map_err(sql(ACTION))
 }
 
-/// Rows of tables that inherit are not in the table itself. That is also how TimescaleDB keeps
-/// them.
-async fn refuse_without_rows(session: &Session, table: &Table) -> Result<()> {
-    let why = match kind(session, table).await? {
+/// Refuses a table whose rows are in tables that inherit from it, which is also how TimescaleDB
+/// stores them.
+async fn refuse_inherited(session: &Session, table: &Table) -> Result<()> {
+    let reason = match table_kind(session, table).await? {
         TableKind::Plain => return Ok(()),
         TableKind::Hypertable => {
             "it is a hypertable; write it to a file with --file, or restore the backup to a new cluster"
@@ -250,14 +270,15 @@ async fn refuse_without_rows(session: &Session, table: &Table) -> Result<()> {
     };
     Err(Error::conflict(
         ErrorCode::NoRows,
-        format!("table {} cannot be copied: {why}", table.full()),
+        format!("table {} cannot be copied: {reason}", table.full()),
     ))
 }
 
-/// A missing index may be a missing primary key, and then the copy is none.
-async fn same_indexes(
-    there: &Session,
-    here: &Session,
+/// Fails if the copy has fewer indexes than the original, as the missing one may be its primary
+/// key.
+async fn check_index_count(
+    backup: &Session,
+    cluster: &Session,
     stage: &str,
     left_out: &[String],
 ) -> Result<()> {
@@ -265,7 +286,7 @@ async fn same_indexes(
         "SELECT count(*) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
                             WHERE n.nspname = $1::text AND i.indisvalid";
     let mut counts = vec![];
-    for session in [there, here] {
+    for session in [backup, cluster] {
         counts.push(
             session
                 .query_one_scalar::<i64, _>(INDEXES, &[&stage])
@@ -276,22 +297,27 @@ async fn same_indexes(
     if counts[1] >= counts[0] {
         return Ok(());
     }
-    let why = format!(
+    let reason = format!(
         "{} of {} indexes could not be created: {}",
         counts[0] - counts[1],
         counts[0],
         left_out.join("; ")
     );
-    Err(Error::failed(ErrorCode::DoesNotFit, why))
+    Err(Error::failed(ErrorCode::DoesNotFit, reason))
 }
 
-/// Owner and grants, where the cluster has these roles; else the table belongs to the cluster's
-/// user. The reply is why some were refused.
-async fn give(there: &Session, here: &Session, stage: &str, user: &str) -> Result<Vec<String>> {
+/// Copies the owner and the grants, as far as the cluster has their roles. Otherwise the table
+/// belongs to the cluster's user. Returns the errors of the statements that were refused.
+async fn copy_privileges(
+    backup: &Session,
+    cluster: &Session,
+    stage: &str,
+    user: &str,
+) -> Result<Vec<String>> {
     const TABLES: &str = "SELECT c.oid::regclass::text, format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, pg_get_userbyid(c.relowner))
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p')";
-    // Default privileges of the cluster are for new tables. What Mainstay grants by itself follows
-    // the cluster, not the backup.
+    // The cluster's default privileges are for new tables, and are revoked. Mainstay's own grants
+    // follow the cluster, and not the backup.
     const DEFAULTS: &str =
         "SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC'))
         FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = $1::text::regnamespace AND a.grantee <> c.relowner
@@ -303,21 +329,22 @@ async fn give(there: &Session, here: &Session, stage: &str, user: &str) -> Resul
           FROM tables c, LATERAL (SELECT '', c.relacl UNION ALL SELECT format('(%I)', attname), attacl FROM pg_attribute
                                    WHERE attrelid = c.oid AND NOT attisdropped) o (columns, acl), aclexplode(o.acl) a
          WHERE (a.grantee <> c.relowner OR o.columns <> '') AND pg_get_userbyid(a.grantee) <> 'mainstay_read_all_data'";
-    // An owner may have given up privileges of its own.
-    const GIVEN_UP: &str = "SELECT format('REVOKE %s ON %s FROM %s', a.privilege_type, c.oid::regclass, c.relowner::regrole)
+    // An owner may have revoked privileges from itself.
+    const OWNER_REVOKES: &str = "SELECT format('REVOKE %s ON %s FROM %s', a.privilege_type, c.oid::regclass, c.relowner::regrole)
         FROM pg_class c, aclexplode(acldefault('r', c.relowner)) a
        WHERE c.relnamespace = $1::text::regnamespace AND c.relkind IN ('r', 'p') AND c.relacl IS NOT NULL
          AND NOT EXISTS (SELECT FROM aclexplode(c.relacl) h WHERE (h.grantee, h.privilege_type) = (c.relowner, a.privilege_type))";
-    let mut wanted: Vec<String> = vec![];
-    for row in there.query(TABLES, &[&stage]).await.map_err(sql("reading the owners"))? {
+    let mut statements: Vec<String> = vec![];
+    for row in backup.query(TABLES, &[&stage]).await.map_err(sql("reading the owners"))? {
         let table: String = row.cell(0)?;
-        here.batch_execute(&format!("ALTER TABLE {table} OWNER TO {}", ident(user)))
+        cluster
+            .batch_execute(&format!("ALTER TABLE {table} OWNER TO {}", ident(user)))
             .await
             .map_err(sql("setting the owner"))?;
-        wanted.push(row.cell(1)?);
+        statements.push(row.cell(1)?);
     }
-    for (session, query) in [(here, DEFAULTS), (there, GIVEN_UP), (there, GRANTS)] {
-        wanted.extend(
+    for (session, query) in [(cluster, DEFAULTS), (backup, OWNER_REVOKES), (backup, GRANTS)] {
+        statements.extend(
             session
                 .query_scalar::<String, _>(query, &[&stage])
                 .await
@@ -325,8 +352,8 @@ async fn give(there: &Session, here: &Session, stage: &str, user: &str) -> Resul
         );
     }
     let mut reasons = vec![];
-    for statement in wanted {
-        if let Err(e) = here.batch_execute(&statement).await {
+    for statement in statements {
+        if let Err(e) = cluster.batch_execute(&statement).await {
             reasons.push(
                 e.as_db_error()
                     .map(|db| db.message().to_string())

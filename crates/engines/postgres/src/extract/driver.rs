@@ -22,11 +22,11 @@ impl Extractor for Postgres {
         &self,
         target: &Node,
         facts: &BackupMetadata,
-        part: &ExtractSpec,
+        spec: &ExtractSpec,
     ) -> Result<Option<u64>> {
-        match &part.name {
-            Some(table) => final_schema::check(target, facts, part, table).await,
-            None => whole_database::check(target, part).await.map(|()| None),
+        match &spec.name {
+            Some(table) => final_schema::check(target, facts, spec, table).await,
+            None => whole_database::check(target, spec).await.map(|()| None),
         }
     }
 
@@ -34,30 +34,31 @@ impl Extractor for Postgres {
         &self,
         source: &Node,
         target: &Node,
-        part: &ExtractSpec,
+        spec: &ExtractSpec,
         progress: &Progress,
     ) -> Result<CopiedItem> {
-        match &part.name {
-            Some(table) => copy::copy(source, target, part, table, progress).await,
-            None => whole_database::copy(source, target, part, progress).await,
+        match &spec.name {
+            Some(table) => copy::copy(source, target, spec, table, progress).await,
+            None => whole_database::copy(source, target, spec, progress).await,
         }
     }
 
     async fn apply_action(
         &self,
         target: &Node,
-        part: &ExtractSpec,
-        placing: ExtractAction,
+        spec: &ExtractSpec,
+        action: ExtractAction,
     ) -> Result<()> {
-        transfer::forget_login(target, &part.stage).await?;
-        match placing {
-            _ if part.name.is_none() => whole_database::place(target, part, placing).await?,
-            ExtractAction::Publish => final_schema::publish(target, part).await?,
-            ExtractAction::Withdraw => final_schema::withdraw(target, part).await?,
-            ExtractAction::Finish => final_schema::finish(target, part).await?,
+        transfer::remove_pass_file(target, &spec.stage).await?;
+        match action {
+            _ if spec.name.is_none() => whole_database::apply_action(target, spec, action).await?,
+            ExtractAction::Publish => final_schema::publish(target, spec).await?,
+            ExtractAction::Withdraw => final_schema::withdraw(target, spec).await?,
+            ExtractAction::Finish => final_schema::finish(target, spec).await?,
         }
-        // The administrator fires no event triggers, and may have created the table's schema.
-        privileges::keep_or_warn(target).await;
+        // The administrator's statements fire no event triggers, and may have created the table's
+        // schema.
+        privileges::ensure_or_warn(target).await;
         Ok(())
     }
 

@@ -6,10 +6,10 @@
 
 use super::{
     super::connect::{Session, connect_admin_by_name, ident, literal, sql},
-    at_once, database, existing,
-    find::{no_rows, tables},
+    database, execute_atomically,
+    find::{list_tables, unlogged_error},
     links::{self, Parent},
-    moves, note, only_table, qualified, rows,
+    move_statements, only_table, qualified, rows, schema_comment, table_oid,
 };
 use crate::cells::first_column;
 use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
@@ -17,157 +17,176 @@ use mainstay_engine_support::tables::{table_busy, table_exists, table_needed};
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use tokio_postgres::error::SqlState;
 
-fn replaced(part: &ExtractSpec) -> String {
-    format!("{}_old", part.stage)
+/// Returns the name of the schema that holds the replaced table.
+fn replaced_schema(spec: &ExtractSpec) -> String {
+    format!("{}_old", spec.stage)
 }
 
-/// Which table is meant is certain only when the backup runs. Until then its facts, which list the
-/// largest, have to do.
+/// Checks that the table can be restored, and returns its estimated rows. Which table is meant is
+/// certain only once the backup runs, so this uses the backup's metadata, which lists the largest
+/// tables.
 pub(super) async fn check(
     target: &Node,
     facts: &BackupMetadata,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     table: &str,
 ) -> Result<Option<u64>> {
-    let database = database(target, part);
+    let database = database(target, spec);
     let session = connect_admin_by_name(target, database).await?;
-    let wanted = part.rename.as_deref().unwrap_or(table);
+    let wanted = spec.rename.as_deref().unwrap_or(table);
     if [table, wanted].iter().any(|name| name.is_empty() || name.contains('\0')) {
         return Err(Error::invalid("table", "the name of a table cannot be empty"));
     }
-    let then = part
+    let database_in_backup = spec
         .database
         .as_deref()
         .or_else(|| facts.names.get("database").map(String::as_str))
         .unwrap_or(database);
-    let listed = listed(facts, then, table);
+    let estimate = find_estimate(facts, database_in_backup, table);
     let (schema, name) =
-        listed.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
-    if facts.unlogged.iter().any(|unlogged| unlogged.name == format!("{then}.{schema}.{name}")) {
-        return Err(no_rows(&format!("{schema}.{name}"), "it"));
+        estimate.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
+    if facts
+        .unlogged
+        .iter()
+        .any(|unlogged| unlogged.name == format!("{database_in_backup}.{schema}.{name}"))
+    {
+        return Err(unlogged_error(&format!("{schema}.{name}"), "it"));
     }
-    let place = format!("{schema}.{}", part.rename.as_deref().unwrap_or(name));
-    match tables(&session).await?.iter().find(|t| t.full() == place) {
-        Some(_) if !part.replace => return Err(table_exists(&place)),
-        Some(current) => seems_unneeded(&session, current.id, &place).await?,
+    let full_name = format!("{schema}.{}", spec.rename.as_deref().unwrap_or(name));
+    match list_tables(&session).await?.iter().find(|other| other.full() == full_name) {
+        Some(_) if !spec.replace => return Err(table_exists(&full_name)),
+        Some(current) => check_no_dependants(&session, current.id, &full_name).await?,
         None => {}
     }
-    Ok(listed.map(|(_, rows)| rows))
+    Ok(estimate.map(|(_, rows)| rows))
 }
 
-/// As much of [`can_go`] as is known without locking the table.
-async fn seems_unneeded(session: &Session, table: u32, place: &str) -> Result<()> {
+/// Does as much of [`check_droppable`] as is possible without locking the table.
+async fn check_no_dependants(session: &Session, table: u32, full_name: &str) -> Result<()> {
     const NEEDED_BY: &str = "
 SELECT pg_describe_object('pg_class'::regclass, r.ev_class, 0) FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid
  WHERE d.classid = 'pg_rewrite'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = $1 AND r.ev_class <> $1 AND r.rulename = '_RETURN'
 UNION SELECT pg_describe_object('pg_constraint'::regclass, oid, 0) FROM pg_constraint WHERE confrelid = $1 AND conrelid <> $1 AND conparentid = 0
    AND conrelid NOT IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))";
-    if let Some(parent) = Parent::all_of(session, table).await?.first() {
-        return Err(table_needed(place, &parent.relation()));
+    if let Some(parent) = Parent::list_for(session, table).await?.first() {
+        return Err(table_needed(full_name, &parent.describe()));
     }
     let others = session
         .query(NEEDED_BY, &[&table])
         .await
         .map_err(sql("looking for what needs the table"))?;
     let others: Vec<&str> = first_column(&others)?;
-    if others.is_empty() { Ok(()) } else { Err(table_needed(place, &others.join(", "))) }
+    if others.is_empty() { Ok(()) } else { Err(table_needed(full_name, &others.join(", "))) }
 }
 
-/// The table's full name and its rows, counted as `live_rows.<database>.<schema>.<table>`.
-fn listed<'a>(facts: &'a BackupMetadata, database: &str, typed: &str) -> Option<(&'a str, u64)> {
+/// Looks up the table's full name and its rows, which the backup has under
+/// `live_rows.<database>.<schema>.<table>`.
+fn find_estimate<'a>(
+    facts: &'a BackupMetadata,
+    database: &str,
+    table_name: &str,
+) -> Option<(&'a str, u64)> {
     let prefix = format!("live_rows.{database}.");
-    let of = |wanted: &str| {
+    let lookup = |wanted: &str| {
         facts.estimates.iter().find_map(|(key, rows)| {
-            key.strip_prefix(&prefix).filter(|name| *name == wanted).map(|n| (n, *rows))
+            key.strip_prefix(&prefix).filter(|name| *name == wanted).map(|name| (name, *rows))
         })
     };
-    of(typed).or_else(|| of(&format!("public.{typed}")))
+    lookup(table_name).or_else(|| lookup(&format!("public.{table_name}")))
 }
 
-/// A copy with a parent is attached in a second step, by the cluster's user.
-pub(super) async fn publish(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let session = connect_admin_by_name(target, database(target, part)).await?;
-    let place = match note(&session, &replaced(part)).await? {
-        Some(place) => place,
-        None => give_name(&session, part).await?,
+/// Moves the copy to its final schema. A copy with a parent is then attached by the cluster's user.
+pub(super) async fn publish(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let session = connect_admin_by_name(target, database(target, spec)).await?;
+    let full_name = match schema_comment(&session, &replaced_schema(spec)).await? {
+        Some(full_name) => full_name,
+        None => move_into_place(&session, spec).await?,
     };
-    let Some(table) = existing(&session, &place).await? else { return Ok(()) };
-    let Some(attach) = links::to_attach(&session, part, table).await? else { return Ok(()) };
-    let owner = rows::session(target.clone(), database(target, part)).await?;
-    run(&owner, &["SET lock_timeout = '10s'".into(), attach]).await
+    let Some(table) = table_oid(&session, &full_name).await? else { return Ok(()) };
+    let Some(attach) = links::pending_attach(&session, spec, table).await? else { return Ok(()) };
+    let owner = rows::owner_session(target.clone(), database(target, spec)).await?;
+    execute_all(&owner, &["SET lock_timeout = '10s'".into(), attach]).await
 }
 
-/// Everybody sees the old table until the commit, and the new one from then on. The reply is its
-/// full name.
-async fn give_name(session: &Session, part: &ExtractSpec) -> Result<String> {
-    let stage = part.stage.as_str();
-    let old = replaced(part);
-    let gone =
+/// Moves the copy in one transaction, so that clients see the old table until the commit, and then
+/// the new one. Returns its full name.
+async fn move_into_place(session: &Session, spec: &ExtractSpec) -> Result<String> {
+    let stage = spec.stage.as_str();
+    let old_schema = replaced_schema(spec);
+    let deleted =
         || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
-    let schema = note(session, stage).await?.ok_or_else(gone)?;
-    let (table, name) = only_table(session, stage).await?.ok_or_else(gone)?;
-    let place = qualified(&schema, &name);
-    // Whoever waits behind this for the old table waits no longer.
+    let schema = schema_comment(session, stage).await?.ok_or_else(deleted)?;
+    let (table, name) = only_table(session, stage).await?.ok_or_else(deleted)?;
+    let full_name = qualified(&schema, &name);
+    // Clients of the old table queue behind this transaction, so it must not wait long for its
+    // lock.
     session
         .batch_execute("BEGIN; SET LOCAL lock_timeout = '10s'")
         .await
         .map_err(sql("publishing the copy"))?;
     let schemas = [
-        format!("CREATE SCHEMA {}", ident(&old)),
-        format!("COMMENT ON SCHEMA {} IS {}", ident(&old), literal(&place)),
+        format!("CREATE SCHEMA {}", ident(&old_schema)),
+        format!("COMMENT ON SCHEMA {} IS {}", ident(&old_schema), literal(&full_name)),
         format!("CREATE SCHEMA IF NOT EXISTS {}", ident(&schema)),
     ];
-    run(session, &schemas).await?;
-    if let Some(existing) = existing(session, &place).await? {
-        if !part.replace {
+    execute_all(session, &schemas).await?;
+    if let Some(existing) = table_oid(session, &full_name).await? {
+        if !spec.replace {
             return Err(table_exists(&format!("{schema}.{name}")));
         }
-        can_go(session, existing, &place).await?;
-        // From here on it is locked, and its sequences stand still.
-        run(session, &moves(session, existing, &old).await?).await?;
-        run(session, &links::advance_sequences(session, table, existing).await?).await?;
+        check_droppable(session, existing, &full_name).await?;
+        // From here on, the old table is locked and its sequences do not advance.
+        execute_all(session, &move_statements(session, existing, &old_schema).await?).await?;
+        execute_all(session, &links::advance_sequences(session, table, existing).await?).await?;
     }
-    run(session, &renames(session, stage, &schema).await?).await?;
-    run(session, &moves(session, table, &schema).await?).await?;
+    execute_all(session, &rename_statements(session, stage, &schema).await?).await?;
+    execute_all(session, &move_statements(session, table, &schema).await?).await?;
     session.batch_execute("COMMIT").await.map_err(sql("publishing the copy"))?;
-    Ok(place)
+    Ok(full_name)
 }
 
-async fn run(session: &Session, statements: &[String]) -> Result<()> {
-    session.batch_execute(&statements.join(";\n")).await.map_err(busy)
+async fn execute_all(session: &Session, statements: &[String]) -> Result<()> {
+    session.batch_execute(&statements.join(";\n")).await.map_err(publish_error)
 }
 
-/// A table that is in use is tried again.
-fn busy(e: tokio_postgres::Error) -> Error {
+/// Converts an error. A lock timeout becomes one that is retried.
+fn publish_error(e: tokio_postgres::Error) -> Error {
     match e.code() {
         Some(&SqlState::LOCK_NOT_AVAILABLE) => table_busy(),
         _ => sql("publishing the copy")(e),
     }
 }
 
-/// An error if views, foreign keys or a parent need the table that is replaced: they would be lost
+/// Fails if views, foreign keys or a parent need the table that is replaced, as they would be lost
 /// with it.
-async fn can_go(session: &Session, table: u32, place: &str) -> Result<()> {
-    if let Some(parent) = Parent::all_of(session, table).await?.first() {
-        return Err(table_needed(place, &parent.relation()));
+async fn check_droppable(session: &Session, table: u32, full_name: &str) -> Result<()> {
+    if let Some(parent) = Parent::list_for(session, table).await?.first() {
+        return Err(table_needed(full_name, &parent.describe()));
     }
-    let tried = session
+    let result = session
         .batch_execute(&format!(
-            "SAVEPOINT mainstay; DROP TABLE {place}; ROLLBACK TO SAVEPOINT mainstay"
+            "SAVEPOINT mainstay; DROP TABLE {full_name}; ROLLBACK TO SAVEPOINT mainstay"
         ))
         .await;
-    tried.map_err(|e| match e.as_db_error() {
-        Some(said) if e.code() == Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST) => table_needed(
-            place,
-            &said.detail().unwrap_or(said.message()).lines().collect::<Vec<_>>().join(", "),
-        ),
-        _ => busy(e),
+    result.map_err(|e| match e.as_db_error() {
+        Some(db_error) if e.code() == Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST) => {
+            table_needed(
+                full_name,
+                &db_error
+                    .detail()
+                    .unwrap_or(db_error.message())
+                    .lines()
+                    .collect::<Vec<_>>()
+                    .join(", "),
+            )
+        }
+        _ => publish_error(e),
     })
 }
 
-/// Indexes, sequences, partitions and statistics objects whose names others have there already get
-/// another one.
-async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<String>> {
+/// Returns the statements that rename the copy's indexes, sequences, partitions and statistics
+/// objects whose names are taken in the final schema.
+async fn rename_statements(session: &Session, stage: &str, schema: &str) -> Result<Vec<String>> {
     const TAKEN: &str =
         "SELECT format('ALTER TABLE %s RENAME TO %I', c.oid::regclass, left(c.relname::text, 50) || '_' || right($1::text, 6))
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -182,44 +201,46 @@ async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<Str
     first_column(&rows)
 }
 
-pub(super) async fn withdraw(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let session = connect_admin_by_name(target, database(target, part)).await?;
-    let stage = part.stage.as_str();
-    let old = replaced(part);
+/// Drops the copy, and moves the replaced table back.
+pub(super) async fn withdraw(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let session = connect_admin_by_name(target, database(target, spec)).await?;
+    let stage = spec.stage.as_str();
+    let old_schema = replaced_schema(spec);
     let mut statements = vec![];
-    if let Some(place) = note(&session, &old).await? {
-        let schema = note(&session, stage).await?.unwrap_or_else(|| "public".into());
-        if let Some(table) = existing(&session, &place).await? {
+    if let Some(full_name) = schema_comment(&session, &old_schema).await? {
+        let schema = schema_comment(&session, stage).await?.unwrap_or_else(|| "public".into());
+        if let Some(table) = table_oid(&session, &full_name).await? {
             // Like attaching, this runs the functions of a partition key.
-            for parent in Parent::all_of(&session, table).await? {
-                let owner = rows::session(target.clone(), database(target, part)).await?;
+            for parent in Parent::list_for(&session, table).await? {
+                let owner = rows::owner_session(target.clone(), database(target, spec)).await?;
                 owner
-                    .batch_execute(&parent.detach(&place))
+                    .batch_execute(&parent.detach(&full_name))
                     .await
                     .map_err(sql("detaching the copy"))?;
             }
         }
-        statements.push(format!("DROP TABLE IF EXISTS {place}"));
-        if let Some((table, _)) = only_table(&session, &old).await? {
-            statements.extend(moves(&session, table, &schema).await?);
+        statements.push(format!("DROP TABLE IF EXISTS {full_name}"));
+        if let Some((table, _)) = only_table(&session, &old_schema).await? {
+            statements.extend(move_statements(&session, table, &schema).await?);
         }
-        statements.push(format!("DROP SCHEMA {}", ident(&old)));
+        statements.push(format!("DROP SCHEMA {}", ident(&old_schema)));
     }
     statements.push(format!(
         "DROP SCHEMA IF EXISTS {}, {} CASCADE",
         ident(stage),
-        ident(&links::attaching(part))
+        ident(&links::attach_schema(spec))
     ));
-    at_once(&session, "removing the copy", &statements).await
+    execute_atomically(&session, "removing the copy", &statements).await
 }
 
-pub(super) async fn finish(target: &Node, part: &ExtractSpec) -> Result<()> {
-    let session = connect_admin_by_name(target, database(target, part)).await?;
+/// Drops the replaced table and the staging schemas.
+pub(super) async fn finish(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    let session = connect_admin_by_name(target, database(target, spec)).await?;
     let drop = |schema: &str| format!("DROP SCHEMA IF EXISTS {} CASCADE", ident(schema));
-    at_once(
+    execute_atomically(
         &session,
         "deleting what was replaced",
-        &[drop(&part.stage), drop(&replaced(part)), drop(&links::attaching(part))],
+        &[drop(&spec.stage), drop(&replaced_schema(spec)), drop(&links::attach_schema(spec))],
     )
     .await
 }

@@ -7,11 +7,11 @@ use mainstay_model::{Error, ErrorCode};
 
 pub(crate) type Table = mainstay_engine_support::tables::Table<u32>;
 
-pub(crate) fn find<'a>(typed: &str, all: &'a [Table]) -> Result<&'a Table> {
-    mainstay_engine_support::tables::find(typed, all, "public")
+pub(crate) fn find_table<'a>(name: &str, tables: &'a [Table]) -> Result<&'a Table> {
+    mainstay_engine_support::tables::find(name, tables, "public")
 }
 
-pub(crate) async fn tables(session: &Session) -> Result<Vec<Table>> {
+pub(crate) async fn list_tables(session: &Session) -> Result<Vec<Table>> {
     const TABLES: &str = "SELECT c.oid, n.nspname::text, c.relname::text, quote_ident(n.nspname::text), quote_ident(c.relname::text)
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
        WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'
@@ -28,20 +28,20 @@ pub(crate) async fn tables(session: &Session) -> Result<Vec<Table>> {
     rows.iter().map(table).collect()
 }
 
-/// The ids of the table `$1` and of all that have rows of it: partitions, and tables that inherit.
+/// Selects the OIDs of the table `$1`, its partitions, and the tables that inherit from it.
 pub(crate) const FAMILY: &str = "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TableKind {
-    /// Also with partitions.
+    /// An ordinary or a partitioned table.
     Plain,
     /// Other tables inherit from it.
     Inherited,
     Hypertable,
 }
 
-/// An error if the backup lacks rows of the table.
-pub(super) async fn kind(session: &Session, table: &Table) -> Result<TableKind> {
+/// Returns the kind of the table. Fails if the backup lacks some of its rows.
+pub(super) async fn table_kind(session: &Session, table: &Table) -> Result<TableKind> {
     let query = format!(
         "SELECT min(c.oid::regclass::text) FILTER (WHERE c.relpersistence = 'u' AND c.relkind = 'r'), bool_or(c.oid <> $1 AND NOT c.relispartition),
                 bool_or(c.oid <> $1 AND c.relnamespace::regnamespace::text = '_timescaledb_internal')
@@ -50,15 +50,17 @@ pub(super) async fn kind(session: &Session, table: &Table) -> Result<TableKind> 
     );
     let row = session.query_one(&query, &[&table.id]).await.map_err(sql("looking at the table"))?;
     match (row.cell::<Option<&str>>(0)?, row.cell(1)?, row.cell(2)?) {
-        (Some(unlogged), ..) => Err(no_rows(&table.full(), unlogged)),
+        (Some(unlogged), ..) => Err(unlogged_error(&table.full(), unlogged)),
         (None, _, true) => Ok(TableKind::Hypertable),
         (None, true, false) => Ok(TableKind::Inherited),
         (None, false, false) => Ok(TableKind::Plain),
     }
 }
 
-/// `unlogged` is the table itself, or one that has rows of it.
-pub(super) fn no_rows(table: &str, unlogged: &str) -> Error {
-    let why = format!("{unlogged} is unlogged, and backups do not contain the rows of such tables");
-    Error::conflict(ErrorCode::NoRows, format!("table {table} cannot be copied: {why}"))
+/// Returns the error for a table without rows in the backup. `unlogged` is the table itself, or one
+/// of its partitions or children.
+pub(super) fn unlogged_error(table: &str, unlogged: &str) -> Error {
+    let reason =
+        format!("{unlogged} is unlogged, and backups do not contain the rows of such tables");
+    Error::conflict(ErrorCode::NoRows, format!("table {table} cannot be copied: {reason}"))
 }

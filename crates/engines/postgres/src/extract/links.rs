@@ -3,13 +3,13 @@
 
 use super::{
     super::connect::{Session, ident, literal, sql},
-    TREE, note, qualified,
+    TREE, qualified, schema_comment,
 };
 use crate::cells::{Cells, first_column};
 use mainstay_drivers::{Result, extract::ExtractSpec};
 use serde::{Deserialize, Serialize};
 
-/// A table that the copied one was a partition of, with the bounds, or inherited from.
+/// A table that the copied one inherited from, or was a partition of with these bounds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Parent {
     name: String,
@@ -17,7 +17,7 @@ pub(super) struct Parent {
 }
 
 impl Parent {
-    pub async fn all_of(session: &Session, table: u32) -> Result<Vec<Parent>> {
+    pub async fn list_for(session: &Session, table: u32) -> Result<Vec<Parent>> {
         const PARENTS: &str = "SELECT i.inhparent::regclass::text, pg_get_expr(c.relpartbound, c.oid)
             FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE c.oid = $1 ORDER BY i.inhseqno";
         let rows = session
@@ -45,7 +45,8 @@ impl Parent {
         }
     }
 
-    pub fn relation(&self) -> String {
+    /// Describes how the table depends on this parent.
+    pub fn describe(&self) -> String {
         format!(
             "it {} {}",
             if self.bounds.is_some() { "is a partition of" } else { "inherits from" },
@@ -53,80 +54,84 @@ impl Parent {
         )
     }
 
-    pub fn left_out(&self, table: &str, why: &str) -> String {
+    /// Returns the note for a copy that was not attached to this parent.
+    pub fn not_attached_note(&self, table: &str, reason: &str) -> String {
         format!(
-            "the table's place in {}, which does not show its rows ({why}); to attach it, run: {}",
+            "the table's place in {}, which does not show its rows ({reason}); to attach it, run: {}",
             self.name,
             self.attach(table)
         )
     }
 }
 
-/// The schema whose comment has the statements that attach the copy once it has its name.
-pub(super) fn attaching(part: &ExtractSpec) -> String {
-    format!("{}_attach", part.stage)
+/// Returns the name of the schema whose comment has the statements that attach the copy once it is
+/// in place.
+pub(super) fn attach_schema(spec: &ExtractSpec) -> String {
+    format!("{}_attach", spec.stage)
 }
 
-/// Tries whether the parents take the copy, so that the result can say which do not. `owner` is the
-/// cluster's user: attaching runs the functions of a partition key.
+/// Tests whether each parent accepts the copy, and stores the statements for those that do. Returns
+/// a note for each other. `owner` is the cluster's user, as attaching runs the functions of a
+/// partition key.
 pub(super) async fn plan_attaching(
-    here: &Session,
+    cluster: &Session,
     owner: &Session,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     table: (&str, &str),
     parents: &[Parent],
 ) -> Result<Vec<String>> {
-    const DOING: &str = "attaching the copy";
-    let staged = qualified(&part.stage, table.1);
-    let place = qualified(table.0, table.1);
+    const ACTION: &str = "attaching the copy";
+    let staged = qualified(&spec.stage, table.1);
+    let full_name = qualified(table.0, table.1);
     let mut planned = vec![];
     let mut left_out = vec![];
     for parent in parents {
-        let tried = owner
+        let result = owner
             .batch_execute(&format!(
                 "BEGIN; SET LOCAL lock_timeout = '10s'; {}",
                 parent.attach(&staged)
             ))
             .await;
-        owner.batch_execute("ROLLBACK").await.map_err(sql(DOING))?;
-        match tried {
-            Ok(()) => planned.push(parent.attach(&place)),
-            Err(e) => left_out.push(
-                parent.left_out(&place, e.as_db_error().map_or("refused", |db| db.message())),
-            ),
+        owner.batch_execute("ROLLBACK").await.map_err(sql(ACTION))?;
+        match result {
+            Ok(()) => planned.push(parent.attach(&full_name)),
+            Err(e) => left_out.push(parent.not_attached_note(
+                &full_name,
+                e.as_db_error().map_or("refused", |db| db.message()),
+            )),
         }
     }
     if !planned.is_empty() {
-        let schema = ident(&attaching(part));
-        let keep = format!(
+        let schema = ident(&attach_schema(spec));
+        let store = format!(
             "CREATE SCHEMA {schema}; COMMENT ON SCHEMA {schema} IS {}",
             literal(&planned.join("; "))
         );
-        here.batch_execute(&keep).await.map_err(sql(DOING))?;
+        cluster.batch_execute(&store).await.map_err(sql(ACTION))?;
     }
     Ok(left_out)
 }
 
-/// The planned statements, unless the table has its parents already.
-pub(super) async fn to_attach(
-    here: &Session,
-    part: &ExtractSpec,
+/// Returns the stored statements, unless the table is attached already.
+pub(super) async fn pending_attach(
+    cluster: &Session,
+    spec: &ExtractSpec,
     table: u32,
 ) -> Result<Option<String>> {
-    if Parent::all_of(here, table).await?.is_empty() {
-        note(here, &attaching(part)).await
+    if Parent::list_for(cluster, table).await?.is_empty() {
+        schema_comment(cluster, &attach_schema(spec)).await
     } else {
         Ok(None)
     }
 }
 
-/// Puts the copy into the publications that `table` of the session `from` is in. Nobody writes to
-/// it before it has its name, and no write after that is missed. What is refused shows in the
+/// Adds the copy to the publications that `table` is in on the session `from`. No client writes to
+/// the copy before it is in place, so no write is missed. A refused statement shows in the
 /// comparison of the catalogues.
 pub(super) async fn publish_like(
     from: &Session,
     table: u32,
-    here: &Session,
+    cluster: &Session,
     stage: &str,
 ) -> Result<Vec<String>> {
     let memberships = format!(
@@ -142,7 +147,7 @@ pub(super) async fn publish_like(
         .await
         .map_err(sql("reading the publications"))?
     {
-        if here.batch_execute(row.cell(1)?).await.is_ok() {
+        if cluster.batch_execute(row.cell(1)?).await.is_ok() {
             let name: &str = row.cell(0)?;
             notes.push(format!(
                 "the restored rows at subscribers of publication {name}: they get later changes only, so copy the table to them"
@@ -153,9 +158,9 @@ pub(super) async fn publish_like(
     Ok(notes)
 }
 
-/// Which sequence fills which column of the `table`, a parameter such as `$1`, and whether it is
-/// dropped with it.
-fn sequences(table: &str) -> String {
+/// Returns a query for the sequences of `table`, a parameter such as `$1`: the column that each
+/// fills, and whether the table owns it.
+fn sequences_query(table: &str) -> String {
     format!(
         "SELECT c.relname, a.attname, s.seqrelid::regclass::text AS name, sign(s.seqincrement::numeric) AS way, bool_or(u.is_own) AS is_own
   FROM (SELECT refobjid, refobjsubid, objid, true FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
@@ -167,9 +172,9 @@ fn sequences(table: &str) -> String {
     )
 }
 
-/// Statements after which the sequences of the `new` table give no number that those of the `old`
-/// one gave. A sequence that is not the table's own stays within reach of users, who could put a
-/// view in its place, so it is not queried like a table.
+/// Returns the statements that advance the sequences of the `new` table past those of the `old`
+/// one. A sequence that the table does not own is not queried like a table, as users could put a
+/// view in its place.
 pub(super) async fn advance_sequences(
     session: &Session,
     new: u32,
@@ -181,8 +186,8 @@ pub(super) async fn advance_sequences(
     let query = format!(
         "SELECT format($3::text, n.name, n.name, CASE WHEN o.is_own THEN o.name ELSE format($4::text, o.name) END, n.way)
            FROM ({}) n JOIN ({}) o USING (relname, attname) WHERE n.is_own",
-        sequences("$1"),
-        sequences("$2")
+        sequences_query("$1"),
+        sequences_query("$2")
     );
     let rows = session
         .query(&query, &[&new, &old, &ADVANCE, &SHARED])
@@ -191,38 +196,42 @@ pub(super) async fn advance_sequences(
     first_column(&rows)
 }
 
-/// Sequences that the table shares with others are not changed. Those that are behind the backup's
-/// would give numbers again.
-pub(super) async fn shared_sequences(
-    there: &Session,
-    here: &Session,
+/// Returns a note for each shared sequence that is behind the backup's, and so would repeat
+/// numbers. Shared sequences are never changed.
+pub(super) async fn shared_sequence_notes(
+    backup: &Session,
+    cluster: &Session,
     table: u32,
 ) -> Result<Vec<String>> {
-    const DOING: &str = "reading the sequences";
+    const ACTION: &str = "reading the sequences";
     const LAST: &str = "SELECT pg_sequence_last_value(to_regclass($1::text))";
     let query = format!(
         "SELECT name, way > 0, pg_sequence_last_value(name::regclass) FROM ({}) s GROUP BY 1, 2 HAVING NOT bool_or(is_own)",
-        sequences("$1")
+        sequences_query("$1")
     );
     let mut notes = vec![];
-    for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
-        let (name, rises, Some(then)): (&str, bool, Option<i64>) =
-            (row.cell(0)?, row.cell(1)?, row.cell(2)?)
-        else {
+    for row in backup.query(&query, &[&table]).await.map_err(sql(ACTION))? {
+        let name: &str = row.cell(0)?;
+        let is_ascending: bool = row.cell(1)?;
+        let Some(in_backup) = row.cell::<Option<i64>>(2)? else {
             continue;
         };
-        let now: Option<i64> = here.query_one_scalar(LAST, &[&name]).await.map_err(sql(DOING))?;
-        if now.is_none_or(|now| if rises { now < then } else { now > then }) {
-            let advance = format!("SELECT setval({}, {then})", literal(name));
+        let in_cluster: Option<i64> =
+            cluster.query_one_scalar(LAST, &[&name]).await.map_err(sql(ACTION))?;
+        if in_cluster.is_none_or(|in_cluster| {
+            if is_ascending { in_cluster < in_backup } else { in_cluster > in_backup }
+        }) {
+            let advance = format!("SELECT setval({}, {in_backup})", literal(name));
             notes.push(format!("the position of sequence {name}, which is behind that in the backup; to advance it, run: {advance}"));
         }
     }
     Ok(notes)
 }
 
-/// They belong to no table.
-pub(super) async fn large_objects(there: &Session, table: u32) -> Result<Vec<String>> {
+/// Returns a note for each column that may refer to large objects, which are not copied with a
+/// table.
+pub(super) async fn large_object_notes(backup: &Session, table: u32) -> Result<Vec<String>> {
     const COLUMNS: &str = "SELECT format('large objects that column %I may refer to', a.attname) FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
         WHERE a.attrelid = $1 AND a.attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype) AND EXISTS (SELECT FROM pg_largeobject_metadata)";
-    first_column(&there.query(COLUMNS, &[&table]).await.map_err(sql("looking for large objects"))?)
+    first_column(&backup.query(COLUMNS, &[&table]).await.map_err(sql("looking for large objects"))?)
 }

@@ -22,37 +22,38 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, extract::ExtractSpec};
 
-/// The ids of the table `$1` and of its partitions.
+/// Selects the OIDs of the table `$1` and of its partitions.
 const TREE: &str =
     "SELECT relid::oid AS id FROM pg_partition_tree($1::oid::regclass) UNION SELECT $1::oid";
 
-/// Both sides have the names of the target, as every restored backup gets those of its plan.
-fn database<'a>(node: &'a Node, part: &'a ExtractSpec) -> &'a str {
-    let own = || node.plan.accounts.user.database.as_deref();
-    part.database.as_deref().or_else(own).unwrap_or("postgres")
+/// Returns the name of the database. It is the same on both sides, as a restored backup gets the
+/// names of the target's plan.
+fn database<'a>(node: &'a Node, spec: &'a ExtractSpec) -> &'a str {
+    let default = || node.plan.accounts.user.database.as_deref();
+    spec.database.as_deref().or_else(default).unwrap_or("postgres")
 }
 
-/// Statements that move a table, its partitions and their statistics objects to another schema.
-/// Indexes and sequences go with them.
-async fn moves(session: &Session, table: u32, schema: &str) -> Result<Vec<String>> {
-    let moves = format!(
+/// Returns the statements that move a table, its partitions and their statistics objects to another
+/// schema. Indexes and sequences move with them.
+async fn move_statements(session: &Session, table: u32, schema: &str) -> Result<Vec<String>> {
+    let query = format!(
         "WITH tree AS ({TREE}) SELECT format('ALTER TABLE %s SET SCHEMA %I', id::regclass, $2::text) FROM tree
          UNION ALL SELECT format('ALTER STATISTICS %s.%I SET SCHEMA %I', stxnamespace::regnamespace, stxname, $2::text)
                      FROM pg_statistic_ext WHERE stxrelid IN (TABLE tree)"
     );
     let rows =
-        session.query(&moves, &[&table, &schema]).await.map_err(sql("listing the partitions"))?;
+        session.query(&query, &[&table, &schema]).await.map_err(sql("listing the partitions"))?;
     first_column(&rows)
 }
 
-async fn existing(session: &Session, place: &str) -> Result<Option<u32>> {
+async fn table_oid(session: &Session, full_name: &str) -> Result<Option<u32>> {
     session
-        .query_one_scalar("SELECT to_regclass($1::text)::oid", &[&place])
+        .query_one_scalar("SELECT to_regclass($1::text)::oid", &[&full_name])
         .await
         .map_err(sql("looking for the table"))
 }
 
-/// The table of a schema that has one, with its partitions: its id and its name.
+/// Returns the OID and name of the only table in a schema, not counting partitions.
 async fn only_table(session: &Session, schema: &str) -> Result<Option<(u32, String)>> {
     const TABLE: &str = "SELECT c.oid, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                           WHERE n.nspname = $1::text AND c.relkind IN ('r', 'p') AND NOT c.relispartition";
@@ -61,19 +62,21 @@ async fn only_table(session: &Session, schema: &str) -> Result<Option<(u32, Stri
     row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
-/// What a schema's comment says; `None` where there is no such schema. The names that a copy is to
-/// get are kept there.
-async fn note(session: &Session, schema: &str) -> Result<Option<String>> {
-    const NOTE: &str = "SELECT coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace WHERE nspname = $1::text";
-    let row =
-        session.query_opt(NOTE, &[&schema]).await.map_err(sql("reading the state of the copy"))?;
+/// Returns a schema's comment, or `None` if there is no such schema. The comments store the names
+/// that a copy is to get.
+async fn schema_comment(session: &Session, schema: &str) -> Result<Option<String>> {
+    const COMMENT: &str = "SELECT coalesce(obj_description(oid, 'pg_namespace'), '') FROM pg_namespace WHERE nspname = $1::text";
+    let row = session
+        .query_opt(COMMENT, &[&schema])
+        .await
+        .map_err(sql("reading the state of the copy"))?;
     row.map(|row| row.cell(0)).transpose()
 }
 
-/// All or none of them.
-async fn at_once(session: &Session, doing: &str, statements: &[String]) -> Result<()> {
-    let all = format!("BEGIN;\n{};\nCOMMIT", statements.join(";\n"));
-    session.batch_execute(&all).await.map_err(sql(doing))
+/// Runs the statements in one transaction.
+async fn execute_atomically(session: &Session, action: &str, statements: &[String]) -> Result<()> {
+    let transaction = format!("BEGIN;\n{};\nCOMMIT", statements.join(";\n"));
+    session.batch_execute(&transaction).await.map_err(sql(action))
 }
 
 fn qualified(schema: &str, name: &str) -> String {

@@ -24,10 +24,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Owners and grants are the caller's to give, as roles may be missing.
-const PLAIN: [&str; 3] = ["--no-password", "--no-owner", "--no-privileges"];
+/// Owners and grants are left to the caller, as roles may be missing.
+const COMMON_ARGS: [&str; 3] = ["--no-password", "--no-owner", "--no-privileges"];
 
-/// One database on both sides, and the schema that is copied.
+/// The database on both sides, and the schema that is copied.
 pub(super) struct Transfer<'a> {
     pub source: &'a Node,
     pub target: &'a Node,
@@ -36,8 +36,8 @@ pub(super) struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    /// The tables and their rows, completely or not at all.
-    pub async fn data(&self) -> Result<()> {
+    /// Copies the tables and their rows in one transaction.
+    pub async fn copy_tables(&self) -> Result<()> {
         let sections = ["--section=pre-data", "--section=data"];
         let out = self
             .run(
@@ -46,66 +46,90 @@ impl Transfer<'_> {
                 session_options::for_tools(&self.target.installed.version),
             )
             .await?;
-        if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
+        if out.status == 0 { Ok(()) } else { Err(self.restore_error(&out)) }
     }
 
-    /// Indexes, constraints and triggers, as far as they fit; the reply is what does not. Nobody
-    /// else waits long for a table that they refer to.
-    pub async fn rest(&self) -> Result<Vec<String>> {
+    /// Copies the indexes, constraints and triggers, and returns the errors of those that were
+    /// refused. The lock timeout keeps clients from waiting long for a table that they refer to.
+    pub async fn copy_post_data(&self) -> Result<Vec<String>> {
         let options = format!(
             "{} -c lock_timeout=5000",
             session_options::for_tools(&self.target.installed.version)
         );
         let out = self.run(&["--section=post-data"], &[], options).await?;
-        if is_full(&out.stderr) { Err(self.refused(&out)) } else { Ok(errors(&out.stderr)) }
+        if is_disk_full(&out.stderr) {
+            Err(self.restore_error(&out))
+        } else {
+            Ok(server_errors(&out.stderr))
+        }
     }
 
-    /// The whole database, which gets the same name on the other side. All in it belongs to the
-    /// cluster's user.
-    pub async fn whole(&self) -> Result<()> {
-        let all = |how: &[&str], database: &str| -> Vec<String> {
-            PLAIN.iter().chain(how).map(|a| a.to_string()).chain([conninfo(database)]).collect()
+    /// Copies the whole database under the same name. Everything in it belongs to the cluster's
+    /// user.
+    pub async fn copy_database(&self) -> Result<()> {
+        let args = |options: &[&str], database: &str| -> Vec<String> {
+            COMMON_ARGS
+                .iter()
+                .chain(options)
+                .map(|arg| arg.to_string())
+                .chain([dbname_argument(database)])
+                .collect()
         };
-        let read = all(&["--format=custom", "--compress=0", "--create"], self.database);
-        let write = all(&["--exit-on-error", "--create"], "postgres");
+        let dump_args = args(&["--format=custom", "--compress=0", "--create"], self.database);
+        let restore_args = args(&["--exit-on-error", "--create"], "postgres");
         let out = self
-            .pipe(read, write, session_options::for_tools(&self.target.installed.version))
+            .pipe(
+                dump_args,
+                restore_args,
+                session_options::for_tools(&self.target.installed.version),
+            )
             .await?;
-        if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
+        if out.status == 0 { Ok(()) } else { Err(self.restore_error(&out)) }
     }
 
-    async fn run(&self, sections: &[&str], how: &[&str], options: String) -> Result<ToolOutput> {
+    async fn run(
+        &self,
+        sections: &[&str],
+        restore_args: &[&str],
+        options: String,
+    ) -> Result<ToolOutput> {
         let common = |more: &[&str]| -> Vec<String> {
-            PLAIN
+            COMMON_ARGS
                 .iter()
                 .chain(sections)
                 .chain(more)
-                .map(|a| a.to_string())
-                .chain([conninfo(self.database)])
+                .map(|arg| arg.to_string())
+                .chain([dbname_argument(self.database)])
                 .collect()
         };
         let schema = format!("--schema={}", self.schema);
-        self.pipe(common(&["--format=custom", "--compress=0", &schema]), common(how), options).await
+        self.pipe(
+            common(&["--format=custom", "--compress=0", &schema]),
+            common(restore_args),
+            options,
+        )
+        .await
     }
 
     async fn pipe(
         &self,
-        read: Vec<String>,
-        write: Vec<String>,
+        dump_args: Vec<String>,
+        restore_args: Vec<String>,
         options: String,
     ) -> Result<ToolOutput> {
-        let (from, to) = io::pipe()?;
-        let (from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
-        let login = self.login().await?;
-        let reading = tool("pg_dump", read, self.source)
-            .run_with_streams(self.source, ToolStreams { input: None, output: Some(to) });
-        let writing = writer(write, self.target, &login, options)
-            .run_with_streams(self.target, ToolStreams { input: Some(from), output: None });
+        let (input, output) = io::pipe()?;
+        let input = File::from(OwnedFd::from(input));
+        let output = File::from(OwnedFd::from(output));
+        let password_file = self.write_pass_file().await?;
+        let reading = admin_tool("pg_dump", dump_args, self.source)
+            .run_with_streams(self.source, ToolStreams { input: None, output: Some(output) });
+        let writing = restore_tool(restore_args, self.target, &password_file, options)
+            .run_with_streams(self.target, ToolStreams { input: Some(input), output: None });
         let (read, written) = tokio::join!(reading, writing);
-        remove_file(&login).await?;
+        remove_file(&password_file).await?;
         let read = read?;
         let written = written?;
-        // Where the second gives up, the first can write no more: what it says then says little.
+        // If `pg_restore` fails, `pg_dump` fails at its next write, and its error says little.
         if written.status == 0 && read.status != 0 {
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
@@ -115,9 +139,9 @@ impl Transfer<'_> {
         Ok(written)
     }
 
-    /// The password of the cluster's user; the isolated instance asks for none.
-    async fn login(&self) -> Result<PathBuf> {
-        let file = login_file(self.target, self.schema);
+    /// Writes the password file for the cluster's user. The isolated instance needs no password.
+    async fn write_pass_file(&self) -> Result<PathBuf> {
+        let file = pass_file(self.target, self.schema);
         let password = self
             .target
             .plan
@@ -132,36 +156,37 @@ impl Transfer<'_> {
         Ok(file)
     }
 
-    fn refused(&self, out: &ToolOutput) -> Error {
+    fn restore_error(&self, out: &ToolOutput) -> Error {
         let name = &self.target.plan.name;
-        let said = errors(&out.stderr).into_iter().next().unwrap_or_else(|| last_words(out));
-        if is_full(&out.stderr) {
+        let detail =
+            server_errors(&out.stderr).into_iter().next().unwrap_or_else(|| last_words(out));
+        if is_disk_full(&out.stderr) {
             return Error::new(
                 ErrorKind::NoSpace,
                 ErrorCode::NoSpace,
-                format!("the disk of {name} is full, so nothing was copied: {said}"),
+                format!("the disk of {name} is full, so nothing was copied: {detail}"),
             );
         }
-        Error::failed(ErrorCode::DoesNotFit, format!("{name} did not accept the copy: {said}"))
+        Error::failed(ErrorCode::DoesNotFit, format!("{name} did not accept the copy: {detail}"))
     }
 }
 
-fn login_file(target: &Node, stage: &str) -> PathBuf {
+fn pass_file(target: &Node, stage: &str) -> PathBuf {
     target.paths.run.join(format!("{stage}.pgpass"))
 }
 
-/// A call that was killed could not remove it.
-pub(super) async fn forget_login(target: &Node, stage: &str) -> Result<()> {
-    remove_file(&login_file(target, stage)).await
+/// Removes the password file, which a killed call may have left.
+pub(super) async fn remove_pass_file(target: &Node, stage: &str) -> Result<()> {
+    remove_file(&pass_file(target, stage)).await
 }
 
-/// Names a database, whatever characters it has.
-pub(super) fn conninfo(database: &str) -> String {
+/// Returns the argument that names a database, whatever characters its name has.
+pub(super) fn dbname_argument(database: &str) -> String {
     format!("--dbname=dbname='{}'", database.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
-/// As the administrator of an isolated instance, on its own socket.
-pub(super) fn tool<'a>(name: &'a str, args: Vec<String>, node: &Node) -> Tool<'a> {
+/// Builds a tool that connects as the administrator to the socket of an isolated instance.
+pub(super) fn admin_tool<'a>(name: &'a str, args: Vec<String>, node: &Node) -> Tool<'a> {
     let env = vec![
         ("PGHOST", arg(&node.paths.sockets)),
         ("PGPORT", port(node).to_string()),
@@ -170,26 +195,32 @@ pub(super) fn tool<'a>(name: &'a str, args: Vec<String>, node: &Node) -> Tool<'a
     Tool { name, args, env, stdin: vec![], timeout: LONG_TIMEOUT }
 }
 
-/// As the cluster's user, who logs in like any client.
-fn writer(args: Vec<String>, node: &Node, login: &Path, options: String) -> Tool<'static> {
+/// Builds the `pg_restore` that connects as the cluster's user, like any client.
+fn restore_tool(
+    args: Vec<String>,
+    node: &Node,
+    password_file: &Path,
+    options: String,
+) -> Tool<'static> {
     let env = vec![
         ("PGHOST", node.plan.address.to_string()),
         ("PGPORT", node.plan.port.to_string()),
         ("PGUSER", node.plan.accounts.user.user.clone()),
         ("PGSSLMODE", "disable".into()),
-        ("PGPASSFILE", arg(login)),
+        ("PGPASSFILE", arg(password_file)),
         ("PGOPTIONS", options),
     ];
     Tool { name: "pg_restore", args, env, stdin: vec![], timeout: LONG_TIMEOUT }
 }
 
-fn is_full(said: &str) -> bool {
-    ["No space left on device", "Disk quota exceeded"].iter().any(|words| said.contains(words))
+fn is_disk_full(stderr: &str) -> bool {
+    ["No space left on device", "Disk quota exceeded"].iter().any(|words| stderr.contains(words))
 }
 
-/// The server's own words, without the statements that the tool repeats.
-fn errors(said: &str) -> Vec<String> {
-    said.lines()
+/// Returns the server's error messages, without the statements that the tool repeats.
+fn server_errors(stderr: &str) -> Vec<String> {
+    stderr
+        .lines()
         .filter_map(|line| line.split_once("ERROR:"))
         .map(|(_, error)| error.trim().to_string())
         .collect()
@@ -201,11 +232,13 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_told_without_its_statement() {
-        let said = "pg_restore: error: could not execute query: ERROR:  relation \"public.customers\" does not exist\n\
+        let stderr = "pg_restore: error: could not execute query: ERROR:  relation \"public.customers\" does not exist\n\
                     Command was: ALTER TABLE ONLY s.orders\n    ADD CONSTRAINT x FOREIGN KEY (c) REFERENCES public.customers(id);\n\
                     pg_restore: warning: errors ignored on restore: 1\n";
-        assert_eq!(errors(said), ["relation \"public.customers\" does not exist"]);
-        assert!(!is_full(said));
-        assert!(is_full("ERROR:  could not extend file \"base/5/1\": No space left on device"));
+        assert_eq!(server_errors(stderr), ["relation \"public.customers\" does not exist"]);
+        assert!(!is_disk_full(stderr));
+        assert!(is_disk_full(
+            "ERROR:  could not extend file \"base/5/1\": No space left on device"
+        ));
     }
 }

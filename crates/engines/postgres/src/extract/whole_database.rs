@@ -27,167 +27,181 @@ use mainstay_engine_support::tables::{database_exists, database_replaced};
 use mainstay_model::{Error, ErrorCode};
 use tokio_postgres::error::SqlState;
 
-/// The comment of the copy is in use while it gets its name.
-const LOST: &str = "SELECT format('the rows of %s: it is unlogged, and backups do not contain them', oid::regclass)
+/// Lists what a copy lacks. The database's comment is lost, as it marks the copy while that is
+/// renamed.
+const NOT_COPIED: &str = "SELECT format('the rows of %s: it is unlogged, and backups do not contain them', oid::regclass)
     FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'
     UNION SELECT 'the comment on the database' FROM pg_database
            WHERE datname = current_database() AND shobj_description(oid, 'pg_database') IS NOT NULL ORDER BY 1";
 
-fn final_name<'a>(target: &'a Node, part: &'a ExtractSpec) -> &'a str {
-    part.rename.as_deref().unwrap_or(database(target, part))
+fn final_name<'a>(target: &'a Node, spec: &'a ExtractSpec) -> &'a str {
+    spec.rename.as_deref().unwrap_or(database(target, spec))
 }
 
-pub(super) async fn check(target: &Node, part: &ExtractSpec) -> Result<()> {
-    if part.replace {
+pub(super) async fn check(target: &Node, spec: &ExtractSpec) -> Result<()> {
+    if spec.replace {
         return Err(database_replaced());
     }
     if let Some(edition) = edition::for_node(target) {
-        let why = format!(
+        let reason = format!(
             "databases with {} cannot be copied alone; restore the backup to a new cluster",
             edition.title
         );
-        return Err(Error::conflict(ErrorCode::NoExtract, why));
+        return Err(Error::conflict(ErrorCode::NoExtract, reason));
     }
-    let name = final_name(target, part);
-    const THERE: &str = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text)";
-    let is_there: bool = connect_admin(target)
+    let name = final_name(target, spec);
+    const EXISTS: &str = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text)";
+    let exists: bool = connect_admin(target)
         .await?
-        .query_one_scalar(THERE, &[&name])
+        .query_one_scalar(EXISTS, &[&name])
         .await
         .map_err(sql("looking for the database"))?;
-    if is_there { Err(database_exists(name)) } else { Ok(()) }
+    if exists { Err(database_exists(name)) } else { Ok(()) }
 }
 
 pub(super) async fn copy(
     source: &Node,
     target: &Node,
-    part: &ExtractSpec,
+    spec: &ExtractSpec,
     progress: &Progress,
 ) -> Result<CopiedItem> {
-    let stage = part.stage.as_str();
-    let name = database(target, part);
-    let there = connect_admin(source).await?;
-    let here = connect_admin(target).await?;
-    const BOTH: &str =
+    let stage = spec.stage.as_str();
+    let name = database(target, spec);
+    let backup = connect_admin(source).await?;
+    let cluster = connect_admin(target).await?;
+    const UNDER_EITHER_NAME: &str =
         "SELECT datname::text FROM pg_database WHERE datname IN ($1::text, $2::text)";
-    let row =
-        there.query_opt(BOTH, &[&name, &stage]).await.map_err(sql("looking for the database"))?;
+    let row = backup
+        .query_opt(UNDER_EITHER_NAME, &[&name, &stage])
+        .await
+        .map_err(sql("looking for the database"))?;
     let found: String =
         row.ok_or_else(|| Error::not_found("database", name).with_field("database"))?.cell(0)?;
     // An interrupted call may have renamed it.
     if found != stage {
         let rename = format!("ALTER DATABASE {} RENAME TO {}", ident(name), ident(stage));
-        there.batch_execute(&rename).await.map_err(sql("preparing the database in the backup"))?;
+        backup.batch_execute(&rename).await.map_err(sql("preparing the database in the backup"))?;
     }
-    refuse_without_roles(&there, &here, stage).await?;
+    check_policy_roles(&backup, &cluster, stage).await?;
     let mut left_out =
-        leave_extensions(&connect_admin_by_name(source, stage).await?, &here).await?;
-    left_out.extend(other_owners(&there, stage, &target.plan.accounts.user.user).await?);
-    here.batch_execute(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(stage)))
+        drop_uncreatable_extensions(&connect_admin_by_name(source, stage).await?, &cluster).await?;
+    left_out.extend(other_owners_note(&backup, stage, &target.plan.accounts.user.user).await?);
+    cluster
+        .batch_execute(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(stage)))
         .await
         .map_err(sql("removing an interrupted copy"))?;
     progress.start_phase("copying the database");
-    Transfer { source, target, database: stage, schema: stage }.whole().await?;
+    Transfer { source, target, database: stage, schema: stage }.copy_database().await?;
     progress.start_phase("comparing the rows");
     let (rows, notes) = rows::compare(source, target, stage, None).await?;
-    let there = connect_admin_by_name(source, stage).await?;
-    let here = connect_admin_by_name(target, stage).await?;
-    rows::compare_large_objects(&there, &here).await?;
+    let backup = connect_admin_by_name(source, stage).await?;
+    let cluster = connect_admin_by_name(target, stage).await?;
+    rows::compare_large_objects(&backup, &cluster).await?;
     left_out.extend(notes);
-    left_out.extend(listed(&there, "listing what a copy lacks", LOST).await?);
+    left_out.extend(query_texts(&backup, "listing what a copy lacks", NOT_COPIED).await?);
     left_out.extend(catalogue::missing(
-        &catalogue::of_database(&there).await?,
-        &catalogue::of_database(&here).await?,
+        &catalogue::describe_database(&backup).await?,
+        &catalogue::describe_database(&cluster).await?,
         "",
     ));
     Ok(CopiedItem { name: name.into(), rows, left_out })
 }
 
-async fn listed(session: &Session, doing: &str, query: &str) -> Result<Vec<String>> {
-    first_column(&session.query(query, &[]).await.map_err(sql(doing))?)
+async fn query_texts(session: &Session, action: &str, query: &str) -> Result<Vec<String>> {
+    first_column(&session.query(query, &[]).await.map_err(sql(action))?)
 }
 
-/// Roles that a database needs in one of these ways, by PostgreSQL's own list: `o` owns something,
-/// `a` has a privilege, `r` is named in a policy.
-async fn roles(there: &Session, database: &str, ways: &[&str]) -> Result<Vec<String>> {
+/// Lists the roles that a database depends on in one of these ways, from `pg_shdepend`: `o` owns an
+/// object, `a` has a privilege, `r` is named in a policy.
+async fn referenced_roles(
+    backup: &Session,
+    database: &str,
+    dependency_types: &[&str],
+) -> Result<Vec<String>> {
     const NEEDED: &str = "SELECT DISTINCT r.rolname::text FROM pg_shdepend s JOIN pg_roles r ON r.oid = s.refobjid JOIN pg_database d ON d.datname = $1::text
         WHERE s.refclassid = 'pg_authid'::regclass AND s.deptype::text = ANY ($2::text[])
           AND (s.dbid = d.oid OR s.classid = 'pg_database'::regclass AND s.objid = d.oid) ORDER BY 1";
-    let rows = there
-        .query(NEEDED, &[&database, &ways])
+    let rows = backup
+        .query(NEEDED, &[&database, &dependency_types])
         .await
         .map_err(sql("listing the roles of the database"))?;
     first_column(&rows)
 }
 
-async fn refuse_without_roles(there: &Session, here: &Session, database: &str) -> Result<()> {
-    let known = listed(here, "listing the roles", "SELECT rolname::text FROM pg_roles").await?;
-    let mut missing = roles(there, database, &["r"]).await?;
+async fn check_policy_roles(backup: &Session, cluster: &Session, database: &str) -> Result<()> {
+    let known =
+        query_texts(cluster, "listing the roles", "SELECT rolname::text FROM pg_roles").await?;
+    let mut missing = referenced_roles(backup, database, &["r"]).await?;
     missing.retain(|role| !known.contains(role));
     if missing.is_empty() {
         return Ok(());
     }
-    let why = format!(
+    let reason = format!(
         "policies in the database name roles that the cluster lacks: {}; create them first with CREATE ROLE",
         missing.join(", ")
     );
-    Err(Error::conflict(ErrorCode::RolesMissing, why))
+    Err(Error::conflict(ErrorCode::RolesMissing, reason))
 }
 
-async fn other_owners(there: &Session, database: &str, user: &str) -> Result<Option<String>> {
-    let mut others = roles(there, database, &["o", "a"]).await?;
+async fn other_owners_note(backup: &Session, database: &str, user: &str) -> Result<Option<String>> {
+    let mut others = referenced_roles(backup, database, &["o", "a"]).await?;
     others.retain(|role| ![user, ADMIN, READS, WRITES_LARGE_OBJECTS].contains(&role.as_str()));
     Ok((!others.is_empty()).then(|| {
         format!("owners and privileges of {}: everything belongs to {user}", others.join(", "))
     }))
 }
 
-/// The cluster's user cannot create every extension. Those that nothing in the database needs are
-/// left out.
-async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>> {
+/// Drops the extensions that the cluster's user cannot create from the backup, and returns a note
+/// for each. Fails if the database needs one of them.
+async fn drop_uncreatable_extensions(backup: &Session, cluster: &Session) -> Result<Vec<String>> {
     // The user can create PostGIS, but cannot load the rows that a dump has of its tables.
     const CREATABLE: &str = "SELECT DISTINCT name::text FROM pg_available_extension_versions
         WHERE (trusted OR NOT superuser) AND name NOT IN ('postgis', 'postgis_topology', 'pgrouting')";
     const USED: &str =
         "SELECT extname::text FROM pg_extension WHERE extname <> 'plpgsql' ORDER BY 1";
-    let creatable = listed(here, "listing the available extensions", CREATABLE).await?;
+    let creatable = query_texts(cluster, "listing the available extensions", CREATABLE).await?;
     let mut left_out = vec![];
-    for name in listed(there, "listing the extensions", USED).await? {
+    for name in query_texts(backup, "listing the extensions", USED).await? {
         if creatable.contains(&name) {
             continue;
         }
-        if there.batch_execute(&format!("DROP EXTENSION {}", ident(&name))).await.is_err() {
-            let why = format!(
+        if backup.batch_execute(&format!("DROP EXTENSION {}", ident(&name))).await.is_err() {
+            let reason = format!(
                 "the database needs the extension {name}, which its user cannot create; restore the backup to a new cluster"
             );
-            return Err(Error::conflict(ErrorCode::NoExtract, why));
+            return Err(Error::conflict(ErrorCode::NoExtract, reason));
         }
         left_out.push(format!("extension {name}: create it with `mainstay cluster extensions`"));
     }
     Ok(left_out)
 }
 
-pub(super) async fn place(target: &Node, part: &ExtractSpec, placing: ExtractAction) -> Result<()> {
+/// Renames the copy to its final name, removes its marker, or drops it.
+pub(super) async fn apply_action(
+    target: &Node,
+    spec: &ExtractSpec,
+    action: ExtractAction,
+) -> Result<()> {
     const MARKED: &str = "SELECT datname::text FROM pg_database WHERE shobj_description(oid, 'pg_database') = $1::text AND datname <> $1::text";
     let session = connect_admin(target).await?;
-    let stage = part.stage.as_str();
+    let stage = spec.stage.as_str();
     let row = session
         .query_opt(MARKED, &[&stage])
         .await
         .map_err(sql("looking for the copied database"))?;
     let published: Option<String> = row.map(|row| row.cell(0)).transpose()?;
-    let statements = match (placing, published) {
+    let statements = match (action, published) {
         (ExtractAction::Publish, Some(_)) | (ExtractAction::Finish, None) => return Ok(()),
         (ExtractAction::Publish, None) => {
-            let name = final_name(target, part);
-            let all = format!(
+            let name = final_name(target, spec);
+            let rename = format!(
                 "BEGIN; COMMENT ON DATABASE {} IS {}; ALTER DATABASE {} RENAME TO {}; COMMIT",
                 ident(stage),
                 literal(stage),
                 ident(stage),
                 ident(name)
             );
-            return session.batch_execute(&all).await.map_err(|e| match e.code() {
+            return session.batch_execute(&rename).await.map_err(|e| match e.code() {
                 Some(&SqlState::DUPLICATE_DATABASE) => database_exists(name),
                 _ => sql("publishing the database")(e),
             });

@@ -30,6 +30,7 @@ pub(super) struct PartialTarget {
     pub major: u32,
 }
 
+/// Returns the omitted files that the catalogues fetched so far show to be needed.
 pub(super) fn next_files(
     data: &Path,
     wanted: &PartialTarget,
@@ -45,21 +46,21 @@ pub(super) fn next_files(
     let mut chosen = BTreeSet::<Relation>::new();
     // Nobody can connect to template0.
     for database in databases(&candidates).into_iter().filter(|database| *database != TEMPLATE0) {
-        let own = candidates
+        let in_database = candidates
             .range(Relation { database, filenode: 0 }..=Relation { database, filenode: u32::MAX });
         let is_wanted =
             names.iter().any(|(oid, name)| *oid == database && *name == wanted.database);
         // The restore itself copies template1 if the cluster's database was dropped, and it must
         // not copy a placeholder.
         if database == TEMPLATE1 || is_wanted && wanted.table.is_none() {
-            chosen.extend(own);
+            chosen.extend(in_database);
             continue;
         }
         let catalogues = Catalogues::read(data.join(format!("base/{database}")), wanted.major)?;
         let needs = catalogues.needs(wanted.table.as_deref().filter(|_| is_wanted))?;
         // A file that `pg_class` does not know yet may be anything.
         let if_unknown = |filenode| !catalogues.classes.is_empty() || is_catalogue(filenode);
-        chosen.extend(own.filter(|relation| {
+        chosen.extend(in_database.filter(|relation| {
             needs.get(&relation.filenode).copied().unwrap_or(if_unknown(relation.filenode))
         }));
     }
@@ -127,7 +128,7 @@ impl Catalogues {
         Ok(rows)
     }
 
-    /// Says of each known filenode whether it is needed.
+    /// Returns for each known filenode whether it is needed.
     fn needs(&self, table: Option<&str>) -> Result<BTreeMap<u32, bool>> {
         let always = self
             .classes
@@ -146,18 +147,19 @@ impl Catalogues {
         Ok(needs)
     }
 
-    /// The relations that a person may mean.
-    fn find(&self, typed: &str) -> Result<Vec<u32>> {
-        let plain = |name: &str| name.replace('"', "").to_lowercase();
-        let typed = plain(typed);
+    /// Returns the OIDs of the relations that a user may mean by this name.
+    fn find(&self, wanted: &str) -> Result<Vec<u32>> {
+        let normalize = |name: &str| name.replace('"', "").to_lowercase();
+        let wanted = normalize(wanted);
         let schemas: BTreeMap<u32, String> =
             self.rows(PG_NAMESPACE, oid_and_name)?.into_iter().collect();
         let mut exact = vec![];
         let mut elsewhere = vec![];
         for class in &self.classes {
             let Some(schema) = schemas.get(&class.schema) else { continue };
-            let has_name = plain(&class.name) == typed;
-            if has_name && schema == "public" || plain(&format!("{schema}.{}", class.name)) == typed
+            let has_name = normalize(&class.name) == wanted;
+            if has_name && schema == "public"
+                || normalize(&format!("{schema}.{}", class.name)) == wanted
             {
                 exact.push(class.oid);
             } else if has_name {
@@ -167,27 +169,27 @@ impl Catalogues {
         Ok(if exact.is_empty() { elsewhere } else { exact })
     }
 
-    /// Adds the tables of extensions, and then all TOAST tables, indexes, partitions and tables
-    /// that inherit.
-    fn with_dependants(&self, mut open: Vec<u32>) -> Result<BTreeSet<u32>> {
+    /// Extends `pending` by the tables of extensions, and then by all TOAST tables, indexes,
+    /// partitions and tables that inherit.
+    fn with_dependants(&self, mut pending: Vec<u32>) -> Result<BTreeSet<u32>> {
         let mut dependants = BTreeMap::<u32, Vec<u32>>::new();
         for dependency in self
             .rows(PG_DEPEND, |row| Some((row.oid(0)?, row.oid(4)?, row.oid(12)?, row.oid(16)?)))?
         {
             match dependency {
-                (PG_CLASS, member, PG_EXTENSION, _) => open.push(member),
+                (PG_CLASS, member, PG_EXTENSION, _) => pending.push(member),
                 // The index of a primary key depends on its table through the constraint.
-                (PG_CLASS | PG_CONSTRAINT, part, PG_CLASS | PG_CONSTRAINT, whole) => {
-                    dependants.entry(whole).or_default().push(part)
+                (PG_CLASS | PG_CONSTRAINT, dependant, PG_CLASS | PG_CONSTRAINT, parent) => {
+                    dependants.entry(parent).or_default().push(dependant)
                 }
                 _ => {}
             }
         }
-        let mut all = BTreeSet::new();
-        while let Some(oid) = open.pop() {
-            all.insert(oid);
-            open.extend(dependants.remove(&oid).unwrap_or_default());
+        let mut needed = BTreeSet::new();
+        while let Some(oid) = pending.pop() {
+            needed.insert(oid);
+            pending.extend(dependants.remove(&oid).unwrap_or_default());
         }
-        Ok(all)
+        Ok(needed)
     }
 }

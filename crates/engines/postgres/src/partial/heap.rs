@@ -8,11 +8,11 @@ use std::{
     path::Path,
 };
 
-const PAGE: usize = 8192;
+const PAGE_BYTES: usize = 8192;
 /// The offsets of `pd_lower` and of the line pointers in a page, and of `t_hoff` in a tuple.
-const LOWER: usize = 12;
-const POINTERS: usize = 24;
-const HEADER_LENGTH: usize = 22;
+const PD_LOWER_OFFSET: usize = 12;
+const LINE_POINTERS_OFFSET: usize = 24;
+const T_HOFF_OFFSET: usize = 22;
 const LP_NORMAL: usize = 1;
 const NAME_LENGTH: usize = 64;
 
@@ -20,21 +20,21 @@ const NAME_LENGTH: usize = 64;
 pub(super) struct Tuple<'a>(&'a [u8]);
 
 impl Tuple<'_> {
-    pub fn oid(&self, at: usize) -> Option<u32> {
-        Some(u32::from_ne_bytes(*self.0.get(at..)?.first_chunk()?))
+    pub fn oid(&self, offset: usize) -> Option<u32> {
+        Some(u32::from_ne_bytes(*self.0.get(offset..)?.first_chunk()?))
     }
 
-    pub fn byte(&self, at: usize) -> Option<u8> {
-        self.0.get(at).copied()
+    pub fn byte(&self, offset: usize) -> Option<u8> {
+        self.0.get(offset).copied()
     }
 
-    pub fn name(&self, at: usize) -> Option<String> {
-        let name = self.0.get(at..at + NAME_LENGTH)?.split(|byte| *byte == 0).next()?;
+    pub fn name(&self, offset: usize) -> Option<String> {
+        let name = self.0.get(offset..offset + NAME_LENGTH)?.split(|byte| *byte == 0).next()?;
         Some(String::from_utf8_lossy(name).into_owned())
     }
 }
 
-/// The rows of a relation in `directory`. It has none if it was not fetched.
+/// Reads the rows of a relation in `directory`. It has none if it was not fetched.
 pub(super) fn scan<T>(
     directory: &Path,
     filenode: u32,
@@ -43,10 +43,10 @@ pub(super) fn scan<T>(
     let names = std::iter::once(filenode.to_string())
         .chain((1..).map(|segment: u32| format!("{filenode}.{segment}")));
     let mut rows = vec![];
-    let mut page = [0; PAGE];
+    let mut page = [0; PAGE_BYTES];
     for path in names.map(|name| directory.join(name)).take_while(|path| files::is_file(path)) {
         let mut file = files::open(path)?;
-        for _ in 0..file.metadata()?.len() / PAGE as u64 {
+        for _ in 0..file.metadata()?.len() / PAGE_BYTES as u64 {
             file.read_exact(&mut page)?;
             rows.extend(tuples(&page).filter_map(&read));
         }
@@ -54,19 +54,19 @@ pub(super) fn scan<T>(
     Ok(rows)
 }
 
-fn tuples(page: &[u8; PAGE]) -> impl Iterator<Item = Tuple<'_>> {
-    let lower = usize::from(u16::from_ne_bytes([page[LOWER], page[LOWER + 1]]));
-    let (pointers, _) = page.get(POINTERS..lower).unwrap_or_default().as_chunks::<4>();
+fn tuples(page: &[u8; PAGE_BYTES]) -> impl Iterator<Item = Tuple<'_>> {
+    let lower = usize::from(u16::from_ne_bytes([page[PD_LOWER_OFFSET], page[PD_LOWER_OFFSET + 1]]));
+    let (pointers, _) = page.get(LINE_POINTERS_OFFSET..lower).unwrap_or_default().as_chunks::<4>();
     // A line pointer has 15 bits of offset, 2 of state and 15 of length.
     let pointers = pointers.iter().map(|pointer| u32::from_ne_bytes(*pointer) as usize);
     pointers.filter(|pointer| (pointer >> 15) & 3 == LP_NORMAL).filter_map(move |pointer| {
         let tuple = page.get(pointer & 0x7fff..)?.get(..pointer >> 17)?;
-        tuple.get(usize::from(*tuple.get(HEADER_LENGTH)?)..).map(Tuple)
+        tuple.get(usize::from(*tuple.get(T_HOFF_OFFSET)?)..).map(Tuple)
     })
 }
 
-/// The filenodes of the catalogues for which `pg_class` has none, by their OIDs. The map is empty
-/// if it was not fetched.
+/// Reads `pg_filenode.map`: the filenodes, by OID, of the catalogues for which `pg_class` has none.
+/// The map is empty if it was not fetched.
 pub(super) fn filenode_map(directory: &Path) -> Result<BTreeMap<u32, u32>> {
     let bytes = match files::read(directory.join("pg_filenode.map")) {
         Err(e) if e.kind() == ErrorKind::NotFound => vec![],
@@ -86,18 +86,18 @@ mod tests {
     fn pointers_that_lead_nowhere_are_skipped() {
         let pointers: [(u32, u32, u32); 5] =
             [(8000, 1, 28), (8000, 3, 28), (8190, 1, 28), (30_000, 1, 28), (8000, 1, 23)];
-        let mut page = [0; PAGE];
+        let mut page = [0; PAGE_BYTES];
         for (n, (offset, state, length)) in pointers.into_iter().enumerate() {
-            page[POINTERS + 4 * n..][..4]
+            page[LINE_POINTERS_OFFSET + 4 * n..][..4]
                 .copy_from_slice(&(offset | (state << 15) | (length << 17)).to_ne_bytes());
         }
-        page[LOWER] = 44;
-        page[8000 + HEADER_LENGTH] = 24;
+        page[PD_LOWER_OFFSET] = 44;
+        page[8000 + T_HOFF_OFFSET] = 24;
         page[8024] = 7;
         assert_eq!(
             tuples(&page).map(|tuple| (tuple.oid(0), tuple.name(4))).collect::<Vec<_>>(),
             [(Some(7), None)]
         );
-        assert_eq!(tuples(&[0; PAGE]).count() + tuples(&[0xff; PAGE]).count(), 0);
+        assert_eq!(tuples(&[0; PAGE_BYTES]).count() + tuples(&[0xff; PAGE_BYTES]).count(), 0);
     }
 }

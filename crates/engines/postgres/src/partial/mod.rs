@@ -2,7 +2,7 @@
 //!
 //! The files are chosen by a [`guess`] from catalogues that are not yet consistent. The result does
 //! not depend on that guess: omitted relations have no file once the [`placeholders`] are gone, and
-//! the recovered server says what is [`needed`].
+//! the recovered server reports which files are [`needed`].
 
 mod guess;
 mod heap;
@@ -49,11 +49,12 @@ impl PartialRestores for Postgres {
 
     async fn remove_from_manifest(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         let path = node.paths.data.join("backup_manifest");
-        let list = unblocked::read(&path).await?;
-        let shorter = manifest::without_files(&list, |file| omitted.contains_key(Path::new(file)));
-        let shorter = shorter
+        let original = unblocked::read(&path).await?;
+        let reduced =
+            manifest::without_files(&original, |file| omitted.contains_key(Path::new(file)));
+        let reduced = reduced
             .ok_or_else(|| Error::integrity("the backup's list of files is not readable"))?;
-        node.put_files(vec![private_file(path, shorter)]).await
+        node.put_files(vec![private_file(path, reduced)]).await
     }
 
     async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {

@@ -3,7 +3,7 @@
 use super::relation::{FIRST_USER_OID, LARGE_OBJECTS, Relation};
 use crate::{
     connect::{connect_admin_by_name, sql},
-    extract::find::{FAMILY, Table, find, tables},
+    extract::find::{FAMILY, Table, find_table, list_tables},
     names::Name,
     reader::Reader,
 };
@@ -14,9 +14,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const DOING: &str = "listing the files that are needed";
+const ACTION: &str = "listing the files that are needed";
 
-/// A database or table that does not exist needs nothing. Whoever reads it next reports that.
+/// Returns the omitted files that the table or database needs. One that does not exist needs none;
+/// the step that reads it reports the error.
 pub(super) async fn missing(
     node: &Node,
     database: &str,
@@ -27,16 +28,16 @@ pub(super) async fn missing(
         Err(e) if e.kind == ErrorKind::NotFound => return Ok(BTreeSet::new()),
         session => session?,
     };
-    let Some(typed) = table else {
+    let Some(table_name) = table else {
         let paths = session
             .query_scalar("SELECT pg_relation_filepath(oid) FROM pg_class", &[])
             .await
-            .map_err(sql(DOING))?;
+            .map_err(sql(ACTION))?;
         return Ok(omitted_among(paths, omitted));
     };
-    let all = tables(&session).await?;
-    let Ok(table) = find(typed, &all) else { return Ok(BTreeSet::new()) };
-    let paths = session.query_scalar(&paths_query(), &[&table.id]).await.map_err(sql(DOING))?;
+    let all_tables = list_tables(&session).await?;
+    let Ok(table) = find_table(table_name, &all_tables) else { return Ok(BTreeSet::new()) };
+    let paths = session.query_scalar(&paths_query(), &[&table.id]).await.map_err(sql(ACTION))?;
     let missing = omitted_among(paths, omitted);
     if missing.is_empty() {
         plan_reading(node, database, table).await?;
@@ -44,9 +45,10 @@ pub(super) async fn missing(
     Ok(missing)
 }
 
-/// Besides the table `$1`, a copy reads catalogues, sequences and the tables of extensions.
-/// Detaching a partition reads the tables that refer to it, and TimescaleDB keeps compressed rows
-/// in tables that do not inherit from the hypertable.
+/// Returns a query for the files that a copy of the table `$1` reads. Besides the table, those are
+/// catalogues, sequences and the tables of extensions. Detaching a partition reads the tables that
+/// refer to it, and TimescaleDB keeps compressed rows in tables that do not inherit from the
+/// hypertable.
 fn paths_query() -> String {
     format!(
         "WITH RECURSIVE own AS ({FAMILY}), referring (id) AS (
@@ -73,8 +75,8 @@ fn omitted_among(paths: Vec<Option<String>>, omitted: &OmittedFiles) -> BTreeSet
         .collect()
 }
 
-/// Planning runs functions of the table's owner, which may read any other table. No catalogue tells
-/// that.
+/// Plans a query of the table, to fail early if that needs an omitted file. Planning runs functions
+/// of the table's owner, which may read any other table, and no catalogue shows that.
 async fn plan_reading(node: &Node, database: &str, table: &Table) -> Result<()> {
     let reader = Reader::open(node, &Name::new(database.as_bytes())).await?;
     let explain = format!(

@@ -1,10 +1,10 @@
-//! Sparse files in place of the omitted ones, for as long as the server recovers. Without them, it
-//! would fill each relation with zeros up to the page that the WAL changes. A placeholder reads as
-//! an empty table, so none may remain.
+//! Creates sparse files in place of the omitted ones, for as long as the server recovers. Without
+//! them, it would fill each relation with zeros up to the page that the WAL changes. A placeholder
+//! reads as an empty table, so none may remain.
 //!
 //! Only `CREATE DATABASE … STRATEGY FILE_COPY` and `ALTER DATABASE … SET TABLESPACE` make recovery
 //! copy files. They copy all files of a database's directory, so a marker that is named after its
-//! directory shows where placeholders have gone.
+//! directory shows where placeholders were copied to.
 
 use super::relation::{Relation, databases, relations};
 use mainstay_drivers::{Result, files, partial::OmittedFiles};
@@ -23,7 +23,8 @@ pub(super) fn add(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     Ok(())
 }
 
-/// Also deletes the segments and forks that recovery has added to omitted relations.
+/// Deletes the placeholders, and the segments and forks that recovery has added to omitted
+/// relations.
 pub(super) fn remove(data: &Path, omitted: &OmittedFiles) -> Result<()> {
     if files::read_dir(data.join("pg_tblspc"))?.next().is_some() {
         return Err(Error::conflict(ErrorCode::NoExtract, "the data has tablespaces"));

@@ -1,4 +1,4 @@
-//! Which relation a file belongs to. A relation is restored with all of its segments and forks, or
+//! Maps files to their relations. A relation is restored with all of its segments and forks, or
 //! omitted with all of them.
 
 use crate::capture::pages::segment_number;
@@ -17,8 +17,8 @@ pub(super) struct Relation {
 }
 
 impl Relation {
-    /// `None` for files that are never omitted. These include the fork from which recovery resets
-    /// an unlogged relation.
+    /// Returns `None` for files that are never omitted. These include the init fork, from which
+    /// recovery resets an unlogged relation.
     pub fn from_path(path: &Path) -> Option<Relation> {
         segment_number(path)?;
         let (database, name) = path

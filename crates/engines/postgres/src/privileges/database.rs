@@ -1,5 +1,5 @@
-//! The privileges inside one database. No statement here reads a table of a user, or runs a
-//! function of one.
+//! Builds the statements that set the privileges inside one database. None of them reads a user's
+//! table or runs a user's function.
 
 use super::members::{READS, WRITES_LARGE_OBJECTS};
 use crate::connect::literal;
@@ -10,12 +10,13 @@ pub(super) struct RequiredPrivileges {
     pub has_read_only_users: bool,
 }
 
-/// Clients queue behind a statement that waits for a lock. The caller's next commit flushes these.
-const SESSION: &str = "SET lock_timeout = '5s'; SET synchronous_commit = off";
+/// The lock timeout is short, as clients queue behind a statement that waits for a lock. The
+/// caller's next commit flushes the asynchronous commits of this session.
+const SESSION_SETTINGS: &str = "SET lock_timeout = '5s'; SET synchronous_commit = off";
 
-/// The statements for the schemas `n` and the relations `c` that meet a condition and lack their
+/// Selects a `GRANT` for each schema `n` and relation `c` that meets a condition and lacks its
 /// grant.
-const MISSING: &str = "
+const MISSING_GRANTS: &str = "
 SELECT format('GRANT USAGE ON SCHEMA %s TO {reads}', n.oid::regnamespace) FROM pg_namespace n
  WHERE {schemas} AND n.nspname !~ '^pg_' AND NOT has_schema_privilege(to_regrole('{reads}')::oid, n.oid, 'USAGE')
 UNION ALL
@@ -23,7 +24,8 @@ SELECT format('GRANT SELECT ON %s TO {reads}', c.oid::regclass) FROM pg_class c 
  WHERE {relations} AND c.oid >= 16384 AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND n.nspname !~ '^pg_'
    AND NOT coalesce(c.relacl @> makeaclitem(to_regrole('{reads}'), c.relowner, 'SELECT', false), false)";
 
-/// Default privileges cover only roles that exist. A failure must not fail the user's statement.
+/// The body of the event trigger that grants reads on new objects. Default privileges would cover
+/// only the objects of roles that exist. A failure here must not fail the user's statement.
 const ON_CREATE: &str = "
 DECLARE relations oid[]; schemas oid[]; statement text; BEGIN
     SELECT array_agg(objid) FILTER (WHERE classid = 'pg_class'::regclass), array_agg(objid) FILTER (WHERE classid = 'pg_namespace'::regclass)
@@ -34,8 +36,8 @@ EXCEPTION WHEN OTHERS THEN
     RAISE WARNING 'the members of {reads} cannot read this yet: %', SQLERRM;
 END";
 
-/// As parts of a built-in extension, function and trigger are in no dump, and `pg_upgrade` leaves
-/// them out.
+/// Installs the event trigger. As members of a built-in extension, function and trigger are in no
+/// dump, and `pg_upgrade` leaves them out.
 const INSTALL: &str = "
 BEGIN
     IF (SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure('pg_catalog.mainstay_grant_reads()')) IS DISTINCT FROM {body} THEN
@@ -53,7 +55,8 @@ BEGIN
     END IF;
 END";
 
-/// One transaction for each, as the server has room for a few thousand locks.
+/// Runs each missing grant in its own transaction, as the server has room for only a few thousand
+/// locks.
 const GRANT_ALL: &str = "
 DECLARE statement text; BEGIN
     FOR statement IN {missing} LOOP
@@ -62,8 +65,8 @@ DECLARE statement text; BEGIN
     END LOOP;
 END";
 
-/// `pg_dump` writes the privileges of built-in functions where they differ from those in
-/// `pg_init_privs`.
+/// Sets who may write large objects. It also updates `pg_init_privs`, as `pg_dump` writes the
+/// privileges of built-in functions that differ from it.
 const LARGE_OBJECTS: &str = "
 DECLARE found regprocedure; BEGIN
     FOR found IN
@@ -78,15 +81,15 @@ DECLARE found regprocedure; BEGIN
     END LOOP;
 END";
 
-fn missing(schemas: &str, relations: &str) -> String {
-    MISSING
+fn missing_grants_query(schemas: &str, relations: &str) -> String {
+    MISSING_GRANTS
         .replace("{schemas}", schemas)
         .replace("{relations}", relations)
         .replace("{reads}", READS)
 }
 
-/// Each is a request of its own. The trigger comes before the grants, so that no new table is
-/// missed.
+/// Returns the statements, each to be sent separately. The trigger comes before the grants, so that
+/// no new table is missed.
 pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
     let is_limited = wanted.has_read_only_users.to_string();
     let mut blocks = vec![
@@ -95,11 +98,12 @@ pub(super) fn statements(wanted: RequiredPrivileges) -> Vec<String> {
             .replace("{writers}", WRITES_LARGE_OBJECTS),
     ];
     if wanted.has_readers {
-        let of_statement = missing("n.oid = ANY (schemas)", "c.oid = ANY (relations)");
-        let body = ON_CREATE.replace("{missing}", &of_statement).replace("{reads}", READS);
+        let for_new_objects =
+            missing_grants_query("n.oid = ANY (schemas)", "c.oid = ANY (relations)");
+        let body = ON_CREATE.replace("{missing}", &for_new_objects).replace("{reads}", READS);
         blocks.push(INSTALL.replace("{body}", &literal(&body)));
-        blocks.push(GRANT_ALL.replace("{missing}", &missing("true", "true")));
+        blocks.push(GRANT_ALL.replace("{missing}", &missing_grants_query("true", "true")));
     }
     let blocks = blocks.iter().map(|block| format!("DO {}", literal(block)));
-    [SESSION.to_string()].into_iter().chain(blocks).collect()
+    [SESSION_SETTINGS.to_string()].into_iter().chain(blocks).collect()
 }

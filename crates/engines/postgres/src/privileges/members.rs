@@ -1,22 +1,24 @@
-//! Mainstay's roles without a login, and who is in them.
+//! Builds the statements that create Mainstay's group roles and manage their members.
 
 use crate::connect::literal;
 use mainstay_drivers::engine::Node;
 
-/// Reads every table, view and sequence but those of the catalogues.
+/// The role that reads every table, view and sequence, except the catalogues.
 pub(crate) const READS: &str = "mainstay_read_all_data";
-/// Also reads the catalogues.
+/// The predefined role that also reads the catalogues.
 pub(crate) const ALL_READS: &str = "pg_read_all_data";
-/// Has no privileges. It marks the read-only users, as the plan that a probe has may be out of
-/// date.
+/// A role without privileges. It marks the read-only users, as the plan that a probe has may be out
+/// of date.
 pub(crate) const READ_ONLY: &str = "mainstay_read_only_users";
-/// PostgreSQL cannot deny a right to one role, so all others get it through this one.
+/// The role that may write large objects. PostgreSQL cannot deny a privilege to one role, so all
+/// but the read-only users get it through this one.
 pub(crate) const WRITES_LARGE_OBJECTS: &str = "mainstay_write_large_objects";
 
-/// Two transactions that add the same member would fail. Any user can hold this lock.
-const ONE_AT_A_TIME: &str = "SET LOCAL lock_timeout = '60s'; SELECT pg_advisory_xact_lock(1)";
+/// Serializes changes of memberships, as two transactions that add the same member would fail. The
+/// wait is limited, because any user can hold this lock.
+const LOCK: &str = "SET LOCAL lock_timeout = '60s'; SELECT pg_advisory_xact_lock(1)";
 
-/// The columns of a membership `m` that version 15 lacks.
+/// The options of a membership `m` are read through JSON, as version 15 lacks these columns.
 const INHERITS: &str = "coalesce((to_jsonb(m) ->> 'inherit_option')::bool, true)";
 const MAY_SET: &str = "coalesce((to_jsonb(m) ->> 'set_option')::bool, true)";
 
@@ -27,10 +29,11 @@ DECLARE wanted text; BEGIN
     END LOOP;
 END";
 
-/// From version 16 on, the cluster's user needs `ADMIN OPTION` to grant a role, and can revoke only
-/// what it has granted. A role that has to do with a read-only user would pass the right to write
-/// large objects on, or is a login of that user.
-const ADMIT: &str = "
+/// Adds and removes the members. From version 16 on, the cluster's user needs `ADMIN OPTION` to
+/// grant a role, and can revoke only what it has granted. A role that has a read-only user as a
+/// member must not write large objects, as it would pass that right on. Nor may a member of such a
+/// user, which is its second login.
+const UPDATE_MEMBERS: &str = "
 DECLARE
     owner oid := (SELECT oid FROM pg_roles WHERE rolname = {owner});
     has_options bool := current_setting('server_version_num')::int >= 160000;
@@ -76,7 +79,8 @@ SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
                 WHERE m.roleid = '{reads}'::regrole AND (r.rolname <> {owner} OR {inherits})),
        EXISTS (SELECT FROM pg_auth_members WHERE roleid = '{read_only}'::regrole)";
 
-/// One at a time, as a membership takes those with it that its member has granted.
+/// Revokes the memberships one at a time, as revoking one also revokes those that its member has
+/// granted.
 const REVOKE_ALL_READS: &str = "
 DECLARE found record; BEGIN
     FOR found IN
@@ -99,29 +103,32 @@ fn with_names(template: &str) -> String {
         ("{inherits}", INHERITS),
         ("{may_set}", MAY_SET),
     ];
-    names.iter().fold(template.to_string(), |text, (place, name)| text.replace(place, name))
+    names
+        .iter()
+        .fold(template.to_string(), |text, (placeholder, name)| text.replace(placeholder, name))
 }
 
 fn with_owner(template: &str, node: &Node) -> String {
     with_names(template).replace("{owner}", &literal(&node.plan.accounts.user.user))
 }
 
-/// Statements for the start of a transaction that changes memberships.
+/// Returns the statements that begin a transaction which changes memberships.
 pub(crate) fn create_roles() -> String {
-    format!("{ONE_AT_A_TIME}; DO {}", literal(&with_names(CREATE_ROLES)))
+    format!("{LOCK}; DO {}", literal(&with_names(CREATE_ROLES)))
 }
 
-/// Statements that give the roles their members.
-pub(super) fn admit(node: &Node) -> String {
-    format!("{}; DO {}", create_roles(), literal(&with_owner(ADMIT, node)))
+/// Returns the statements that give the roles their members.
+pub(super) fn update_members(node: &Node) -> String {
+    format!("{}; DO {}", create_roles(), literal(&with_owner(UPDATE_MEMBERS, node)))
 }
 
-/// A query: whether anybody reads through [`READS`], and whether there are read-only users.
-pub(super) fn in_use(node: &Node) -> String {
+/// Returns a query for whether any role reads through [`READS`], and whether there are read-only
+/// users.
+pub(super) fn in_use_query(node: &Node) -> String {
     with_owner(IN_USE, node)
 }
 
-/// Statements that leave [`ALL_READS`] to replication users.
+/// Returns the statements that revoke [`ALL_READS`] from all but replication users.
 pub(super) fn revoke_all_reads() -> String {
-    format!("{ONE_AT_A_TIME}; DO {}", literal(&with_names(REVOKE_ALL_READS)))
+    format!("{LOCK}; DO {}", literal(&with_names(REVOKE_ALL_READS)))
 }

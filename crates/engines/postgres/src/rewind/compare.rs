@@ -20,10 +20,10 @@ use mainstay_model::Error;
 use std::{io, os::unix::fs::FileExt, path::Path};
 use tokio::task::spawn_blocking;
 
-/// What the verified node has written to its files.
+/// How far the verified node has written its changes to its files.
 #[derive(Clone, Copy)]
 struct Flushed {
-    /// The files have every change up to this WAL position.
+    /// The files have every change up to this LSN.
     up_to: u64,
     /// Whether a checkpoint was requested after the scan.
     is_after_scan: bool,
@@ -49,11 +49,11 @@ pub(super) async fn compare(
     }
     let session = connect_admin(reference).await?;
     session.batch_execute("CHECKPOINT").await.map_err(sql("writing a checkpoint"))?;
-    // A replica gets only as far as the last checkpoint of its primary.
+    // A replica's restartpoint gets only as far as the last checkpoint of its primary.
     let is_replica = files::is_file(reference.paths.data.join("standby.signal"));
     let up_to = if is_replica { checkpoint_start(reference).await? } else { u64::MAX };
-    let left = PageDoubts { replayed_from, pages: first.undecided };
-    judge_all(reference, left, Flushed { up_to, is_after_scan: true }).await
+    let undecided = PageDoubts { replayed_from, pages: first.undecided };
+    judge_all(reference, undecided, Flushed { up_to, is_after_scan: true }).await
 }
 
 async fn checkpoint_start(node: &Node) -> Result<u64> {
@@ -73,8 +73,8 @@ async fn judge_all(
     let judging = move || -> Result<PageComparison> {
         let mut found = PageComparison::default();
         for page in doubts.pages {
-            let theirs = last_change(&data, &page.at)?;
-            match judge(page.doubt, theirs, doubts.replayed_from, flushed) {
+            let reference_lsn = read_page_lsn(&data, &page.at)?;
+            match judge(page.doubt, reference_lsn, doubts.replayed_from, flushed) {
                 Verdict::Right => {}
                 Verdict::Undecided => found.undecided.push(page),
                 Verdict::Wrong => {
@@ -88,32 +88,41 @@ async fn judge_all(
     spawn_blocking(judging).await.map_err(Error::internal)?
 }
 
-/// The WAL position in the header of a page: 0 if the page is empty, and `None` if it is gone.
-fn last_change(data: &Path, at: &ScanPosition) -> Result<Option<u64>> {
+/// Returns the LSN in the header of a page: 0 if the page is empty, and `None` if it no longer
+/// exists.
+fn read_page_lsn(data: &Path, location: &ScanPosition) -> Result<Option<u64>> {
     // The name comes from another host.
-    if segment_number(Path::new(&at.file)).is_none() {
+    if segment_number(Path::new(&location.file)).is_none() {
         return Err(Error::invalid("file", "it is not a file of a table or an index"));
     }
-    let Some(file) = unless_missing(files::open(data.join(&at.file)))? else { return Ok(None) };
+    let Some(file) = unless_missing(files::open(data.join(&location.file)))? else {
+        return Ok(None);
+    };
     let mut header = [0; 16];
-    match file.read_exact_at(&mut header, at.offset) {
+    match file.read_exact_at(&mut header, location.offset) {
         Ok(()) if is_new(&header) => Ok(Some(0)),
         Ok(()) => Ok(Some(page_lsn(&header))),
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-        Err(e) => Err(Error::from(e).context(format!("reading {}", at.file))),
+        Err(e) => Err(Error::from(e).context(format!("reading {}", location.file))),
     }
 }
 
-/// A page that is gone was dropped or cut off, which the replay does too.
-fn judge(doubt: Doubt, theirs: Option<u64>, replayed_from: u64, flushed: Flushed) -> Verdict {
-    let Some(theirs) = theirs.filter(|changed| *changed <= replayed_from) else {
+/// Judges a page by the LSN of the same page on the verified node. A page that no longer exists
+/// there was dropped or truncated, which the replay does too.
+fn judge(
+    doubt: Doubt,
+    reference_lsn: Option<u64>,
+    replayed_from: u64,
+    flushed: Flushed,
+) -> Verdict {
+    let Some(reference_lsn) = reference_lsn.filter(|lsn| *lsn <= replayed_from) else {
         return Verdict::Right;
     };
     match doubt {
-        // A page that was initialised but never used is not in the WAL, and has no position.
-        Doubt::Empty if theirs == 0 => Verdict::Right,
+        // A page that was initialised but never used is not in the WAL, and has no LSN.
+        Doubt::Empty if reference_lsn == 0 => Verdict::Right,
         Doubt::Empty => Verdict::Wrong,
-        Doubt::Changed(changed) if changed <= flushed.up_to => Verdict::Wrong,
+        Doubt::Changed(lsn) if lsn <= flushed.up_to => Verdict::Wrong,
         Doubt::Invalid if flushed.is_after_scan => Verdict::Wrong,
         Doubt::Changed(_) | Doubt::Invalid => Verdict::Undecided,
     }
@@ -129,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_page_is_wrong_only_if_the_replay_does_not_replace_it() {
-        for (doubt, theirs, is_after_scan, expected) in [
+        for (doubt, reference_lsn, is_after_scan, expected) in [
             (Invalid, Some(101), true, Right),
             (Invalid, None, true, Right),
             (Invalid, Some(100), false, Undecided),
@@ -142,8 +151,8 @@ mod tests {
             (Changed(150), Some(0), false, Wrong),
             (Changed(201), Some(100), true, Undecided),
         ] {
-            let verdict = judge(doubt, theirs, 100, Flushed { up_to: 200, is_after_scan });
-            assert_eq!(verdict, expected, "{doubt:?} {theirs:?} {is_after_scan}");
+            let verdict = judge(doubt, reference_lsn, 100, Flushed { up_to: 200, is_after_scan });
+            assert_eq!(verdict, expected, "{doubt:?} {reference_lsn:?} {is_after_scan}");
         }
     }
 }

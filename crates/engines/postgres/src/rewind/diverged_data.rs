@@ -25,8 +25,8 @@ const LARGE_BYTES: u64 = 2 << 20;
 const DATABASES: &str =
     "SELECT oid, encode(textsend(datname::text), 'hex') FROM pg_database WHERE datconnlimit <> -2";
 
-/// A row for each table of a user: its file, that of its long values, and those of the indexes of
-/// both.
+/// Selects a row for each user table, with the files of the table, its TOAST table, and the indexes
+/// of both.
 const TABLE_FILES: &str = "
 SELECT concat_ws(' ', pg_relation_filepath(c.oid), pg_relation_filepath(c.reltoastrelid),
          (SELECT string_agg(pg_relation_filepath(indexrelid), ' ') FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid)))
@@ -34,8 +34,8 @@ SELECT concat_ws(' ', pg_relation_filepath(c.oid), pg_relation_filepath(c.reltoa
  WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence = 'p'
    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')";
 
-/// Gives `into` all files of the old directory. The writes to keep are in the relations `changed`,
-/// or anywhere if those are unknown.
+/// Fills `into` with all files of the old directory, which keeps those that it still needs. The
+/// writes to keep are in the relations `changed`, or anywhere if those are unknown.
 pub(super) async fn split(
     server: &SingleUser,
     changed: Option<BTreeSet<PathBuf>>,
@@ -62,7 +62,7 @@ pub(super) async fn split(
             .and_then(|name| segment_start_lsn(name.to_str()?, metadata.len()));
         let is_spare_wal = wal_begin
             .is_some_and(|begin| begin + metadata.len() <= checkpoint || begin > checkpoint + 8192);
-        let is_needed = !is_spare_wal && !unchanged.contains(&relation(&path));
+        let is_needed = !is_spare_wal && !unchanged.contains(&first_segment(&path));
         transfers.push((old.paths.data.join(&path), into.join(&path), is_needed));
     }
     let transferring = move || {
@@ -72,6 +72,8 @@ pub(super) async fn split(
     give_to(old, into).await
 }
 
+/// Clones a file with a reflink. Without reflinks, it copies a file that the old directory needs,
+/// and moves any other.
 fn transfer(from: &Path, to: &Path, is_needed: bool) -> io::Result<()> {
     let mut original = files::open(from)?;
     let mut copy = files::create(to)?;
@@ -83,12 +85,12 @@ fn transfer(from: &Path, to: &Path, is_needed: bool) -> io::Result<()> {
     }
 }
 
-/// The first file of a relation names all of its segments.
-fn relation(file: &Path) -> PathBuf {
+/// Returns the first file of a relation, which stands for all of its segments.
+fn first_segment(file: &Path) -> PathBuf {
     file.with_extension("")
 }
 
-/// The relations of the large tables in which nothing has changed.
+/// Returns the relations of the large tables in which nothing has changed.
 async fn unchanged_relations(
     server: &SingleUser,
     changed: &BTreeSet<PathBuf>,
@@ -97,7 +99,7 @@ async fn unchanged_relations(
     let large: BTreeSet<_> = tree
         .iter()
         .filter(|(_, metadata)| metadata.is_file() && metadata.len() >= LARGE_BYTES)
-        .map(|(path, _)| relation(path))
+        .map(|(path, _)| first_segment(path))
         .collect();
     let mut unchanged = BTreeSet::new();
     let databases = server.query("postgres", DATABASES).await?;
@@ -122,7 +124,7 @@ async fn unchanged_relations(
     Ok(unchanged)
 }
 
-/// Everything below `data`, with relative paths. A directory comes before its content.
+/// Lists everything below `data`, with relative paths. A directory comes before its content.
 pub(super) async fn list_tree(data: &Path) -> Result<Vec<(PathBuf, Metadata)>> {
     let data = data.to_owned();
     let listing = move || -> Result<Vec<(PathBuf, Metadata)>> {

@@ -1,4 +1,4 @@
-//! Implements `Rewind`: runs the steps of a rewind in order.
+//! Implements `Rewinder`: runs the steps of a rewind in order.
 
 use super::{
     compare, diverged_data, lost_transactions, scan,
@@ -42,7 +42,7 @@ struct PgRewindPlan {
 #[async_trait]
 impl Rewinder for Postgres {
     async fn set_access(&self, primary: &Node, is_allowed: bool) -> Result<()> {
-        source::allow(primary, is_allowed).await
+        source::set_access(primary, is_allowed).await
     }
 
     async fn plan(
@@ -51,30 +51,30 @@ impl Rewinder for Postgres {
         upstream: &ClusterPeer,
         progress: &Progress,
     ) -> Result<Box<dyn RewindPlan>> {
-        let (control, stored, source) = tokio::try_join!(
+        let (control, on_disk, source) = tokio::try_join!(
             ControlData::read(old),
             disk_state::read(old),
             Source::connect(old, upstream)
         )?;
-        let log = primary_wal_end(Some(stored))?;
+        let wal_end = primary_wal_end(Some(on_disk))?;
         if !control.data_checksums {
             return Err(Error::conflict(
                 ErrorCode::NotClean,
                 "its pages have no checksums, so they cannot be verified",
             ));
         }
-        let fork = source.find_fork(&old.paths.data, &log.position).await?;
-        source.require_wal_from(control.checkpoint.min(fork.at)).await?;
-        let end = log.position.bytes;
+        let fork = source.find_fork(&old.paths.data, &wal_end.position).await?;
+        source.require_wal_from(control.checkpoint.min(fork.lsn)).await?;
+        let end = wal_end.position.bytes;
         progress.start_phase("reading the WAL of the old data");
         // The listing refuses links and tablespaces before any file is changed.
-        let (_, oldest_lost, written, has_later_page) = tokio::try_join!(
+        let (_, oldest_lost, last_written_page, has_later_page) = tokio::try_join!(
             diverged_data::list_tree(&old.paths.data),
             lost_transactions::oldest_transaction(old, fork, end),
             salvage_wal::last_written_lsn(&old.paths.data, fork.timeline, end),
             scan::has_recent_change_after(old, end)
         )?;
-        if has_later_page || written > end + log.slack {
+        if has_later_page || last_written_page > end + wal_end.slack {
             return Err(Error::integrity(
                 "the end of its WAL is damaged, so its last changes are unknown",
             ));
@@ -83,7 +83,7 @@ impl Rewinder for Postgres {
             source,
             fork,
             end,
-            may_lack_wal: control.checkpoint >= fork.at,
+            may_lack_wal: control.checkpoint >= fork.lsn,
             oldest_lost,
         }))
     }
@@ -146,7 +146,7 @@ impl RewindPlan for PgRewindPlan {
     }
 }
 
-/// Returns the position from which the node will replay.
+/// Runs `pg_rewind`, and returns the LSN from which the node will replay.
 async fn pg_rewind(node: &Node, data: &Path, upstream: &ClusterPeer) -> Result<u64> {
     node.put_files(vec![pass_file_spec(node)]).await?;
     let source = conninfo(node, upstream.address, upstream.port);

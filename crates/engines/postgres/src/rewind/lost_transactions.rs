@@ -1,4 +1,4 @@
-//! The transactions that only the former primary has committed, according to its WAL.
+//! Finds the transactions that only the former primary has committed, by reading its WAL.
 
 use super::source::Fork;
 use crate::tools::{LONG_TIMEOUT, Tool, parse_lsn, waldump_range};
@@ -12,20 +12,20 @@ use std::{
     path::PathBuf,
 };
 
-/// The oldest transaction that was committed or prepared between the fork and `end`.
+/// Returns the oldest transaction that was committed or prepared between the fork and `end`.
 pub(super) async fn oldest_transaction(old: &Node, fork: Fork, end: u64) -> Result<Option<u32>> {
-    if end == fork.at {
+    if end == fork.lsn {
         return Ok(None);
     }
     let committed: Vec<u32> =
-        read_records(old, fork, Some("Transaction"), fork.at..end, committed_transaction).await?;
+        read_records(old, fork, Some("Transaction"), fork.lsn..end, committed_transaction).await?;
     Ok(committed
         .into_iter()
         .reduce(|oldest, other| if precedes(other, oldest) { other } else { oldest }))
 }
 
-/// The first files of the relations that have changed between the start of `transaction` and `end`.
-/// `None` if the WAL does not tell.
+/// Returns the first files of the relations that have changed between the start of `transaction`
+/// and `end`. `None` if the WAL does not tell.
 pub(super) async fn changed_relations(
     old: &Node,
     fork: Fork,
@@ -36,12 +36,13 @@ pub(super) async fn changed_relations(
     read_records(old, fork, None, since..end, named_relations).await.ok()
 }
 
-/// A position before the first write of `transaction`, which may be long before the fork.
+/// Returns an LSN before the first write of `transaction`, which may be long before the fork.
 async fn position_before(old: &Node, fork: Fork, transaction: u32) -> Option<u64> {
-    let mut end = fork.at;
+    let mut end = fork.lsn;
     while end > 0 && files::is_file(old.paths.data.join("pg_wal").join(fork.segment(end - 1))) {
         let begin = (end - 1) / fork.segment_bytes * fork.segment_bytes;
-        // A file in which no record begins is an error, and an earlier position is always right.
+        // The tool fails for a segment in which no record begins. The search then continues, as an
+        // earlier LSN is always correct.
         let snapshots: Vec<(u64, u32)> =
             read_records(old, fork, Some("Standby"), begin..end, next_transaction)
                 .await
@@ -56,13 +57,13 @@ async fn position_before(old: &Node, fork: Fork, transaction: u32) -> Option<u64
     None
 }
 
-/// Transaction IDs wrap around.
-fn precedes(one: u32, other: u32) -> bool {
-    one.wrapping_sub(other).cast_signed() < 0
+/// Compares two transaction IDs, which wrap around.
+fn precedes(xid: u32, other: u32) -> bool {
+    xid.wrapping_sub(other).cast_signed() < 0
 }
 
-/// What `parse` finds in the lines of `pg_waldump`, for one resource manager or for all. They pass
-/// through a file, as they may be many.
+/// Collects what `parse` finds in the lines of `pg_waldump`, for one resource manager or for all.
+/// The lines pass through a file, as they may be many.
 async fn read_records<I, C>(
     old: &Node,
     fork: Fork,
@@ -113,13 +114,14 @@ fn committed_transaction(line: &str) -> Option<u32> {
     }
 }
 
-/// The first files of the relations in the default tablespace whose blocks the record changes.
+/// Returns the first files of the relations in the default tablespace whose blocks the record
+/// changes.
 fn named_relations(line: &str) -> Vec<PathBuf> {
     let file = |rest: &str| Some(PathBuf::from("base").join(rest.split(' ').next()?));
     line.split(": rel 1663/").skip(1).filter_map(file).collect()
 }
 
-/// The position of a list of running transactions, and the first ID that was unused there.
+/// Parses a `RUNNING_XACTS` record into its LSN and the next unused transaction ID.
 fn next_transaction(line: &str) -> Option<(u64, u32)> {
     Some((
         parse_lsn(word_after(line, "lsn:")?)?,
@@ -133,18 +135,18 @@ mod tests {
 
     #[test]
     fn records_are_read_from_their_descriptions() {
-        let line = |what: &str| {
+        let line = |description: &str| {
             format!(
-                "rmgr: Transaction len (rec/tot):  34/  34, tx:    741, lsn: 0/03000148, prev 0/03000108, desc: {what}"
+                "rmgr: Transaction len (rec/tot):  34/  34, tx:    741, lsn: 0/03000148, prev 0/03000108, desc: {description}"
             )
         };
-        for (what, expected) in [
+        for (description, expected) in [
             ("COMMIT 2026-01-01 10:00:00.0 UTC", Some(741)),
             ("PREPARE gid desc: ABORT: 2026-01-01", Some(741)),
             ("COMMIT_PREPARED 700: 2026-01-01 10:00:00.0 UTC", Some(700)),
             ("ABORT 2026-01-01 10:00:00.0 UTC", None),
         ] {
-            assert_eq!(committed_transaction(&line(what)), expected, "{what}");
+            assert_eq!(committed_transaction(&line(description)), expected, "{description}");
         }
         assert_eq!(
             next_transaction(&line("RUNNING_XACTS nextXid 9 latestCompletedXid 8")),

@@ -1,5 +1,5 @@
-//! A former primary becomes a replica by `pg_rewind`. That tool trusts the files that it does not
-//! copy, and destroys the writes that only this node has. So those writes are kept aside first, and
+//! Turns a former primary into a replica with `pg_rewind`. That tool trusts the files that it does
+//! not copy, and destroys the writes that only this node has. So those writes are saved first, and
 //! all pages are verified afterwards, while the node replicates.
 
 mod compare;

@@ -23,10 +23,10 @@ use std::{
 use tokio::task::spawn_blocking;
 
 const READ_BYTES: u64 = 4 << 20;
-/// So much is read before a rewind.
+/// How many bytes are checked before a rewind.
 const RECENT_BYTES: u64 = 32 << 20;
 const CONTROL: &str = "global/pg_control";
-/// A part ends after this time, or with so many doubtful pages that its reply stays small.
+/// A part ends after this time, or at `PART_DOUBTS` doubtful pages, so that its reply stays small.
 const PART_TIME: Duration = Duration::from_secs(3);
 const PART_DOUBTS: usize = 4096;
 /// A page with a wrong checksum may have been read while the server wrote it.
@@ -40,12 +40,12 @@ struct Scanner {
     page_bytes: usize,
     /// How many pages one file of a relation has at most.
     file_pages: u32,
-    /// A page that has changed after this WAL position is doubtful.
-    newest: u64,
+    /// A page with a later LSN than this is doubtful.
+    max_lsn: u64,
 }
 
 pub(super) async fn scan(node: &Node, from: ScanPosition) -> Result<PageScan> {
-    // The mark has the position at which the replay began after the rewind.
+    // The marker has the LSN at which the replay began after the rewind.
     let mark = unblocked::read_to_string(node.paths.data.join(UNVERIFIED_FILE)).await?;
     let replayed_from = mark.parse::<u64>().map_err(|_| unreadable(UNVERIFIED_FILE))?;
     let scanner = Scanner::new(node, replayed_from).await?;
@@ -64,12 +64,12 @@ fn unreadable(file: &str) -> Error {
     Error::integrity(format!("its file {file} is not readable"))
 }
 
-/// One value in the output of `pg_controldata`.
+/// Returns one value from the output of `pg_controldata`.
 pub(super) fn control_value<'a>(control: &'a str, key: &str) -> Option<&'a str> {
     control.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':')).map(str::trim)
 }
 
-/// The running server deletes the files of what was dropped.
+/// Maps a missing file to `None`, as the running server deletes the files of dropped relations.
 pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -78,7 +78,7 @@ pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
 }
 
 impl Scanner {
-    async fn new(node: &Node, newest: u64) -> Result<Scanner> {
+    async fn new(node: &Node, max_lsn: u64) -> Result<Scanner> {
         let control = read_control_data(node).await?;
         let number = |key: &str| control_value(&control, key)?.parse::<u32>().ok();
         let page_bytes = number("Database block size")
@@ -87,7 +87,7 @@ impl Scanner {
         let file_pages =
             number("Blocks per segment of large relation").ok_or_else(|| unreadable(CONTROL))?;
         let data = node.paths.data.clone();
-        Ok(Scanner { data, page_bytes: page_bytes as usize, file_pages, newest })
+        Ok(Scanner { data, page_bytes: page_bytes as usize, file_pages, max_lsn })
     }
 
     fn has_recent_change(&self) -> Result<bool> {
@@ -107,9 +107,9 @@ impl Scanner {
         for (_, file, number, bytes) in recent {
             let mut reader = DirectReader::open(&self.data.join(&file))?;
             let offset = bytes.saturating_sub(READ_BYTES).next_multiple_of(self.page_bytes as u64);
-            let at = ScanPosition { file, offset };
+            let location = ScanPosition { file, offset };
             let first_page = number.wrapping_mul(self.file_pages);
-            read += self.read_range(&mut reader, &at, first_page, &mut doubts)?;
+            read += self.read_range(&mut reader, &location, first_page, &mut doubts)?;
             if read >= RECENT_BYTES {
                 break;
             }
@@ -118,38 +118,40 @@ impl Scanner {
     }
 
     fn read_part(&self, from: &ScanPosition) -> Result<PageScan> {
-        let all = self.main_forks()?;
-        let began = Instant::now();
+        let forks = self.main_forks()?;
+        let started = Instant::now();
         let mut scan = PageScan::default();
-        scan.doubts.replayed_from = self.newest;
-        for (file, number) in all.into_iter().filter(|(file, _)| *file >= from.file) {
+        scan.doubts.replayed_from = self.max_lsn;
+        for (file, number) in forks.into_iter().filter(|(file, _)| *file >= from.file) {
             let Some(mut reader) = unless_missing(DirectReader::open(&self.data.join(&file)))?
             else {
                 continue;
             };
             let offset = if file == from.file { from.offset } else { 0 };
             let first_page = number.wrapping_mul(self.file_pages);
-            let mut at = ScanPosition { file, offset };
+            let mut location = ScanPosition { file, offset };
             loop {
-                if began.elapsed() >= PART_TIME || scan.doubts.pages.len() >= PART_DOUBTS {
-                    scan.next = Some(at);
+                if started.elapsed() >= PART_TIME || scan.doubts.pages.len() >= PART_DOUBTS {
+                    scan.next = Some(location);
                     return Ok(scan);
                 }
-                match self.read_range(&mut reader, &at, first_page, &mut scan.doubts.pages) {
+                match self.read_range(&mut reader, &location, first_page, &mut scan.doubts.pages) {
                     Ok(read) if read < READ_BYTES => break,
-                    Ok(read) => at.offset += read,
+                    Ok(read) => location.offset += read,
                     Err(e) if e.raw_os_error() == Some(EIO) => {
-                        scan.damage = Some(format!("the disk cannot read {}", at.file));
+                        scan.damage = Some(format!("the disk cannot read {}", location.file));
                         return Ok(scan);
                     }
-                    Err(e) => return Err(Error::from(e).context(format!("reading {}", at.file))),
+                    Err(e) => {
+                        return Err(Error::from(e).context(format!("reading {}", location.file)));
+                    }
                 }
             }
         }
         Ok(scan)
     }
 
-    /// The files with the pages of tables and indexes, each with the number of its segment.
+    /// Lists the files with the pages of tables and indexes, each with the number of its segment.
     fn main_forks(&self) -> io::Result<BTreeMap<String, u32>> {
         let mut dirs = vec![PathBuf::from("global")];
         for database in files::read_dir(self.data.join("base"))? {
@@ -172,11 +174,11 @@ impl Scanner {
         Ok(found)
     }
 
-    /// Adds the doubtful pages of one read to `doubts`, and returns how many bytes it had.
+    /// Adds the doubtful pages of one read to `doubts`, and returns how many bytes were read.
     fn read_range(
         &self,
         reader: &mut DirectReader,
-        at: &ScanPosition,
+        location: &ScanPosition,
         first_page: u32,
         doubts: &mut Vec<DoubtfulPage>,
     ) -> io::Result<u64> {
@@ -184,11 +186,11 @@ impl Scanner {
         let judge = |page: &[u8], offset: u64| {
             self.doubt_about(page, first_page.wrapping_add((offset / page_bytes) as u32))
         };
-        let pages = reader.read(at.offset..at.offset + READ_BYTES)?;
+        let pages = reader.read(location.offset..location.offset + READ_BYTES)?;
         let read = pages.len() as u64;
         let found: Vec<(u64, Option<Doubt>)> = pages
             .chunks_exact(self.page_bytes)
-            .zip((at.offset..).step_by(self.page_bytes))
+            .zip((location.offset..).step_by(self.page_bytes))
             .map(|(page, offset)| (offset, judge(page, offset)))
             .collect();
         for (offset, mut doubt) in found {
@@ -202,8 +204,8 @@ impl Scanner {
                 doubt = if page.len() < self.page_bytes { None } else { judge(page, offset) };
             }
             if let Some(doubt) = doubt {
-                let at = ScanPosition { file: at.file.clone(), offset };
-                doubts.push(DoubtfulPage { at, doubt });
+                let location = ScanPosition { file: location.file.clone(), offset };
+                doubts.push(DoubtfulPage { at: location, doubt });
             }
         }
         Ok(read)
@@ -217,8 +219,8 @@ impl Scanner {
         if !is_intact(page, number) {
             return Some(Doubt::Invalid);
         }
-        let changed = page_lsn(page);
-        (changed > self.newest).then_some(Doubt::Changed(changed))
+        let lsn = page_lsn(page);
+        (lsn > self.max_lsn).then_some(Doubt::Changed(lsn))
     }
 }
 
@@ -230,10 +232,10 @@ mod tests {
 
     const PAGE: usize = 8192;
 
-    fn page(number: u32, changed: u32) -> Vec<u8> {
+    fn page(number: u32, lsn: u32) -> Vec<u8> {
         let mut page = vec![7; PAGE];
         page[..4].fill(0);
-        page[4..8].copy_from_slice(&changed.to_le_bytes());
+        page[4..8].copy_from_slice(&lsn.to_le_bytes());
         let sum = mainstay_checksums::page(&page, number);
         page[8..10].copy_from_slice(&sum.to_le_bytes());
         page
@@ -254,7 +256,7 @@ mod tests {
         write("base/5/7_fsm", &[vec![0; PAGE]]);
         write("global/9", &[page(1, 50)]);
         let scanner =
-            Scanner { data: dir.path().into(), page_bytes: PAGE, file_pages: 3, newest: 100 };
+            Scanner { data: dir.path().into(), page_bytes: PAGE, file_pages: 3, max_lsn: 100 };
         let doubt = |file: &str, offset, doubt| DoubtfulPage {
             at: ScanPosition { file: file.into(), offset },
             doubt,

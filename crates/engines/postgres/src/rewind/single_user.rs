@@ -1,4 +1,5 @@
-//! The server in single-user mode on the old data, where no client and no other node can reach it.
+//! Runs the server in single-user mode on the old data, so that no client and no other node can
+//! reach it.
 
 use crate::{
     config,
@@ -25,7 +26,7 @@ pub(super) struct SingleUser {
 impl SingleUser {
     /// Completes crash recovery. This also writes a checkpoint after the fork, without which
     /// `pg_rewind` would replace no file. Data that is not kept needs no fsync, as an interrupted
-    /// rewind gives it up.
+    /// rewind discards it.
     pub async fn recover(old: &Node, is_kept: bool) -> Result<SingleUser> {
         let node = standby_limits::with_required_limits(&Node {
             exposure: Exposure::Isolated,
@@ -49,7 +50,7 @@ impl SingleUser {
     /// Returns a line for each row, with tabs between the values.
     pub async fn query(&self, database: &str, query: &str) -> Result<String> {
         let path = self.node.paths.run.join("rewind.rows");
-        // One line is one statement in this mode.
+        // In single-user mode, each line is one statement.
         self.run(
             database,
             format!("COPY ({}) TO {}\n", query.replace('\n', " "), literal(&arg(&path))),
