@@ -13,7 +13,9 @@ use mainstay_drivers::{
     runtime::Runtime,
     storage::SnapshotSource,
 };
-use mainstay_engine_support::checksummed_source::{ChecksummedItem, ChecksummedSource, SUMS};
+use mainstay_engine_support::checksummed_source::{
+    CHECKSUMS_FILE, ChecksummedItem, ChecksummedSource,
+};
 use mainstay_model::{
     Error, ErrorCode, Time,
     backup::{BackupMetadata, Check, RestoreStep},
@@ -57,7 +59,7 @@ pub(crate) trait BackupSource: AttachedBackups {
 
 /// Returns a setting's value in the node's plan, or else its default.
 pub(crate) fn setting(parameters: &[Parameter], node: &Node, name: &str) -> String {
-    mainstay_engine_support::start_parameters::wanted(parameters, node)
+    mainstay_engine_support::start_parameters::planned_values(parameters, node)
         .find(|(parameter, _)| parameter.name == name)
         .map(|(_, value)| value.clone())
         .unwrap_or_default()
@@ -86,7 +88,7 @@ pub(crate) fn checksum_step() -> RestoreStep {
     RestoreStep::new(
         "Check the files",
         "The command prints nothing if all are intact.",
-        [format!("env -C \"$DIR\" sha256sum --check --quiet {SUMS}")],
+        [format!("env -C \"$DIR\" sha256sum --check --quiet {CHECKSUMS_FILE}")],
     )
 }
 

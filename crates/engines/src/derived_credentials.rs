@@ -4,7 +4,7 @@
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_drivers::engine::Node;
-use mainstay_engine_support::derived;
+use mainstay_engine_support::derive_secret;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
 };
@@ -19,7 +19,7 @@ pub(crate) const P256: &[u8] =
 
 /// Returns the HMAC key that signs the cluster's tokens.
 pub(crate) fn token_key(node: &Node) -> String {
-    hex::encode(derived(node, "tokens"))
+    hex::encode(derive_secret(node, "tokens"))
 }
 
 /// Returns a JWT with these claims that is valid for five minutes.
@@ -43,7 +43,7 @@ pub(crate) fn certificates(
     key_prefix: &[u8],
 ) -> Result<[String; 3], rcgen::Error> {
     let derive_key = |key_prefix: &[u8], purpose: &str| {
-        KeyPair::try_from([key_prefix, &derived(node, purpose)].concat())
+        KeyPair::try_from([key_prefix, &derive_secret(node, purpose)].concat())
     };
     let ca_key = derive_key(ED25519, "ca")?;
     let leaf_key = derive_key(key_prefix, name)?;

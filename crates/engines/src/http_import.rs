@@ -7,7 +7,10 @@ use mainstay_drivers::{
     engine::Node,
     migration::{MigrationPreflight, SourceDatabase},
 };
-use mainstay_engine_support::migrating::{SOURCE, WITHIN, no_login, only, room, said, silent};
+use mainstay_engine_support::migrating::{
+    PREFLIGHT_TIMEOUT, SOURCE, disk_space_check, login_failure_check, preflight_with_checks,
+    sanitize_server_message, source_timeout_check,
+};
 use mainstay_model::{
     Error, ErrorCode,
     error::sanitize,
@@ -74,11 +77,11 @@ pub(crate) async fn add_source_checks(
     target_checks: Vec<MigrationCheck>,
     check_source: impl Future<Output = Result<MigrationPreflight>>,
 ) -> Result<MigrationPreflight> {
-    let failed = |check| only(vec![check]);
-    let mut preflight = match tokio::time::timeout(WITHIN, check_source).await {
+    let failed = |check| preflight_with_checks(vec![check]);
+    let mut preflight = match tokio::time::timeout(PREFLIGHT_TIMEOUT, check_source).await {
         Ok(Ok(mut preflight)) => {
             let free_bytes = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
-            preflight.checks.push(room(preflight.bytes.min(1 << 60), free_bytes));
+            preflight.checks.push(disk_space_check(preflight.bytes.min(1 << 60), free_bytes));
             preflight.checks.push(MigrationCheck::warning(
                 "writes",
                 "Mainstay cannot make this source read-only, and fails if its data changes",
@@ -91,8 +94,10 @@ pub(crate) async fn add_source_checks(
             e.message,
             "name the certificate of the source's CA with --ca-file, or use --tls require",
         )),
-        Ok(Err(e)) => failed(no_login(Error { message: said(&e.message), ..e })),
-        Err(_) => failed(silent()),
+        Ok(Err(e)) => {
+            failed(login_failure_check(Error { message: sanitize_server_message(&e.message), ..e }))
+        }
+        Err(_) => failed(source_timeout_check()),
     };
     preflight.checks = [target_checks, preflight.checks].concat();
     Ok(preflight)

@@ -1,6 +1,6 @@
 //! Finds Java for the engines that do not bundle it.
 
-use mainstay_engine_support::{host_files, roots, version_key};
+use mainstay_engine_support::{host_files, package_roots, version_key};
 use std::path::{Path, PathBuf};
 
 const MIN_MAJOR_VERSION: u32 = 17;
@@ -11,7 +11,7 @@ pub(crate) fn bin_dirs(extra: &[PathBuf]) -> Vec<PathBuf> {
         host_files::is_file(dir.join("java"))
             && major_version(&dir.join("java")).is_none_or(|major| major >= MIN_MAJOR_VERSION)
     };
-    roots(extra).map(|root| root.join("usr/bin")).filter(is_usable).collect()
+    package_roots(extra).map(|root| root.join("usr/bin")).filter(is_usable).collect()
 }
 
 /// Returns the name of Java's build if Java still has to be installed.

@@ -2,7 +2,7 @@
 //! password each and no limits.
 
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::users::{is_mainstays, reserved, too_long};
+use mainstay_engine_support::users::{is_mainstay_name, reserved, too_long};
 use mainstay_model::{
     Error, Secret,
     db_user::DbUser,
@@ -43,7 +43,7 @@ pub(crate) fn second_login(name: &str) -> String {
 /// an HTTP login or as the name of an XML element. `title` is the engine's title.
 pub(crate) fn check_user(title: &str, reserved_names: &[&str], user: &DbUser) -> Result<()> {
     let name = user.name.as_str();
-    if is_mainstays(name) || reserved_names.contains(&name) || name.ends_with(SECOND_SUFFIX) {
+    if is_mainstay_name(name) || reserved_names.contains(&name) || name.ends_with(SECOND_SUFFIX) {
         return Err(reserved(name));
     }
     if name.len() > MAX_NAME_BYTES {

@@ -20,12 +20,12 @@ use mainstay_drivers::{
     files::{self, unblocked},
     runtime::{FileSpec, InstanceSpec},
 };
-use mainstay_engine_support::{arg, private_file, stem};
+use mainstay_engine_support::{arg, instance_file_stem, private_file};
 use mainstay_model::Error;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 pub(super) fn main_file(node: &Node) -> PathBuf {
-    node.paths.run.join(format!("{}.cnf", stem(node)))
+    node.paths.run.join(format!("{}.cnf", instance_file_stem(node)))
 }
 
 /// The `init_file` of an isolated instance, which sets up the administrator.
@@ -104,7 +104,7 @@ fn common_lines(node: &Node) -> Vec<ConfigLine> {
         ("datadir", arg(&node.paths.data)),
         ("tmpdir", arg(&node.paths.run)),
         ("socket", arg(&socket(node))),
-        ("pid_file", arg(&node.paths.run.join(format!("{}.pid", stem(node))))),
+        ("pid_file", arg(&node.paths.run.join(format!("{}.pid", instance_file_stem(node))))),
         ("skip_name_resolve", "ON".into()),
         // Otherwise `DATA DIRECTORY` could put a table anywhere on this host.
         ("skip_symbolic_links", "ON".into()),

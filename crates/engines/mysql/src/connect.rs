@@ -12,7 +12,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Node},
 };
 use mainstay_engine_support::{
-    migrating::{SOURCE, said},
+    migrating::{SOURCE, sanitize_server_message},
     unless_stopped,
 };
 use mainstay_model::{Error, ErrorCode, Secret};
@@ -310,7 +310,8 @@ pub(super) const STATEMENT_TIMEOUTS: [u16; 2] = [1969, 3024];
 /// safe to show, because Mainstay's statements contain only hashes of passwords.
 pub(super) fn sql_error(server_name: &str, action: &str, e: &sqlx::Error) -> Error {
     if server_name == SOURCE {
-        let message = format!("{server_name}, {action}: {}", said(&error_message(e)));
+        let message =
+            format!("{server_name}, {action}: {}", sanitize_server_message(&error_message(e)));
         return match server_error(e) {
             Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::SourceLocked, message),
             Some((TOO_MANY_CONNECTIONS | SHUTTING_DOWN, _)) | None => {

@@ -7,7 +7,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
-use mainstay_engine_support::users::{is_mainstays, reserved};
+use mainstay_engine_support::users::{is_mainstay_name, reserved};
 use mainstay_model::{db_user::Database, error::sanitize};
 
 /// Follows a column with a database's name, and excludes the system databases.
@@ -68,7 +68,7 @@ impl DatabaseManager for MariaDb {
     fn check_name(&self, name: &str) -> Result<()> {
         let is_system = ["mysql", "sys", "information_schema", "performance_schema"]
             .contains(&name.to_lowercase().as_str());
-        if is_system || is_mainstays(name) || name.starts_with('#') {
+        if is_system || is_mainstay_name(name) || name.starts_with('#') {
             Err(reserved(name))
         } else {
             check_characters(name, 64)

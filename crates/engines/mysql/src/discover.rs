@@ -7,7 +7,7 @@ use mainstay_drivers::{
     runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
-    host_files, newest_first, os_user, package_environment, roots, version_key,
+    host_files, newest_first, os_user, package_environment, package_roots, version_key,
 };
 use std::{
     collections::BTreeMap,
@@ -41,7 +41,7 @@ pub(super) async fn discover(
     extra: &[PathBuf],
 ) -> Vec<InstalledEngine> {
     let mut found = vec![];
-    for root in roots(extra) {
+    for root in package_roots(extra) {
         let env = package_environment(root);
         for bin_dir in BIN_DIRS.map(|dir| root.join(dir)) {
             let Some(version) = installed_version(server, runtime, &bin_dir, &env).await else {

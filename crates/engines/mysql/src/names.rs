@@ -1,7 +1,7 @@
 //! The names of a node's accounts and socket.
 
 use mainstay_drivers::engine::Node;
-use mainstay_engine_support::stem;
+use mainstay_engine_support::instance_file_stem;
 use std::path::PathBuf;
 
 /// Mainstay's own user. It can log in on the private socket only.
@@ -14,5 +14,5 @@ pub(super) const REPLICATION: &str = "mainstay_replication";
 pub(super) const USER: &str = "app";
 
 pub(super) fn socket(node: &Node) -> PathBuf {
-    node.paths.sockets.join(format!("{}.sock", stem(node)))
+    node.paths.sockets.join(format!("{}.sock", instance_file_stem(node)))
 }

@@ -10,7 +10,7 @@ use crate::{
     role, start_limits,
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
-use mainstay_engine_support::{by_process, is_backlog_full};
+use mainstay_engine_support::{is_backlog_full, observe_by_process};
 use mainstay_model::{Time, node::NodeObservation};
 
 const SERVER_STATUS: &str = "
@@ -104,7 +104,7 @@ pub(crate) async fn observe_replication(
 /// Judges a node that does not answer on its socket by its process and its data.
 async fn observe_process(node: &Node, now: Time, reason: &str) -> NodeObservation {
     // In a multi-primary cluster, a node without data gets it from another node.
-    by_process(
+    observe_by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {reason}")),
         node.plan.peers.is_none().then(|| role::file(&node.paths.data)),

@@ -19,7 +19,8 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_engine_support::{
-    arg, private_file, publish, remove_dir, remove_file, sibling, sync_file_system, watch,
+    arg, private_file, publish, remove_dir, remove_file, sibling, sync_file_system,
+    track_written_bytes,
 };
 use mainstay_model::{Error, ErrorCode};
 use std::path::Path;
@@ -106,7 +107,7 @@ pub(super) async fn join(node: &Node, upstream: &ClusterPeer, progress: &Progres
     remove_dir(&staging).await?;
     tokio::select! {
         copied = copy_primary(node, upstream, &staging) => copied?,
-        () = watch(&staging, progress) => {
+        () = track_written_bytes(&staging, progress) => {
             return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data to {} was cancelled", node.plan.name)));
         }
     }

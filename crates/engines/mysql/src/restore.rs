@@ -21,7 +21,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{FileSink, SnapshotSource},
 };
-use mainstay_engine_support::{give_to, remove_file, version_key};
+use mainstay_engine_support::{chown_to_node_user, remove_file, version_key};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
@@ -174,7 +174,7 @@ impl RestoreHooks for StreamedRestore {
         let unpacking = match started {
             Some(unpacking) => unpacking,
             None => {
-                give_to(node, data).await?;
+                chown_to_node_user(node, data).await?;
                 UnpackProcess::start_from_file(node).await?
             }
         };

@@ -5,7 +5,7 @@ use mainstay_drivers::{
     engine::Node,
     runtime::{ToolCommand, ToolOutput},
 };
-use mainstay_engine_support::{arg, host_files, last_words};
+use mainstay_engine_support::{arg, host_files, stderr_summary};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeMap,
@@ -67,7 +67,7 @@ pub(super) fn require_success(name: &str, node: &Node, output: ToolOutput) -> Re
     if output.status == 0 {
         return Ok(output);
     }
-    let last_lines = last_words(&output);
+    let last_lines = stderr_summary(&output);
     Err(Error::failed(
         ErrorCode::ToolFailed,
         format!(
@@ -91,7 +91,7 @@ pub(super) fn require_backup_completed(node: &Node, output: ToolOutput) -> Resul
     if output.stderr.trim_end().ends_with(BACKUP_COMPLETED) {
         return Ok(output);
     }
-    let last_lines = last_words(&output);
+    let last_lines = stderr_summary(&output);
     Err(Error::failed(
         ErrorCode::ToolFailed,
         format!("mariadb-backup for node {} ended early: {last_lines}", node.plan.name),

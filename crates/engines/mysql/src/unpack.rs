@@ -13,7 +13,7 @@ use mainstay_drivers::{
     runtime::{ToolOutput, ToolStreams},
     storage::FileSink,
 };
-use mainstay_engine_support::{arg, last_words, remove_file};
+use mainstay_engine_support::{arg, remove_file, stderr_summary};
 use mainstay_model::{Error, ErrorCode};
 use rustix::fs::{FallocateFlags, fallocate};
 use std::{
@@ -85,7 +85,7 @@ impl UnpackProcess {
     pub async fn finish(mut self, node: &Node) -> Result<()> {
         let output = (&mut self.0).await.map_err(Error::internal)??;
         if output.status != 0 {
-            let last_lines = last_words(&output);
+            let last_lines = stderr_summary(&output);
             let is_host_failure = ["No space left", "Permission denied", "Errcode: 28"]
                 .iter()
                 .any(|phrase| last_lines.contains(phrase));

@@ -15,7 +15,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, progress::Progress, upgrade::Upgrades};
-use mainstay_engine_support::{copy_data, migrating::said, remove_file};
+use mainstay_engine_support::{copy_data, migrating::sanitize_server_message, remove_file};
 use mainstay_model::{Error, ErrorCode, backup::Check};
 
 const TOOL: &str = "mariadb-upgrade";
@@ -90,8 +90,8 @@ fn parse_errors(output: &str) -> Option<String> {
                 continue;
             }
         };
-        if !errors.contains(&said(&error)) {
-            errors.push(said(&error));
+        if !errors.contains(&sanitize_server_message(&error)) {
+            errors.push(sanitize_server_message(&error));
         }
     }
     let more = if errors.len() > MAX_LISTED_ERRORS {

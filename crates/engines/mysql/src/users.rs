@@ -13,7 +13,7 @@ use mainstay_drivers::{
     users::{DatabaseManager, UserManager},
 };
 use mainstay_engine_support::users::{
-    check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved, too_long,
+    check_changed_scope, check_scope, is_mainstay_name, reserved, too_long, unmanaged_user_exists,
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
@@ -33,7 +33,7 @@ const RESERVED: [&str; 7] = [
 impl UserManager for MariaDb {
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
-        if is_mainstays(name)
+        if is_mainstay_name(name)
             || name.starts_with("mysql.")
             || RESERVED.contains(&name.to_lowercase().as_str())
         {
@@ -46,7 +46,7 @@ impl UserManager for MariaDb {
         if admin(node).await?.scalar("looking for the user", &count_query).await? == "0" {
             Ok(())
         } else {
-            Err(made_by_hand(name))
+            Err(unmanaged_user_exists(name))
         }
     }
 

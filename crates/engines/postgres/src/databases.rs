@@ -11,7 +11,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
-use mainstay_engine_support::users::{is_mainstays, reserved};
+use mainstay_engine_support::users::{is_mainstay_name, reserved};
 use mainstay_model::{db_user::Database, error::sanitize};
 use tokio_postgres::error::SqlState;
 
@@ -35,7 +35,7 @@ impl DatabaseManager for Postgres {
     }
 
     fn check_name(&self, name: &str) -> Result<()> {
-        if is_mainstays(name) || RESERVED_DATABASES.contains(&name) {
+        if is_mainstay_name(name) || RESERVED_DATABASES.contains(&name) {
             Err(reserved(name))
         } else {
             names::check_length(name)

@@ -7,7 +7,7 @@ use mainstay_drivers::{
     runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
-    host_files, newest_first, os_user, package_environment, roots, version_key,
+    host_files, newest_first, os_user, package_environment, package_roots, version_key,
 };
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ pub(super) async fn discover(
     extension: Option<&str>,
 ) -> Vec<InstalledEngine> {
     let mut found = vec![];
-    for root in roots(extra) {
+    for root in package_roots(extra) {
         let env = package_environment(root);
         for bin_dir in bin_dirs(root)
             .into_iter()
@@ -48,7 +48,9 @@ pub(super) async fn discover(
 /// Whether the machine has a supported version, judging by directory names alone.
 pub fn is_installed(extra: &[PathBuf]) -> bool {
     let major = |bin_dir: &Path| bin_dir.parent()?.file_name()?.to_str()?.parse::<u32>().ok();
-    roots(extra).flat_map(bin_dirs).any(|dir| is_build(&dir) || major(&dir) >= Some(OLDEST_MAJOR))
+    package_roots(extra)
+        .flat_map(bin_dirs)
+        .any(|dir| is_build(&dir) || major(&dir) >= Some(OLDEST_MAJOR))
 }
 
 fn bin_dirs(root: &Path) -> Vec<PathBuf> {

@@ -8,7 +8,7 @@ use crate::{
     tools::{parse_lsn, wal_position},
 };
 use mainstay_drivers::engine::{Exposure, Node, PROBE_TIMEOUT};
-use mainstay_engine_support::{by_process, is_backlog_full};
+use mainstay_engine_support::{is_backlog_full, observe_by_process};
 use mainstay_model::{
     Time,
     engine::PendingSetting,
@@ -175,7 +175,7 @@ async fn connect_and_observe(node: &Node, now: Time) -> NodeObservation {
             return NodeObservation::unknown(now, "the server does not answer");
         }
         Err(e) => {
-            return by_process(
+            return observe_by_process(
                 node,
                 NodeObservation::unknown(now, format!("no answer on the socket: {e}")),
                 None,

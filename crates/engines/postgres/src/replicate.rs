@@ -18,7 +18,9 @@ use mainstay_drivers::{
     progress::Progress,
     wait::Wait,
 };
-use mainstay_engine_support::{arg, private_file, publish, remove_dir, sibling, watch};
+use mainstay_engine_support::{
+    arg, private_file, publish, remove_dir, sibling, track_written_bytes,
+};
 use mainstay_model::{Error, ErrorCode};
 use std::{path::Path, time::Duration};
 use tokio_postgres::error::SqlState;
@@ -94,7 +96,7 @@ async fn run_basebackup(
         .run_checked(node);
     tokio::select! {
         copied = copying => copied.map(|_| ()),
-        _ = watch(new_data, progress) => Err(Error::failed(ErrorCode::Cancelled, format!("copying the data to {} was cancelled", node.plan.name))),
+        _ = track_written_bytes(new_data, progress) => Err(Error::failed(ErrorCode::Cancelled, format!("copying the data to {} was cancelled", node.plan.name))),
     }
 }
 

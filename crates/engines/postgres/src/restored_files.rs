@@ -13,7 +13,9 @@ use mainstay_drivers::{
     engine::Node,
     files::{self, unblocked},
 };
-use mainstay_engine_support::{arg, give_to, last_words, private_file, remove_file, version_key};
+use mainstay_engine_support::{
+    arg, chown_to_node_user, private_file, remove_file, stderr_summary, version_key,
+};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
@@ -68,7 +70,7 @@ pub(crate) async fn prepare(
     for dir in std::iter::once(data.clone()).chain(DIRECTORIES.iter().map(|d| data.join(d))) {
         node.put_dir(&dir).await?;
     }
-    give_to(node, data).await?;
+    chown_to_node_user(node, data).await?;
     for leftover in ["standby.signal", "postmaster.pid", "postmaster.opts"] {
         remove_file(&data.join(leftover)).await?;
     }
@@ -154,9 +156,9 @@ async fn verify_files(node: &Node, reread: RereadFiles) -> Result<Check> {
             "all files have their checksums, and pg_verifybackup found them complete",
         ),
         0 => Check::new("file_list", true, "pg_verifybackup found all files unchanged"),
-        1 if !is_host_error(&out.stderr) => Check::new("file_list", false, last_words(&out)),
+        1 if !is_host_error(&out.stderr) => Check::new("file_list", false, stderr_summary(&out)),
         status => {
-            let detail = last_words(&out);
+            let detail = stderr_summary(&out);
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
                 format!(
@@ -177,7 +179,7 @@ async fn verify_page_checksums(node: &Node) -> Result<()> {
     if out.status == 0 {
         return Ok(());
     }
-    let detail = last_words(&out);
+    let detail = stderr_summary(&out);
     if !out.stderr.contains("checksum verification failed") {
         return Err(Error::failed(
             ErrorCode::ToolFailed,

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     engine::{FailoverControl, Node, SalvagedWal},
     files::{self, unblocked},
 };
-use mainstay_engine_support::{give_to, last_words, remove_dir, sibling};
+use mainstay_engine_support::{chown_to_node_user, remove_dir, sibling, stderr_summary};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     io::{self, Read},
@@ -181,7 +181,7 @@ pub(super) async fn end_of_valid_wal(
             node = node.plan.name,
             "there is no WAL after {}: {}",
             format_lsn(from),
-            last_words(&out)
+            stderr_summary(&out)
         );
     }
     Ok(end.unwrap_or(from))
@@ -221,7 +221,7 @@ async fn install_segments(
         })
     };
     tokio::task::spawn_blocking(copying).await.map_err(Error::internal)??;
-    give_to(node, &staging).await?;
+    chown_to_node_user(node, &staging).await?;
     for name in names {
         unblocked::rename(staging.join(&name), pg_wal.join(&name)).await?;
     }

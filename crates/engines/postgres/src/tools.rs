@@ -6,7 +6,7 @@ use mainstay_drivers::{
     engine::Node,
     runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
-use mainstay_engine_support::{arg, environment, host_files, last_words};
+use mainstay_engine_support::{arg, environment, host_files, stderr_summary};
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use std::{ops::Range, path::Path, time::Duration};
 
@@ -64,7 +64,7 @@ impl Tool<'_> {
         if out.status == 0 {
             return Ok(out);
         }
-        let detail = last_words(&out);
+        let detail = stderr_summary(&out);
         Err(Error::failed(
             ErrorCode::ToolFailed,
             format!(

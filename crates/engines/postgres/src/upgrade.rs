@@ -23,8 +23,8 @@ use mainstay_drivers::{
     users::SlotManager,
 };
 use mainstay_engine_support::{
-    arg, copy_data, environment, host_files, last_words, remove_dir, remove_file, unless_cancelled,
-    upgrade_failed,
+    arg, copy_data, environment, host_files, remove_dir, remove_file, stderr_summary,
+    unless_cancelled, upgrade_failed,
 };
 use mainstay_model::{Error, ErrorCode, backup::Check, error::sanitize};
 use std::{collections::BTreeSet, path::Path};
@@ -354,7 +354,7 @@ async fn gather_statistics(node: &Node) -> Result<Check> {
             "statistics",
             format!(
                 "statistics are incomplete, so queries may be slow; run ANALYZE: {}",
-                last_words(&out)
+                stderr_summary(&out)
             ),
         ),
     })

@@ -15,7 +15,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     unless_stopped,
-    users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved},
+    users::{check_changed_scope, check_scope, is_mainstay_name, reserved, unmanaged_user_exists},
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize, text::pluralize};
 
@@ -35,7 +35,7 @@ fn refuse_replication_on_masked(node: &Node, user: &DbUser) -> Result<()> {
 impl UserManager for Postgres {
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
-        if is_mainstays(name)
+        if is_mainstay_name(name)
             || name.starts_with("pg_")
             || ["public", "none"].contains(&name.as_str())
         {
@@ -45,7 +45,7 @@ impl UserManager for Postgres {
         refuse_replication_on_masked(node, user)?;
         check_scope(user, &DatabaseManager::list(self, node).await?)?;
         match has_replication(&connect_admin(node).await?, name).await? {
-            Some(_) => Err(made_by_hand(name)),
+            Some(_) => Err(unmanaged_user_exists(name)),
             None => Ok(()),
         }
     }

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     files::unblocked,
     runtime::{FileSpec, InstanceSpec},
 };
-use mainstay_engine_support::{environment, private_file, stem};
+use mainstay_engine_support::{environment, instance_file_stem, private_file};
 use redis::cmd;
 use std::{
     collections::BTreeMap,
@@ -27,11 +27,11 @@ use std::{
 };
 
 fn main_file(node: &Node) -> PathBuf {
-    node.paths.run.join(format!("{}.conf", stem(node)))
+    node.paths.run.join(format!("{}.conf", instance_file_stem(node)))
 }
 
 fn access_file(node: &Node) -> PathBuf {
-    node.paths.run.join(format!("{}.acl", stem(node)))
+    node.paths.run.join(format!("{}.acl", instance_file_stem(node)))
 }
 
 /// Returns the files of an isolated instance, which are removed after its use.

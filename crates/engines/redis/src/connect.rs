@@ -12,7 +12,7 @@ use mainstay_drivers::{
     engine::{Node, PROBE_TIMEOUT},
 };
 use mainstay_engine_support::{
-    migrating::{SOURCE, said},
+    migrating::{SOURCE, sanitize_server_message},
     unless_stopped,
 };
 use mainstay_model::{Error, ErrorCode, Secret};
@@ -267,7 +267,8 @@ impl Session {
 /// contains none of the values that were sent.
 fn convert_error(server_name: &str, action: &str, e: &RedisError) -> Error {
     if server_name == SOURCE {
-        let message = format!("{server_name}, {action}: {}", said(&e.to_string()));
+        let message =
+            format!("{server_name}, {action}: {}", sanitize_server_message(&e.to_string()));
         let is_unreachable = e.is_timeout()
             || matches!(e.kind(), ErrorKind::Io | ErrorKind::Server(ServerErrorKind::BusyLoading));
         return if is_unreachable {

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::InstanceState,
 };
-use mainstay_engine_support::{remove_file, served_instance, staged::STILL};
+use mainstay_engine_support::{remove_file, served_instance, staged::SERVER_STALL_TIMEOUT};
 use mainstay_model::{Error, ErrorCode, node::WalPosition};
 use redis::cmd;
 use std::{collections::BTreeMap, net::IpAddr, time::UNIX_EPOCH};
@@ -37,7 +37,7 @@ pub(super) async fn remove_partial_copy(node: &Node) -> Result<()> {
 pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
     match node.plan.peers.is_some() && !files::is_file(node.paths.data.join(DUMP)) {
         true => {
-            admin_session_with_timeout(node, STILL)
+            admin_session_with_timeout(node, SERVER_STALL_TIMEOUT)
                 .await?
                 .query("writing a snapshot", &cmd("SAVE"))
                 .await
@@ -85,7 +85,7 @@ async fn follow(session: &mut Session, address: IpAddr, port: u16) -> Result<()>
 /// Takes a joining node one step further: it copies the data of all running peers, saves it, and
 /// then opens its port. Call this again until the node is ready.
 async fn admit(node: &Node) -> Result<()> {
-    let mut session = admin_session_with_timeout(node, STILL).await?;
+    let mut session = admin_session_with_timeout(node, SERVER_STALL_TIMEOUT).await?;
     let others = running_peers(node).await?;
     for (peer, _) in &others {
         follow(&mut session, peer.address, peer.port).await?;

@@ -1,7 +1,7 @@
 //! The names of a node's accounts and files.
 
 use mainstay_drivers::engine::Node;
-use mainstay_engine_support::stem;
+use mainstay_engine_support::instance_file_stem;
 use std::path::PathBuf;
 
 /// Mainstay's own user.
@@ -16,5 +16,5 @@ pub(super) const USER: &str = "default";
 pub(super) const DUMP: &str = "dump.rdb";
 
 pub(super) fn socket(node: &Node) -> PathBuf {
-    node.paths.sockets.join(format!("{}.sock", stem(node)))
+    node.paths.sockets.join(format!("{}.sock", instance_file_stem(node)))
 }

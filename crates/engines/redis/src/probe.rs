@@ -17,7 +17,7 @@ use mainstay_drivers::{
     disk_state::DataOnDisk,
     engine::{Exposure, Node, PROBE_TIMEOUT},
 };
-use mainstay_engine_support::{by_process, is_backlog_full};
+use mainstay_engine_support::{is_backlog_full, observe_by_process};
 use mainstay_model::{
     Time,
     engine::PendingSetting,
@@ -166,7 +166,7 @@ fn without_free_connection(node: &Node, now: Time, reason: &str) -> NodeObservat
 }
 
 async fn observe_unreachable(node: &Node, now: Time, e: &RedisError) -> NodeObservation {
-    by_process(
+    observe_by_process(
         node,
         NodeObservation::unknown(now, format!("no answer on the socket: {e}")),
         Some(role::file(&node.paths.data)),

@@ -27,7 +27,9 @@ use mainstay_drivers::{
     storage::SnapshotSource,
     wait::Wait,
 };
-use mainstay_engine_support::{environment, give_to, not_newer, remove_dir, remove_file};
+use mainstay_engine_support::{
+    check_backup_not_newer, chown_to_node_user, environment, remove_dir, remove_file,
+};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
@@ -62,7 +64,7 @@ impl Backups for RedisFamily {
     }
 
     async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, metadata)?;
+        check_backup_not_newer(node, metadata)?;
         let data = &node.paths.data;
         if !files::is_file(data.join(DUMP)) {
             return Err(Error::integrity(format!(
@@ -73,7 +75,7 @@ impl Backups for RedisFamily {
         // The server would load a leftover append-only file instead of the snapshot.
         remove_dir(&data.join(AOF_DIR)).await?;
         make_directories(node).await?;
-        give_to(node, data).await?;
+        chown_to_node_user(node, data).await?;
         Ok(vec![run_check_rdb(self.flavour.name, node).await?])
     }
 

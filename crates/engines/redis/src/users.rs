@@ -7,7 +7,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
-use mainstay_engine_support::users::{is_mainstays, reserved};
+use mainstay_engine_support::users::{is_mainstay_name, reserved};
 use mainstay_model::{Error, db_user::DbUser, error::sanitize};
 use redis::cmd;
 
@@ -23,7 +23,7 @@ impl UserManager for RedisFamily {
                 && text.len() <= 255
                 && !text.contains(|c: char| c.is_whitespace() || c.is_control())
         };
-        if is_mainstays(&user.name) || user.name == USER {
+        if is_mainstay_name(&user.name) || user.name == USER {
             return Err(reserved(&user.name));
         }
         if !is_one_word(&user.name) {

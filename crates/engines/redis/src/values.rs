@@ -2,7 +2,7 @@
 
 use crate::{connect::Session, info::Info};
 use mainstay_drivers::Result;
-use mainstay_engine_support::{migrating::said, version_key};
+use mainstay_engine_support::{migrating::sanitize_server_message, version_key};
 use mainstay_model::{Error, ErrorCode, error::sanitize};
 use redis::{RedisResult, Value, cmd, pipe};
 
@@ -109,7 +109,7 @@ impl Server {
             _ if self.is_dragonfly && e.detail() == Some("Out of memory") => no_room(),
             _ => Error::failed(
                 ErrorCode::EngineRefused,
-                format!("the cluster refuses the key {key} of type {kind}: {}", said(&e.to_string())),
+                format!("the cluster refuses the key {key} of type {kind}: {}", sanitize_server_message(&e.to_string())),
             )
             .with_hint("the cluster needs a version that has this type; the types of modules are not supported"),
         })

@@ -26,7 +26,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     private_file, remove_file,
-    staged::{STILL, facts_now},
+    staged::{SERVER_STALL_TIMEOUT, new_backup_metadata},
 };
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use serde_json::Value;
@@ -79,7 +79,7 @@ pub(super) async fn capture(
     progress.start_phase("deleting the previous backup from Camunda's own stores");
     let id = reserve_backup_id(node, &components).await?;
     let attempt = BackupAttempt { components: &components, stores: &stores, progress, id };
-    let mut facts = facts_now(node);
+    let mut facts = new_backup_metadata(node);
     let reports = async {
         lock.pause(node).await?;
         attempt.back_up().await
@@ -205,7 +205,7 @@ impl BackupAttempt<'_> {
         let mut last_growth = Instant::now();
         let mut last_listing = None::<Instant>;
         let mut interval = Duration::from_millis(100);
-        while last_growth.elapsed() < STILL {
+        while last_growth.elapsed() < SERVER_STALL_TIMEOUT {
             if self.progress.is_cancelled() {
                 return Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"));
             }
@@ -237,7 +237,7 @@ impl BackupAttempt<'_> {
             ErrorCode::ComponentFailed,
             format!(
                 "the backup of {part} has written nothing for {} s and was given up",
-                STILL.as_secs()
+                SERVER_STALL_TIMEOUT.as_secs()
             ),
         ))
     }

@@ -118,7 +118,7 @@ impl Components {
             .collect::<Vec<_>>()
         {
             let response = api
-                .with_timeout(mainstay_engine_support::staged::STILL)
+                .with_timeout(mainstay_engine_support::staged::SERVER_STALL_TIMEOUT)
                 .fetch(Method::DELETE, &path, None)
                 .await?;
             if !response.status.is_success() && response.status != 404 {

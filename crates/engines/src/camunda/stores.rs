@@ -11,7 +11,7 @@ use mainstay_drivers::{
     engine::Node,
 };
 use mainstay_engine_support::{
-    checksummed_source::{ChecksummedItem, below},
+    checksummed_source::{ChecksummedItem, list_tree},
     host_files,
 };
 use mainstay_model::{Error, ErrorCode, error::sanitize};
@@ -81,7 +81,7 @@ impl Stores {
         let id = zeebe_id.map(|id| id.to_string());
         for (name, store) in &self.0 {
             let mut store_items = match store {
-                Store::Directory(dir) => below(dir)?,
+                Store::Directory(dir) => list_tree(dir)?,
                 Store::Bucket(bucket) => buckets::items(bucket)?,
             };
             store_items.retain(|path, _| {

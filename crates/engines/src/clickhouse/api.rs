@@ -10,7 +10,9 @@ use mainstay_drivers::{
     Result,
     engine::{AssertionQueries, Exposure, MAX_RESULT_BYTES, NOT_THERE, Node},
 };
-use mainstay_engine_support::{netns, staged::STILL, start_parameters, without_server};
+use mainstay_engine_support::{
+    netns, observe_without_server, staged::SERVER_STALL_TIMEOUT, start_parameters,
+};
 use mainstay_model::{
     Error, ErrorCode, Secret, Time,
     node::{EngineState, NodeObservation, NodeRole},
@@ -46,7 +48,7 @@ async fn query(api: &Api, action: &str, sql: &str, settings: &str) -> Result<Row
 
 /// Runs a statement as Mainstay's administrative user.
 pub(super) async fn query_rows(node: &Node, action: &str, sql: &str) -> Result<Rows> {
-    query_rows_with_timeout(node, action, sql, STILL).await
+    query_rows_with_timeout(node, action, sql, SERVER_STALL_TIMEOUT).await
 }
 
 pub(super) async fn query_rows_with_timeout(
@@ -77,12 +79,12 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
             detail: None,
-            pending_settings: start_parameters::waiting(&config::parameters(), node)
+            pending_settings: start_parameters::pending_settings(&config::parameters(), node)
                 .await
                 .unwrap_or_default(),
             ..NodeObservation::unknown(now, "")
         },
-        Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::NoServer => observe_without_server(node, now).await,
         Err(e) => NodeObservation::unknown(now, e.message),
     }
 }

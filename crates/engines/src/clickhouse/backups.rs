@@ -13,10 +13,10 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    arg,
-    checksummed_source::{self, SUMS},
-    give_to, not_newer, remove_dir,
-    staged::{STILL, StagingDirectory, facts_now, while_it_grows},
+    arg, check_backup_not_newer,
+    checksummed_source::{self, CHECKSUMS_FILE},
+    chown_to_node_user, remove_dir,
+    staged::{SERVER_STALL_TIMEOUT, StagingDirectory, new_backup_metadata, run_while_dir_grows},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -167,7 +167,7 @@ async fn run_in_background(
             }
         }
     };
-    while_it_grows(completion, output_dir, progress).await
+    run_while_dir_grows(completion, output_dir, progress).await
 }
 
 #[async_trait]
@@ -181,7 +181,7 @@ impl Backups for ClickHouse {
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         let staging = StagingDirectory::new(node).await?;
-        let mut facts = facts_now(node);
+        let mut facts = new_backup_metadata(node);
         let tables_before = list_tables(node).await?;
         let destination = quoted('\'', &arg(&staging.0.join(BACKUP_DIR)));
         run_in_background(
@@ -218,10 +218,10 @@ impl Backups for ClickHouse {
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+        check_backup_not_newer(node, facts)?;
         let checksum_check = checksummed_source::verify(&node.paths.data).await?;
         self.bootstrap(node).await?;
-        give_to(node, &node.paths.data).await.map(|()| vec![checksum_check])
+        chown_to_node_user(node, &node.paths.data).await.map(|()| vec![checksum_check])
     }
 
     async fn check_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
@@ -239,7 +239,9 @@ impl Backups for ClickHouse {
         tables.retain(|_, table| table.has_checksums);
         for name in tables.keys() {
             let check = format!("CHECK TABLE {name} SETTINGS check_query_single_value_result = 1");
-            if query_rows_with_timeout(node, "checking a table", &check, 24 * STILL).await?.concat()
+            if query_rows_with_timeout(node, "checking a table", &check, 24 * SERVER_STALL_TIMEOUT)
+                .await?
+                .concat()
                 != ["1"]
             {
                 return Ok(vec![Check::new(
@@ -273,7 +275,7 @@ impl Backups for ClickHouse {
     fn manual_steps(&self, version: &str) -> Vec<String> {
         vec![
             "# DIR is the folder to which the backup was restored".into(),
-            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            format!("env -C DIR sha256sum --check --quiet {CHECKSUMS_FILE}"),
             "chown -R clickhouse: DIR".into(),
             format!(
                 "# Start an empty ClickHouse {version} or later with <backups><allowed_path>DIR</allowed_path></backups>."

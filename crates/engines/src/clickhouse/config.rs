@@ -150,18 +150,20 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     } else {
         String::new()
     };
-    settings.extend(start_parameters::wanted(&parameters, node).map(|(parameter, value)| {
-        match &*parameter.name {
-            FSYNC => tag(
-                "merge_tree",
-                [FSYNC, "fsync_part_directory"]
-                    .map(|name| tag(name, u8::from(value == "on")))
-                    .concat()
-                    + &merge_limit,
-            ),
-            name => tag(name, start_parameters::plain(parameter, value)),
-        }
-    }));
+    settings.extend(start_parameters::planned_values(&parameters, node).map(
+        |(parameter, value)| {
+            match &*parameter.name {
+                FSYNC => tag(
+                    "merge_tree",
+                    [FSYNC, "fsync_part_directory"]
+                        .map(|name| tag(name, u8::from(value == "on")))
+                        .concat()
+                        + &merge_limit,
+                ),
+                name => tag(name, start_parameters::in_base_units(parameter, value)),
+            }
+        },
+    ));
     let server_xml =
         private_file(node.paths.run.join("server.xml"), tag("clickhouse", settings.concat()));
     let spec = InstanceSpec {

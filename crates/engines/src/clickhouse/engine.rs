@@ -12,7 +12,7 @@ use mainstay_drivers::{
     files,
     runtime::Runtime,
 };
-use mainstay_engine_support::{data_lost, programs, start_parameters, version_key};
+use mainstay_engine_support::{data_lost, discover_programs, start_parameters, version_key};
 use mainstay_model::{
     ClusterName, Secret, Time,
     credentials::Credentials,
@@ -59,7 +59,7 @@ impl Engine for ClickHouse {
                 .trim_end_matches('.');
             (version_key(version) >= vec![24, 8]).then(|| version.to_string())
         };
-        programs(runtime, extra, (NAME, &["server", "--version"]), parse_version).await
+        discover_programs(runtime, extra, (NAME, &["server", "--version"]), parse_version).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {

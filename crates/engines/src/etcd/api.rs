@@ -7,7 +7,7 @@ use mainstay_drivers::{
     Result,
     engine::{ClusterPeer, Exposure, Node},
 };
-use mainstay_engine_support::{start_parameters, without_server};
+use mainstay_engine_support::{observe_without_server, start_parameters};
 use mainstay_model::{
     ErrorCode, Secret, Time,
     amount::parse_size,
@@ -161,13 +161,13 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
             detail: None,
             blocked: status.blocked(node, current_quota(node).await),
             position: Some(status.position),
-            pending_settings: start_parameters::waiting(&config::parameters(), node)
+            pending_settings: start_parameters::pending_settings(&config::parameters(), node)
                 .await
                 .unwrap_or_default(),
             ..NodeObservation::unknown(now, "")
         },
         Ok(_) => without_quorum,
-        Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::NoServer => observe_without_server(node, now).await,
         Err(e) if e.code == ErrorCode::EngineSilent && lacks_leader(node).await => without_quorum,
         Err(e) => NodeObservation::unknown(now, e.message),
     }

@@ -108,9 +108,9 @@ pub(super) fn service(node: &Node, state: &str) -> ServiceSpec {
         ("auth-token", format!("jwt,sign-method=HS256,priv-key={}", arg(&run_file("tokens.key")))),
         ("socket-reuse-address", "true".into()),
     ];
-    for (parameter, value) in start_parameters::wanted(&parameters, node) {
+    for (parameter, value) in start_parameters::planned_values(&parameters, node) {
         let unit = if matches!(parameter.kind, ParameterKind::Duration { .. }) { "ms" } else { "" };
-        flags.push((&parameter.name, start_parameters::plain(parameter, value) + unit));
+        flags.push((&parameter.name, start_parameters::in_base_units(parameter, value) + unit));
     }
     // Without client certificates, anyone who reaches the peer port could write. If they cannot be
     // generated, the files are empty, and the server reports that it cannot read them.

@@ -14,7 +14,7 @@ use mainstay_drivers::{
     runtime::{Runtime, ToolCommand},
 };
 use mainstay_engine_support::{
-    data_lost, host_files, newest_first, os_user, roots, start_parameters, version_key,
+    data_lost, host_files, newest_first, os_user, package_roots, start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
@@ -77,7 +77,7 @@ impl Engine for Etcd {
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         let mut installed = vec![];
-        for root in roots(extra) {
+        for root in package_roots(extra) {
             for bin_dir in ["usr/bin", "usr/local/bin"].map(|dir| root.join(dir)) {
                 let Some(version) = installed_version(runtime, &bin_dir)
                     .await

@@ -16,7 +16,8 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    arg, checksummed_source::sum_of, give_to, last_words, not_newer, remove_dir, remove_file,
+    arg, check_backup_not_newer, checksummed_source::file_sha256, chown_to_node_user, remove_dir,
+    remove_file, stderr_summary,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -43,7 +44,7 @@ impl Backups for Etcd {
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+        check_backup_not_newer(node, facts)?;
         let file = node.paths.data.join(SNAPSHOT);
         if !tokio::task::spawn_blocking(move || is_intact_snapshot(&file))
             .await
@@ -129,7 +130,7 @@ pub(crate) fn is_intact_snapshot(path: &Path) -> std::io::Result<bool> {
     let Some(data_length) = size.checked_sub(CHECKSUM_BYTES as u64) else { return Ok(false) };
     let mut checksum = [0; CHECKSUM_BYTES];
     files::open(path)?.read_exact_at(&mut checksum, data_length)?;
-    Ok(sum_of(path, data_length)? == checksum)
+    Ok(file_sha256(path, data_length)? == checksum)
 }
 
 /// Derives the revision bump from the clock, which advances faster than etcd writes. A fixed bump
@@ -146,7 +147,7 @@ pub(super) async fn restore_snapshot(node: &Node, facts: &BackupMetadata) -> Res
     let data = &node.paths.data;
     let snapshot = data.join(SNAPSHOT);
     let staging_dir = data.join("unpacked");
-    give_to(node, data).await?;
+    chown_to_node_user(node, data).await?;
     let args = vec![
         "snapshot".into(),
         "restore".into(),
@@ -169,7 +170,7 @@ pub(super) async fn restore_snapshot(node: &Node, facts: &BackupMetadata) -> Res
     if output.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("{RESTORE_TOOL} could not restore the snapshot: {}", last_words(&output)),
+            format!("{RESTORE_TOOL} could not restore the snapshot: {}", stderr_summary(&output)),
         ));
     }
     unblocked::rename(staging_dir.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;

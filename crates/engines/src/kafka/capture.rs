@@ -25,7 +25,7 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{BaseReuse, FileOpener, SnapshotSource, SourceEntry, SourceEntryKind},
 };
-use mainstay_engine_support::staged::facts_now;
+use mainstay_engine_support::staged::new_backup_metadata;
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, error::sanitize};
 use parking_lot::Mutex;
 use std::{
@@ -44,7 +44,7 @@ pub(super) const FORMAT_KEY: &str = "manifest";
 const MAX_SEGMENT_SIZE: u64 = 1 << 30;
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
-    let mut facts = facts_now(node);
+    let mut facts = new_backup_metadata(node);
     let state = retry(|| read_cluster_state(node)).await?;
     facts.tools.insert(FORMAT_KEY.into(), "2".into());
     facts.history = state.cluster.id.clone();

@@ -10,8 +10,9 @@ use mainstay_drivers::{
     upgrade::minor_series,
 };
 use mainstay_engine_support::{
-    arg, derived, last_words, netns, private_file, publish, remove_dir, sibling,
+    arg, derive_secret, netns, private_file, publish, remove_dir, sibling,
     start_parameters::{self, parameter},
+    stderr_summary,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -118,7 +119,7 @@ pub(super) fn broker_id(name: &str) -> i32 {
 
 /// Returns the password with which the brokers and Mainstay log in.
 pub(super) fn password(node: &Node) -> String {
-    hex::encode(derived(node, "brokers"))
+    hex::encode(derive_secret(node, "brokers"))
 }
 
 fn peers(node: &Node) -> impl Iterator<Item = &mainstay_drivers::engine::ClusterPeer> {
@@ -221,14 +222,14 @@ share.coordinator.state.topic.num.partitions=12
             .map(|name| (name, "1".into())),
     );
     lines.extend(listener_settings(node));
-    for (parameter, value) in start_parameters::wanted(&parameters, node)
+    for (parameter, value) in start_parameters::planned_values(&parameters, node)
         .filter(|(parameter, _)| ![HEAP, ADVERTISED_HOST].contains(&&*parameter.name))
     {
         let boolean =
             (parameter.kind == ParameterKind::Boolean).then(|| (value == "on").to_string());
         lines.push((
             &parameter.name,
-            boolean.unwrap_or_else(|| start_parameters::plain(parameter, value)),
+            boolean.unwrap_or_else(|| start_parameters::in_base_units(parameter, value)),
         ));
     }
     if node.exposure == Exposure::Isolated {
@@ -260,10 +261,12 @@ fn logging_file(node: &Node) -> FileSpec {
 fn java_arguments(node: &Node, is_short_lived: bool, class: &str) -> Vec<String> {
     let parameters = parameters();
     let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
-    let heap =
-        start_parameters::wanted(&parameters, node).filter(|(parameter, _)| parameter.name == HEAP);
+    let heap = start_parameters::planned_values(&parameters, node)
+        .filter(|(parameter, _)| parameter.name == HEAP);
     let mut args: Vec<String> = heap
-        .map(|(parameter, value)| format!("-Xmx{}", start_parameters::plain(parameter, value)))
+        .map(|(parameter, value)| {
+            format!("-Xmx{}", start_parameters::in_base_units(parameter, value))
+        })
         .collect();
     args.extend(
         [
@@ -342,7 +345,7 @@ pub(super) async fn format_storage(node: &Node, cluster_to_join: Option<&str>) -
             format!(
                 "Kafka could not create the files of {}: {}",
                 node.plan.name,
-                last_words(&output)
+                stderr_summary(&output)
             ),
         ));
     }

@@ -16,8 +16,8 @@ use mainstay_drivers::{
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, data_lost, host_files, jar_version, newest_first, os_user, roots, start_parameters,
-    verb_and_name, version_key,
+    arg, data_lost, host_files, jar_version, newest_first, os_user, package_roots,
+    start_parameters, verb_and_name, version_key,
 };
 use mainstay_model::{
     Error, Time,
@@ -67,7 +67,7 @@ impl Engine for Kafka {
     }
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let homes = roots(extra).flat_map(|root| {
+        let homes = package_roots(extra).flat_map(|root| {
             host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
         });
         let mut installed = vec![];

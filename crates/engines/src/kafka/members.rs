@@ -25,7 +25,8 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    host_files, served_instance, staged::while_it_grows, start_parameters, without_server,
+    host_files, observe_without_server, served_instance, staged::run_while_dir_grows,
+    start_parameters,
 };
 use mainstay_model::{
     Error, ErrorCode, Time,
@@ -72,7 +73,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let (cluster, mut connection) = match timeout_at(deadline, read).await {
         Ok(Ok(cluster_and_connection)) => cluster_and_connection,
         Ok(Err(e)) if e.code == ErrorCode::NoServer => {
-            let observation = without_server(node, now).await;
+            let observation = observe_without_server(node, now).await;
             return if observation.state == EngineState::Starting && has_peers(node) {
                 without_quorum
             } else {
@@ -110,7 +111,7 @@ async fn observe_serving(
         format!("there is no leader for {}; {advice}", pluralize(leaderless, "partition"))
     });
     let mut pending_settings =
-        start_parameters::waiting(&config::parameters(), node).await.unwrap_or_default();
+        start_parameters::pending_settings(&config::parameters(), node).await.unwrap_or_default();
     let started_with = files::read_to_string(config::settings_file(node)).unwrap_or_default();
     let value = config::replication_factor(node).to_string();
     let in_force = started_with
@@ -231,7 +232,7 @@ pub(super) async fn wait_until_none(
         Ok(())
     };
     let nodes_dir = host_files::canonicalize(node.paths.root.parent().unwrap_or(&node.paths.root))?;
-    while_it_grows(polling, &nodes_dir, &Progress::default())
+    run_while_dir_grows(polling, &nodes_dir, &Progress::default())
         .await
         .map_err(|e| e.context("waiting for copies of partitions"))
 }

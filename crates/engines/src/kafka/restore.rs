@@ -29,7 +29,9 @@ use mainstay_drivers::{
     storage::SnapshotSource,
     wait::Wait,
 };
-use mainstay_engine_support::{give_to, not_newer, private_file, remove_dir, remove_file};
+use mainstay_engine_support::{
+    check_backup_not_newer, chown_to_node_user, private_file, remove_dir, remove_file,
+};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{BackupMetadata, Check},
@@ -266,13 +268,13 @@ impl Backups for Kafka {
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+        check_backup_not_newer(node, facts)?;
         let node_copy = node.clone();
         let checksum_check = tokio::task::spawn_blocking(move || verify(&node_copy))
             .await
             .map_err(Error::internal)??;
         if checksum_check.ok {
-            give_to(node, &node.paths.data).await?;
+            chown_to_node_user(node, &node.paths.data).await?;
             config::format_storage(node, None).await?;
             let instance = InstanceId(format!("{}.first-start", node.plan.id));
             let manifest = read_manifest(node)?;

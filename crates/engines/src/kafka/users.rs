@@ -7,7 +7,7 @@ use super::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::UserManager};
-use mainstay_engine_support::users::{is_mainstays, reserved};
+use mainstay_engine_support::users::{is_mainstay_name, reserved};
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
 const ALLOWED_CHARACTERS: &str = "letters from a to z, digits, dots, hyphens and underscores";
@@ -20,7 +20,7 @@ fn has_allowed_characters(text: &str) -> bool {
 }
 
 fn validate_user(user: &DbUser) -> Result<()> {
-    if is_mainstays(&user.name) || [USER, "ANONYMOUS"].contains(&user.name.as_str()) {
+    if is_mainstay_name(&user.name) || [USER, "ANONYMOUS"].contains(&user.name.as_str()) {
         return Err(reserved(&user.name));
     }
     if !has_allowed_characters(&user.name) {

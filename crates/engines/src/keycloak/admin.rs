@@ -7,7 +7,7 @@ use super::database::postgres_node;
 use aws_lc_rs::pbkdf2;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::derived;
+use mainstay_engine_support::derive_secret;
 use mainstay_postgres::{as_owner, sql};
 use serde_json::json;
 use std::num::NonZeroU32;
@@ -35,7 +35,10 @@ pub(super) const MARKER_QUERY: &str = "SELECT obj_description(oid, 'pg_class') F
 
 /// Returns the marker of the cluster's current password, which does not reveal the password.
 pub(super) fn password_marker(node: &Node) -> String {
-    hex::encode(derived(node, &format!("password {}", node.plan.accounts.user.password.reveal())))
+    hex::encode(derive_secret(
+        node,
+        &format!("password {}", node.plan.accounts.user.password.reveal()),
+    ))
 }
 
 pub(crate) async fn password_state(node: &Node) -> Result<PasswordState> {

@@ -10,7 +10,7 @@ use mainstay_drivers::{
     progress::Progress,
     upgrade::Upgrades,
 };
-use mainstay_engine_support::{arg, copy_data, derived, version_key};
+use mainstay_engine_support::{arg, copy_data, derive_secret, version_key};
 use mainstay_model::{Secret, backup::Check, credentials::Credentials};
 use mainstay_postgres::Postgres;
 use std::{path::Path, time::Duration};
@@ -55,7 +55,7 @@ pub(super) fn postgres_node(node: &Node) -> Node {
     plan.port = PORT;
     plan.settings = Default::default();
     plan.version = version.clone();
-    let password = Secret::new(hex::encode(derived(node, "database")));
+    let password = Secret::new(hex::encode(derive_secret(node, "database")));
     plan.accounts.user = Credentials { user: OWNER.into(), password, database: Some(OWNER.into()) };
     inner.installed.version = version;
     inner

@@ -23,7 +23,7 @@ use mainstay_drivers::{
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    data_lost, host_files, jar_version, newest_first, roots, start_parameters, version_key,
+    data_lost, host_files, jar_version, newest_first, package_roots, start_parameters, version_key,
 };
 use mainstay_model::{
     ClusterName, Secret, Time,
@@ -81,7 +81,7 @@ impl Engine for Keycloak {
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let homes = roots(extra).flat_map(|root| {
+        let homes = package_roots(extra).flat_map(|root| {
             host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
         });
         let homes = homes
@@ -131,7 +131,7 @@ impl Engine for Keycloak {
         }
         NodeObservation {
             post_start_problem: server::explain_problem(node, post_start_problem).await,
-            pending_settings: start_parameters::waiting(&server::parameters(), node)
+            pending_settings: start_parameters::pending_settings(&server::parameters(), node)
                 .await
                 .unwrap_or_default(),
             ..observation

@@ -9,7 +9,7 @@ use super::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, health::HealthChecks};
-use mainstay_engine_support::derived;
+use mainstay_engine_support::derive_secret;
 use mainstay_model::{
     Error, ErrorCode, NodeId, Time,
     health::{EngineWarning, EngineWarningKind, HealthReport},
@@ -88,7 +88,7 @@ async fn refusal_reason(node: &Node) -> Result<Option<&'static str>> {
 
 async fn has_password(node: &Node, secret: String, method: String) -> Result<bool> {
     let password = node.plan.accounts.user.password.reveal().to_string();
-    let inputs = derived(node, &format!("comparison {password} {secret} {method}"));
+    let inputs = derive_secret(node, &format!("comparison {password} {secret} {method}"));
     let cached = LAST_COMPARISONS.lock().get(&node.plan.id).copied();
     let matches = match cached.filter(|cached| cached.inputs == inputs) {
         Some(cached) => cached.matches,

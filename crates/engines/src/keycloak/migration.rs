@@ -18,7 +18,7 @@ use mainstay_drivers::{
     migration::{AllowSourceWrites, MigratedData, MigrationPreflight, Migrator, SourceDatabase},
     progress::Progress,
 };
-use mainstay_engine_support::migrating::only;
+use mainstay_engine_support::migrating::preflight_with_checks;
 use mainstay_model::{
     Error, ErrorCode,
     migration::{MigrationCheck, MigrationCheckResult, describe_blockers},
@@ -37,7 +37,7 @@ impl Migrator for Keycloak {
         source: Option<&SourceDatabase>,
     ) -> Result<MigrationPreflight> {
         if source.is_some_and(|source| source.user.is_empty() || source.database.is_empty()) {
-            return Ok(only(vec![MigrationCheck::stop(
+            return Ok(preflight_with_checks(vec![MigrationCheck::stop(
                 "login",
                 "the user or the database of the source is missing",
                 "name Keycloak's database, as in postgresql://keycloak@db.example.com/keycloak",

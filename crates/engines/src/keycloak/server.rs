@@ -17,7 +17,7 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{
-    arg, derived, private_file, remove_dir, served_instance,
+    arg, derive_secret, private_file, remove_dir, served_instance,
     start_parameters::{self, parameter},
 };
 use mainstay_model::{
@@ -208,7 +208,7 @@ fn service(node: &Node) -> ServiceSpec {
         // Without an administrator, the first visitor could create one. This password is replaced
         // before the endpoint opens.
         ("bootstrap-admin-username", admin::USER.into()),
-        ("bootstrap-admin-password", hex::encode(derived(node, "first start"))),
+        ("bootstrap-admin-password", hex::encode(derive_secret(node, "first start"))),
         ("http-enabled", "true".into()),
         ("http-host", plan.address.to_string()),
         ("http-port", plan.port.to_string()),
@@ -217,8 +217,9 @@ fn service(node: &Node) -> ServiceSpec {
         ("hostname-strict", "false".into()),
         ("cache", "local".into()),
     ];
-    let wanted = start_parameters::wanted(&parameters, node)
-        .map(|(parameter, value)| (&*parameter.name, start_parameters::plain(parameter, value)));
+    let wanted = start_parameters::planned_values(&parameters, node).map(|(parameter, value)| {
+        (&*parameter.name, start_parameters::in_base_units(parameter, value))
+    });
     let (heap, others): (Vec<_>, Vec<_>) = wanted
         .filter(|(_, value)| !["", "none"].contains(&&**value))
         .partition(|(name, _)| *name == HEAP);

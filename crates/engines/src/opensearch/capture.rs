@@ -21,7 +21,7 @@ use mainstay_drivers::{
 use mainstay_engine_support::{
     checksummed_source::{self, ChecksummedItem, ChecksummedSource},
     remove_dir,
-    staged::{STILL, StagingDirectory, while_it_grows},
+    staged::{SERVER_STALL_TIMEOUT, StagingDirectory, run_while_dir_grows},
 };
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata, node::NodeRole};
 use parking_lot::{Mutex, MutexGuard};
@@ -94,7 +94,7 @@ impl Repository {
         facts: BackupMetadata,
     ) -> Result<Box<dyn SnapshotSource>> {
         let dir = self.dir.clone();
-        let files = tokio::task::spawn_blocking(move || checksummed_source::below(&dir))
+        let files = tokio::task::spawn_blocking(move || checksummed_source::list_tree(&dir))
             .await
             .map_err(Error::internal)??;
         let items = files.into_iter().map(|(path, item)| (prefix.join(path), item));
@@ -173,7 +173,7 @@ async fn fetch_remote_files(
                 format!("the files of {} arrived damaged: {}", peer.name, check.detail),
             ));
         }
-        for (path, item) in checksummed_source::below(&staging.0)? {
+        for (path, item) in checksummed_source::list_tree(&staging.0)? {
             match item {
                 ChecksummedItem::Dir => node.put_dir(&repository.dir.join(path)).await?,
                 _ => files::rename(staging.0.join(&path), repository.dir.join(&path))?,
@@ -187,7 +187,7 @@ async fn fetch_remote_files(
 /// metadata is written after its data, and the snapshot's metadata after all shards.
 fn check_complete(dir: &Path, snapshot: &Value) -> Result<()> {
     let metadata_file = format!("snap-{}.dat", text(&snapshot["uuid"]));
-    let items = checksummed_source::below(dir)?;
+    let items = checksummed_source::list_tree(dir)?;
     let file_count = items.keys().filter(|path| path.ends_with(&metadata_file)).count() as u64;
     if Some(file_count) == snapshot["shards"]["total"].as_u64().map(|shards| shards + 1)
         && items.contains_key(Path::new("index.latest"))
@@ -265,7 +265,7 @@ pub(super) async fn count_documents(api: &Api) -> Result<BTreeMap<String, IndexC
 
 /// Refreshes all indices, so that counts include every write that has completed.
 pub(super) async fn refresh(api: &Api) -> Result<()> {
-    api.with_timeout(STILL)
+    api.with_timeout(SERVER_STALL_TIMEOUT)
         .call("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None)
         .await
         .map(drop)
@@ -370,7 +370,9 @@ async fn take_snapshot(
     let mut pending = pin!(slow_api.call(ACTION, Method::PUT, &path, Some(&request)));
     let mut last_status = Value::Null;
     let mut snapshot = loop {
-        match while_it_grows(async { Ok((&mut pending).await) }, &repository.dir, progress).await {
+        match run_while_dir_grows(async { Ok((&mut pending).await) }, &repository.dir, progress)
+            .await
+        {
             Ok(response) => break response?["snapshot"].take(),
             // Nodes on other hosts may still be writing.
             Err(e) if e.code == ErrorCode::TimedOut => {

@@ -190,7 +190,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
     let plan = &node.plan;
     let parameters = parameters();
     let dir = config_dir(node);
-    let mut tunable: BTreeMap<&str, String> = start_parameters::wanted(&parameters, node)
+    let mut tunable: BTreeMap<&str, String> = start_parameters::planned_values(&parameters, node)
         .map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value)))
         .collect();
     let heap = tunable.remove(HEAP).unwrap_or_default();
@@ -246,7 +246,7 @@ pub(super) fn service(node: &Node) -> ServiceSpec {
 }
 
 fn with_unit(parameter: &Parameter, value: &str) -> String {
-    start_parameters::plain(parameter, value)
+    start_parameters::in_base_units(parameter, value)
         + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
 }
 

@@ -14,7 +14,7 @@ use mainstay_drivers::{
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, host_files, newest_first, os_user, roots, start_parameters, version_key,
+    arg, host_files, newest_first, os_user, package_roots, start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
@@ -61,7 +61,10 @@ impl Engine for OpenSearch {
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
         newest_first(
-            roots(extra).filter_map(|root| installations_in(root, extra)).flatten().collect(),
+            package_roots(extra)
+                .filter_map(|root| installations_in(root, extra))
+                .flatten()
+                .collect(),
         )
     }
 

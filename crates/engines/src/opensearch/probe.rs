@@ -5,7 +5,7 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
 };
-use mainstay_engine_support::{start_parameters, without_server};
+use mainstay_engine_support::{observe_without_server, start_parameters};
 use mainstay_model::{
     ErrorCode, Time,
     node::{EngineState, NodeObservation, NodeRole},
@@ -21,7 +21,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(1400);
 pub(crate) async fn probe(node: &Node, now: Time) -> NodeObservation {
     match observe(node, now).await {
         Ok(observation) => observation,
-        Err(e) if e.code == ErrorCode::NoServer => without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::NoServer => observe_without_server(node, now).await,
         Err(e) => NodeObservation::unknown(now, e.message),
     }
 }
@@ -62,7 +62,7 @@ async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
         role: Some(NodeRole::Primary),
         detail: None,
         blocked,
-        pending_settings: start_parameters::waiting(&config::parameters(), node)
+        pending_settings: start_parameters::pending_settings(&config::parameters(), node)
             .await
             .unwrap_or_default(),
         ..NodeObservation::unknown(now, "")

@@ -18,9 +18,10 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    checksummed_source::{self, SUMS},
-    give_to, not_newer, remove_dir,
-    staged::{STILL, while_it_grows},
+    check_backup_not_newer,
+    checksummed_source::{self, CHECKSUMS_FILE},
+    chown_to_node_user, remove_dir,
+    staged::{SERVER_STALL_TIMEOUT, run_while_dir_grows},
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -44,10 +45,10 @@ impl Backups for OpenSearch {
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+        check_backup_not_newer(node, facts)?;
         let checksum_check = checksummed_source::verify(&node.paths.data).await?;
         MemberPhase::Begins.write(node).await?;
-        give_to(node, &node.paths.data).await?;
+        chown_to_node_user(node, &node.paths.data).await?;
         Ok(vec![checksum_check])
     }
 
@@ -97,7 +98,7 @@ impl Backups for OpenSearch {
 
     async fn run_test_checks(&self, node: &Node, _facts: &BackupMetadata) -> Result<Vec<Check>> {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
-        let api = super::accounts::cluster_user_api(node)?.with_timeout(STILL);
+        let api = super::accounts::cluster_user_api(node)?.with_timeout(SERVER_STALL_TIMEOUT);
         let result = match api.fetch(Method::GET, path, None).await? {
             blocked if blocked.status == 403 => {
                 return Ok(vec![Check::skipped("search", blocked.reason())]);
@@ -133,7 +134,7 @@ impl Backups for OpenSearch {
         );
         vec![
             "# DIR is the folder to which the backup was restored".into(),
-            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            format!("env -C DIR sha256sum --check --quiet {CHECKSUMS_FILE}"),
             "chown -R opensearch: DIR".into(),
             format!("# Start OpenSearch {version} or later with 'path.repo: DIR/{SNAPSHOT_DIR}'. Add your login to these commands:"),
             format!("curl -X PUT http://localhost:9200{REPOSITORY_PATH} --json '{repository}'"),
@@ -167,7 +168,7 @@ async fn restore_snapshot(node: &Node) -> Result<Value> {
     // reports success. Allocation filters name the source's nodes, and would leave an index
     // unassigned.
     let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
-    let result = while_it_grows(
+    let result = run_while_dir_grows(
         slow_api.call(ACTION, Method::POST, &path, Some(&request)),
         &node.paths.data,
         &Progress::default(),

@@ -12,7 +12,7 @@ use mainstay_drivers::{
     engine::{ClusterPeer, Exposure, Node},
     runtime::ToolCommand,
 };
-use mainstay_engine_support::{served_instance, start_parameters, without_server};
+use mainstay_engine_support::{observe_without_server, served_instance, start_parameters};
 use mainstay_model::{
     Error, ErrorCode, Time,
     node::{EngineState, NodeObservation, NodeRole},
@@ -178,7 +178,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
     let api = api(node).with_timeout(mainstay_drivers::engine::PROBE_TIMEOUT);
     let response = match api.fetch(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(response) => response,
-        Err(e) if e.code == ErrorCode::NoServer => return without_server(node, now).await,
+        Err(e) if e.code == ErrorCode::NoServer => return observe_without_server(node, now).await,
         Err(e) => return NodeObservation::unknown(now, e.message),
     };
     let is_served = node.exposure == Exposure::Served;
@@ -200,7 +200,7 @@ pub(super) async fn probe(node: &Node, now: Time) -> NodeObservation {
             role: Some(NodeRole::Primary),
             detail: None,
             blocked,
-            pending_settings: start_parameters::waiting(&config::parameters(), node)
+            pending_settings: start_parameters::pending_settings(&config::parameters(), node)
                 .await
                 .unwrap_or_default(),
             ..NodeObservation::unknown(now, "")

@@ -23,8 +23,9 @@ use mainstay_drivers::{
     wait::Wait,
 };
 use mainstay_engine_support::{
-    checksummed_source::{self, ChecksummedItem, ChecksummedSource, SUMS},
-    give_to, not_newer, remove_file, served_instance,
+    check_backup_not_newer,
+    checksummed_source::{self, CHECKSUMS_FILE, ChecksummedItem, ChecksummedSource},
+    chown_to_node_user, remove_file, served_instance,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -100,7 +101,7 @@ async fn read_files(
 ) -> Result<Box<dyn SnapshotSource>> {
     let before = node.runtime.inspect(&served_instance(node)).await?;
     let data = copy.unwrap_or(&node.paths.data).to_owned();
-    let mut items = tokio::task::spawn_blocking(move || checksummed_source::below(&data))
+    let mut items = tokio::task::spawn_blocking(move || checksummed_source::list_tree(&data))
         .await
         .map_err(Error::internal)??;
     items.remove(Path::new(member::FILE));
@@ -167,7 +168,7 @@ impl Backups for RabbitMq {
     }
 
     async fn prepare_restore(&self, node: &Node, facts: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, facts)?;
+        check_backup_not_newer(node, facts)?;
         let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
         if has_messages(facts)
             && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2)
@@ -184,7 +185,7 @@ impl Backups for RabbitMq {
             false => merge::merge(node, &folders).await?,
         };
         Member::default().write(node).await?;
-        give_to(node, &node.paths.data).await?;
+        chown_to_node_user(node, &node.paths.data).await?;
         Ok(checks)
     }
 
@@ -242,7 +243,7 @@ impl Backups for RabbitMq {
                  {} at that one.",
                 member::FIRST_HOST
             ),
-            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            format!("env -C DIR sha256sum --check --quiet {CHECKSUMS_FILE}"),
             "chown -R rabbitmq: DIR".into(),
             "# The users of the backup, such as admin, come back with the passwords that they had."
                 .into(),

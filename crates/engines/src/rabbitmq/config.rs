@@ -12,7 +12,7 @@ use mainstay_drivers::{
     upgrade::minor_series,
 };
 use mainstay_engine_support::{
-    arg, derived, private_file,
+    arg, derive_secret, private_file,
     start_parameters::{self, parameter},
 };
 use mainstay_model::{
@@ -228,7 +228,7 @@ fn config_files(node: &Node, first_address: IpAddr) -> Vec<FileSpec> {
         }
     };
     let files = [
-        (".erlang.cookie", hex::encode(derived(node, "cookie"))),
+        (".erlang.cookie", hex::encode(derive_secret(node, "cookie"))),
         ("inetrc", inetrc(node.plan.address, first_address)),
         (PLUGINS_FILE, PLUGINS.into()),
         ("own-user.json", own_user::definitions_json(node)),
@@ -306,8 +306,9 @@ fn rabbitmq_conf(node: &Node) -> String {
     });
     lines.extend(queue_type::configuration(node));
     let parameters = parameters();
-    let settings = start_parameters::wanted(&parameters, node)
-        .map(|(parameter, value)| (&parameter.name, start_parameters::plain(parameter, value)));
+    let settings = start_parameters::planned_values(&parameters, node).map(|(parameter, value)| {
+        (&parameter.name, start_parameters::in_base_units(parameter, value))
+    });
     let settings =
         settings.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
     lines.extend(settings.map(|(name, value)| format!("{name} = {value}")));

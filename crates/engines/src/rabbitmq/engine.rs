@@ -13,7 +13,7 @@ use mainstay_drivers::{
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, host_files, newest_first, os_user, roots, start_parameters, version_key,
+    arg, host_files, newest_first, os_user, package_roots, start_parameters, version_key,
 };
 use mainstay_model::{
     Time,
@@ -65,7 +65,7 @@ impl Engine for RabbitMq {
     }
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let mut installations: Vec<_> = roots(extra).flat_map(installations_in).collect();
+        let mut installations: Vec<_> = package_roots(extra).flat_map(installations_in).collect();
         installations.retain(|installed| version_key(&installed.version) >= vec![4]);
         newest_first(installations)
     }

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     files::{self, unblocked},
     runtime::ToolCommand,
 };
-use mainstay_engine_support::{checksummed_source, give_to, private_file, remove_dir};
+use mainstay_engine_support::{checksummed_source, chown_to_node_user, private_file, remove_dir};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{Check, ensure_checks_passed},
@@ -140,7 +140,7 @@ async fn run_merge(node: &Node, parts: &[(&Path, Origin)]) -> Result<Vec<Value>>
         private_file(run_dir.join("plan.json"), plan.to_string()),
     ])
     .await?;
-    give_to(node, &node.paths.data).await?;
+    chown_to_node_user(node, &node.paths.data).await?;
     let mut command = ToolCommand {
         working_dir: run_dir.clone(),
         offline: true,

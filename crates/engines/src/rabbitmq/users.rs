@@ -9,7 +9,7 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     unless_stopped,
-    users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved},
+    users::{check_changed_scope, check_scope, is_mainstay_name, reserved, unmanaged_user_exists},
 };
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::sanitize};
 
@@ -22,12 +22,12 @@ impl UserManager for RabbitMq {
 
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
-        if is_mainstays(name) || name == GUEST {
+        if is_mainstay_name(name) || name == GUEST {
             return Err(reserved(name));
         }
         check_enforceable(user)?;
         check_scope(user, &DatabaseManager::list(self, node).await?)?;
-        if user_exists(node, name).await? { Err(made_by_hand(name)) } else { Ok(()) }
+        if user_exists(node, name).await? { Err(unmanaged_user_exists(name)) } else { Ok(()) }
     }
 
     async fn check_change(

@@ -18,9 +18,10 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     arg,
-    checksummed_source::{ChecksummedItem, below},
-    host_files, last_words, programs,
-    staged::{STILL, StagingDirectory, facts_now},
+    checksummed_source::{ChecksummedItem, list_tree},
+    discover_programs, host_files,
+    staged::{SERVER_STALL_TIMEOUT, StagingDirectory, new_backup_metadata},
+    stderr_summary,
 };
 use mainstay_model::{
     Error, ErrorCode,
@@ -65,7 +66,7 @@ impl BackupSource for Rke2 {
     /// Reports only `1.x`, because rke2 is upgraded without Mainstay. Each backup records the exact
     /// version.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        let programs = programs(runtime, extra, (NAME, &["--version"]), |output| {
+        let programs = discover_programs(runtime, extra, (NAME, &["--version"]), |output| {
             parse_version(output).map(|_| "1.x".into())
         })
         .await;
@@ -91,7 +92,7 @@ impl BackupSource for Rke2 {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<CapturedFiles> {
         progress.start_phase("waiting for rke2 to save a snapshot");
         let staging = StagingDirectory::new(node).await?;
-        let mut facts = facts_now(node);
+        let mut facts = new_backup_metadata(node);
         let token = self.read_server_file(node, TOKEN)?;
         let output = self.run_rke2(node, &["--version".into()]).await?;
         facts.engine_version =
@@ -104,7 +105,7 @@ impl BackupSource for Rke2 {
         tokio::task::spawn_blocking(move || verify_snapshot(&snapshot, &key))
             .await
             .map_err(Error::internal)??;
-        let mut items = below(&staging.0)?;
+        let mut items = list_tree(&staging.0)?;
         items.insert(TOKEN.into(), ChecksummedItem::Bytes(token));
         let finish = Box::new(move || {
             // The closure owns the directory, so that it exists until the files were read.
@@ -130,7 +131,7 @@ impl Rke2 {
         let output = node
             .runtime
             .exec(ToolCommand {
-                timeout: STILL,
+                timeout: SERVER_STALL_TIMEOUT,
                 ..ToolCommand::new(node.installed.bin_dir.join(NAME), args)
             })
             .await?;
@@ -139,7 +140,7 @@ impl Rke2 {
         } else {
             Err(Error::failed(
                 ErrorCode::ToolFailed,
-                format!("rke2 {} failed: {}", args[0], last_words(&output)),
+                format!("rke2 {} failed: {}", args[0], stderr_summary(&output)),
             ))
         }
     }

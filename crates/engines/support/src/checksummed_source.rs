@@ -21,7 +21,7 @@ use std::{
 };
 
 /// The file with the list of checksums. Its name sorts after the names of all other files.
-pub const SUMS: &str = "zz-sha256sums";
+pub const CHECKSUMS_FILE: &str = "zz-sha256sums";
 
 /// One entry of a backup, with the place that its content comes from.
 pub enum ChecksummedItem {
@@ -32,7 +32,7 @@ pub enum ChecksummedItem {
 }
 
 /// Lists all files and directories below `root`, by their paths relative to it.
-pub fn below(root: &Path) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
+pub fn list_tree(root: &Path) -> Result<BTreeMap<PathBuf, ChecksummedItem>> {
     let mut items = BTreeMap::new();
     let mut unvisited = vec![PathBuf::new()];
     while let Some(dir) = unvisited.pop() {
@@ -142,7 +142,7 @@ impl SnapshotSource for ChecksummedSource {
             Some((name, ChecksummedItem::Dir)) => (name, 0o700, Ok(SourceEntryKind::Dir)),
             Some((name, item)) => (name.clone(), 0o600, Ok(self.file_entry(&name, item))),
             None if std::mem::replace(&mut self.has_sent_list, true) => return None,
-            None => (SUMS.into(), 0o600, self.checksum_list_entry()),
+            None => (CHECKSUMS_FILE.into(), 0o600, self.checksum_list_entry()),
         };
         Some(kind.map(|kind| SourceEntry {
             path,
@@ -185,7 +185,7 @@ impl Drop for Sha256Reader {
 }
 
 /// Returns the SHA-256 of the first `bytes` bytes of a file.
-pub fn sum_of(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
+pub fn file_sha256(path: &Path, bytes: u64) -> io::Result<[u8; 32]> {
     let mut file = files::open(path)?.take(bytes);
     let mut sum = Sha256::new();
     let mut buffer = vec![0; 1 << 20];
@@ -205,15 +205,15 @@ pub async fn verify(root: &Path) -> Result<Check> {
 
 fn compare(root: &Path) -> Result<Check> {
     const NAME: &str = "checksums";
-    let mut files = below(root)?;
+    let mut files = list_tree(root)?;
     files.retain(|_, item| !matches!(item, ChecksummedItem::Dir));
-    if files.remove(Path::new(SUMS)).is_none() {
+    if files.remove(Path::new(CHECKSUMS_FILE)).is_none() {
         return Ok(Check::new(NAME, false, "the list of checksums is missing"));
     }
-    let list = String::from_utf8_lossy(&files::read(root.join(SUMS))?).into_owned();
+    let list = String::from_utf8_lossy(&files::read(root.join(CHECKSUMS_FILE))?).into_owned();
     for (sum, name) in list.lines().map(|line| line.split_once("  ").unwrap_or(("", line))) {
         if files.remove(Path::new(name)).is_none()
-            || hex::encode(sum_of(&root.join(name), u64::MAX)?) != sum
+            || hex::encode(file_sha256(&root.join(name), u64::MAX)?) != sum
         {
             return Ok(Check::new(
                 NAME,
@@ -229,7 +229,7 @@ fn compare(root: &Path) -> Result<Check> {
             format!("{} is not in the list of checksums", sanitize(&name.to_string_lossy())),
         ));
     }
-    files::remove_file(root.join(SUMS))?;
+    files::remove_file(root.join(CHECKSUMS_FILE))?;
     Ok(Check::new(
         NAME,
         true,

@@ -22,7 +22,7 @@ pub fn private_file(path: PathBuf, content: impl Into<Vec<u8>>) -> FileSpec {
 
 /// Makes the node's OS user the owner of everything below `dir`. Does nothing unless the agent runs
 /// as root.
-pub async fn give_to(node: &Node, dir: &Path) -> Result<()> {
+pub async fn chown_to_node_user(node: &Node, dir: &Path) -> Result<()> {
     let user = node.installed.user.as_deref().filter(|_| rustix::process::geteuid().is_root());
     let Some(user) = user.and_then(|name| User::from_name(name).ok()?) else { return Ok(()) };
     let dir = dir.to_owned();
@@ -90,7 +90,7 @@ pub async fn publish(fresh: &Path, data: &Path) -> Result<()> {
 }
 
 /// Adds the bytes that are written below `dir` to `progress`. Returns when `progress` is cancelled.
-pub async fn watch(dir: &Path, progress: &Progress) {
+pub async fn track_written_bytes(dir: &Path, progress: &Progress) {
     let mut counted = 0;
     while !progress.is_cancelled() {
         sleep(Duration::from_millis(500)).await;

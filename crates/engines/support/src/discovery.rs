@@ -25,7 +25,7 @@ pub fn version_key(version: &str) -> Vec<u32> {
 
 /// Returns the roots below which packages may be installed: `/`, and the `extra` directories with
 /// unpacked packages.
-pub fn roots(extra: &[PathBuf]) -> impl Iterator<Item = &Path> {
+pub fn package_roots(extra: &[PathBuf]) -> impl Iterator<Item = &Path> {
     std::iter::once(Path::new("/")).chain(extra.iter().map(PathBuf::as_path))
 }
 
@@ -39,7 +39,7 @@ pub fn newest_first(mut found: Vec<InstalledEngine>) -> Vec<InstalledEngine> {
 
 /// Finds every `program` in `usr/bin`, `usr/local/bin` or `opt/<program>/bin`. Runs it with `args`,
 /// and reads its version from the output with `parse_version`.
-pub async fn programs(
+pub async fn discover_programs(
     runtime: &dyn Runtime,
     extra: &[PathBuf],
     (program, args): (&str, &[&str]),
@@ -48,7 +48,7 @@ pub async fn programs(
     let mut found = vec![];
     let user = os_user(program).or_else(|| os_user("nobody"));
     let opt_dir = format!("opt/{program}/bin");
-    let bin_dirs: Vec<_> = roots(extra)
+    let bin_dirs: Vec<_> = package_roots(extra)
         .flat_map(|root| ["usr/bin", "usr/local/bin", &opt_dir].map(|dir| root.join(dir)))
         .collect();
     for bin_dir in bin_dirs {
@@ -78,7 +78,7 @@ pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
 
 /// Fails if the backup is of a newer major or minor version than the node, because an older server
 /// cannot read the files of a newer one.
-pub fn not_newer(node: &Node, metadata: &BackupMetadata) -> Result<()> {
+pub fn check_backup_not_newer(node: &Node, metadata: &BackupMetadata) -> Result<()> {
     let backup_version = version_key(&metadata.engine_version);
     let installed_version = version_key(&node.installed.version);
     let major_minor = |v: &[u32]| [v.first().copied().unwrap_or(0), v.get(1).copied().unwrap_or(0)];

@@ -14,7 +14,7 @@ use std::{
 pub const SOURCE: &str = "the source";
 
 /// The time limit for all preflight queries to a source together.
-pub const WITHIN: Duration = Duration::from_secs(60);
+pub const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The magic bytes of a gzip file.
 pub const GZIP: [u8; 2] = [0x1f, 0x8b];
@@ -31,13 +31,13 @@ pub fn trusted_certificates() -> &'static str {
 
 /// Makes a message of another server safe to show: without control characters, and at most 500
 /// characters long.
-pub fn said(message: &str) -> String {
+pub fn sanitize_server_message(message: &str) -> String {
     message.chars().filter(|c| !c.is_control()).take(500).collect()
 }
 
 /// Returns a preflight with only these checks, for a migration without a source, or whose source is
 /// not known yet.
-pub fn only(checks: Vec<MigrationCheck>) -> MigrationPreflight {
+pub fn preflight_with_checks(checks: Vec<MigrationCheck>) -> MigrationPreflight {
     MigrationPreflight {
         checks,
         bytes: 0,
@@ -49,13 +49,13 @@ pub fn only(checks: Vec<MigrationCheck>) -> MigrationPreflight {
 }
 
 /// Returns the failed check for a source that did not answer in time.
-pub fn silent() -> MigrationCheck {
-    let message = format!("the source did not answer within {} s", WITHIN.as_secs());
+pub fn source_timeout_check() -> MigrationCheck {
+    let message = format!("the source did not answer within {} s", PREFLIGHT_TIMEOUT.as_secs());
     MigrationCheck::stop("login", message, "check the address, the port and the firewall")
 }
 
 /// Returns the failed check for a login error, with advice that fits the error.
-pub fn no_login(e: Error) -> MigrationCheck {
+pub fn login_failure_check(e: Error) -> MigrationCheck {
     let fixes = [
         ("UnknownIssuer", "name the certificate of the source's CA with --ca-file"),
         ("not valid for name", "use the host name that the certificate has, or --tls require"),
@@ -74,7 +74,7 @@ pub fn no_login(e: Error) -> MigrationCheck {
 }
 
 /// Checks that `free` bytes of disk hold a copy of `bytes`, plus 30 % and 1 GiB.
-pub fn room(bytes: u64, free: u64) -> MigrationCheck {
+pub fn disk_space_check(bytes: u64, free: u64) -> MigrationCheck {
     let needed = bytes / 10 * 13 + (1 << 30);
     let detail = format!("{} MB are needed, {} MB are free", needed >> 20, free >> 20);
     match needed <= free {
@@ -93,7 +93,7 @@ pub fn source_changed() -> Error {
 }
 
 /// Opens a dump, and decompresses it if it is compressed with gzip.
-pub fn unpacked(dump: &Path) -> Result<Box<dyn Read + Send>> {
+pub fn open_decompressed(dump: &Path) -> Result<Box<dyn Read + Send>> {
     let mut file = BufReader::new(host_files::open(dump)?);
     let is_packed = file.fill_buf()?.starts_with(&GZIP);
     Ok(if is_packed { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) })
@@ -129,7 +129,10 @@ mod tests {
     #[test]
     fn a_copy_needs_more_room_than_its_source() {
         assert_eq!(
-            [room(10 << 30, 14 << 30).result, room(10 << 30, 13 << 30).result],
+            [
+                disk_space_check(10 << 30, 14 << 30).result,
+                disk_space_check(10 << 30, 13 << 30).result
+            ],
             [MigrationCheckResult::Ok, MigrationCheckResult::Stop]
         );
     }

@@ -26,7 +26,7 @@ pub fn served_instance(node: &Node) -> InstanceId {
 
 /// Derives a secret for one purpose from the admin password. All nodes of a cluster get the same
 /// secret, and it reveals nothing about the secrets for other purposes.
-pub fn derived(node: &Node, purpose: &str) -> [u8; 32] {
+pub fn derive_secret(node: &Node, purpose: &str) -> [u8; 32] {
     let tag = hmac::sign(
         &hmac::Key::new(hmac::HMAC_SHA256, node.plan.accounts.admin.reveal().as_bytes()),
         purpose.as_bytes(),
@@ -45,9 +45,13 @@ pub fn data_lost(node: &Node, missing: &Path) -> Error {
 }
 
 /// Returns the observation of a node whose server does not accept connections.
-pub async fn without_server(node: &Node, now: Time) -> NodeObservation {
-    by_process(node, NodeObservation::unknown(now, "the server does not accept connections"), None)
-        .await
+pub async fn observe_without_server(node: &Node, now: Time) -> NodeObservation {
+    observe_by_process(
+        node,
+        NodeObservation::unknown(now, "the server does not accept connections"),
+        None,
+    )
+    .await
 }
 
 /// Whether a connection to a Unix socket failed because the server listens, but has stopped
@@ -67,7 +71,7 @@ pub fn is_backlog_full(error: &dyn std::error::Error) -> bool {
 /// Observes a node that does not accept connections, by the state of its process. Returns `unknown`
 /// for an isolated node, or if the runtime does not answer. `role_file` is a file without which the
 /// server does not start.
-pub async fn by_process(
+pub async fn observe_by_process(
     node: &Node,
     unknown: NodeObservation,
     role_file: Option<PathBuf>,
@@ -111,6 +115,6 @@ pub async fn unless_stopped<T>(node: &Node, session: Result<T>) -> Result<Option
 
 /// Returns the stem for the names of an instance's files, so that an isolated instance does not
 /// overwrite those of the served one.
-pub fn stem(node: &Node) -> &'static str {
+pub fn instance_file_stem(node: &Node) -> &'static str {
     if node.exposure == Exposure::Served { "served" } else { "isolated" }
 }

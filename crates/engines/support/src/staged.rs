@@ -1,8 +1,8 @@
 //! Backups that a server writes to its own disk first.
 
 use crate::{
-    checksummed_source::{ChecksummedSource, below},
-    directories::{remove_dir, watch},
+    checksummed_source::{ChecksummedSource, list_tree},
+    directories::{remove_dir, track_written_bytes},
 };
 use mainstay_drivers::{
     Result, engine::Node, files, progress::Progress, storage::SnapshotSource, wait::Wait,
@@ -16,7 +16,7 @@ use std::{
 };
 
 /// How long a server may write nothing before it counts as stalled.
-pub const STILL: Duration = Duration::from_secs(600);
+pub const SERVER_STALL_TIMEOUT: Duration = Duration::from_secs(600);
 const PREFIX: &str = "staged-";
 
 /// Returns the staging directories that backups are using now.
@@ -47,7 +47,7 @@ impl StagingDirectory {
 
     /// Returns the directory's files, with a list of their checksums, as a backup source.
     pub fn source(self, metadata: BackupMetadata) -> Result<Box<dyn SnapshotSource>> {
-        Ok(Box::new(ChecksummedSource::new(below(&self.0)?, move || {
+        Ok(Box::new(ChecksummedSource::new(list_tree(&self.0)?, move || {
             // The closure owns the directory, so that it exists until the backup ends.
             let _directory = &self;
             Ok(metadata.clone())
@@ -63,7 +63,7 @@ impl Drop for StagingDirectory {
 }
 
 /// Returns the metadata for a backup of `node` that starts now.
-pub fn facts_now(node: &Node) -> BackupMetadata {
+pub fn new_backup_metadata(node: &Node) -> BackupMetadata {
     BackupMetadata {
         engine: node.plan.engine.clone(),
         engine_version: node.installed.version.clone(),
@@ -75,7 +75,7 @@ pub fn facts_now(node: &Node) -> BackupMetadata {
 }
 
 /// Runs `work`. Fails if it is cancelled, or if nothing is written below `dir` for too long.
-pub async fn while_it_grows<T>(
+pub async fn run_while_dir_grows<T>(
     work: impl Future<Output = Result<T>>,
     dir: &Path,
     progress: &Progress,
@@ -83,7 +83,7 @@ pub async fn while_it_grows<T>(
     let written = Progress::default();
     let stalled = async {
         let mut reported_bytes = 0;
-        let mut wait = Wait::new(STILL, Duration::from_millis(250));
+        let mut wait = Wait::new(SERVER_STALL_TIMEOUT, Duration::from_millis(250));
         while !progress.is_cancelled() && wait.tick().await {
             let bytes = written.sample().done;
             if bytes != reported_bytes {
@@ -95,14 +95,14 @@ pub async fn while_it_grows<T>(
     };
     tokio::select! {
         result = work => return result,
-        () = watch(dir, &written) => {}
+        () = track_written_bytes(dir, &written) => {}
         () = stalled => {}
     }
     Err(match progress.is_cancelled() {
         true => Error::conflict(ErrorCode::Cancelled, "the snapshot was cancelled"),
         false => Error::timed_out(format!(
             "the server has written nothing for {} s; its log may say why",
-            STILL.as_secs()
+            SERVER_STALL_TIMEOUT.as_secs()
         )),
     })
 }

@@ -26,7 +26,7 @@ pub fn parameter(name: &str, kind: ParameterKind, default: &str, description: &s
 }
 
 /// Pairs each parameter with its value in the node's plan, or else with its default.
-pub fn wanted<'a>(
+pub fn planned_values<'a>(
     parameters: &'a [Parameter],
     node: &'a Node,
 ) -> impl Iterator<Item = (&'a Parameter, &'a String)> {
@@ -36,7 +36,7 @@ pub fn wanted<'a>(
 }
 
 /// Converts a size to bytes and a duration to milliseconds. Other values are unchanged.
-pub fn plain(parameter: &Parameter, value: &str) -> String {
+pub fn in_base_units(parameter: &Parameter, value: &str) -> String {
     let number = match parameter.kind {
         ParameterKind::Size { .. } => parse_size(value),
         ParameterKind::Duration { .. } => parse_duration(value),
@@ -52,8 +52,9 @@ fn path(node: &Node) -> PathBuf {
 /// Returns the file that records the values of this start. It belongs among the files of the
 /// service.
 pub fn file(parameters: &[Parameter], node: &Node) -> FileSpec {
-    let values: BTreeMap<_, _> =
-        wanted(parameters, node).map(|(parameter, value)| (&parameter.name, value)).collect();
+    let values: BTreeMap<_, _> = planned_values(parameters, node)
+        .map(|(parameter, value)| (&parameter.name, value))
+        .collect();
     FileSpec {
         path: path(node),
         content: serde_json::to_vec(&values).unwrap_or_default(),
@@ -70,11 +71,14 @@ pub async fn in_force(node: &Node) -> Result<BTreeMap<String, String>> {
 }
 
 /// Lists the settings whose planned value differs from the value in force.
-pub async fn waiting(parameters: &[Parameter], node: &Node) -> Result<Vec<PendingSetting>> {
+pub async fn pending_settings(
+    parameters: &[Parameter],
+    node: &Node,
+) -> Result<Vec<PendingSetting>> {
     let started_with = in_force(node).await?;
     let differs = |(parameter, value): (&Parameter, &String)| {
         let in_force = started_with.get(&parameter.name).unwrap_or(&parameter.default).clone();
-        let is_pending = plain(parameter, value) != plain(parameter, &in_force);
+        let is_pending = in_base_units(parameter, value) != in_base_units(parameter, &in_force);
         is_pending.then(|| PendingSetting {
             name: parameter.name.clone(),
             value: value.clone(),
@@ -83,12 +87,12 @@ pub async fn waiting(parameters: &[Parameter], node: &Node) -> Result<Vec<Pendin
             replicas_first: false,
         })
     };
-    Ok(wanted(parameters, node).filter_map(differs).collect())
+    Ok(planned_values(parameters, node).filter_map(differs).collect())
 }
 
 /// Reports whether the planned settings need a restart. Changes nothing.
 pub async fn configure(parameters: &[Parameter], node: &Node) -> Result<ConfigureOutcome> {
-    Ok(if waiting(parameters, node).await?.is_empty() {
+    Ok(if pending_settings(parameters, node).await?.is_empty() {
         ConfigureOutcome::Unchanged
     } else {
         ConfigureOutcome::RestartNeeded

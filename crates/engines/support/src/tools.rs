@@ -1,6 +1,6 @@
 //! Runs an engine's programs.
 
-use crate::directories::watch;
+use crate::directories::track_written_bytes;
 use mainstay_drivers::{
     Result,
     engine::Node,
@@ -11,7 +11,7 @@ use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 /// Returns the last three lines of a tool's stderr, as one line.
-pub fn last_words(output: &ToolOutput) -> String {
+pub fn stderr_summary(output: &ToolOutput) -> String {
     let lines: Vec<_> =
         output.stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     if lines.is_empty() {
@@ -41,7 +41,10 @@ pub async fn copy_data(node: &Node, to: &Path, progress: &Progress) -> Result<()
     let output = unless_cancelled(node.runtime.exec(command), to, progress).await?;
     match output.status {
         0 => Ok(()),
-        _ => Err(upgrade_failed(format!("the data could not be copied: {}", last_words(&output)))),
+        _ => Err(upgrade_failed(format!(
+            "the data could not be copied: {}",
+            stderr_summary(&output)
+        ))),
     }
 }
 
@@ -54,7 +57,7 @@ pub async fn unless_cancelled(
 ) -> Result<ToolOutput> {
     tokio::select! {
         output = tool => output,
-        () = watch(output_dir, progress) => Err(Error::conflict(ErrorCode::Cancelled, "the upgrade was cancelled")),
+        () = track_written_bytes(output_dir, progress) => Err(Error::conflict(ErrorCode::Cancelled, "the upgrade was cancelled")),
     }
 }
 

@@ -18,7 +18,7 @@ pub fn reserved(name: &str) -> Error {
 }
 
 /// Whether the name is reserved for Mainstay's own accounts and temporary databases, in any engine.
-pub fn is_mainstays(name: &str) -> bool {
+pub fn is_mainstay_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.strip_prefix("mainstay")
         .is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '-']))
@@ -32,7 +32,7 @@ pub fn too_long(name: &str, limit: &str) -> Error {
 }
 
 /// The error for a name that belongs to a user that Mainstay does not manage.
-pub fn made_by_hand(name: &str) -> Error {
+pub fn unmanaged_user_exists(name: &str) -> Error {
     let message = format!(
         "the server has a user \"{}\" that Mainstay does not manage; drop it or choose another name",
         sanitize(name)

@@ -31,7 +31,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     let statement = single_statement(&request.statement)?;
     let (query, is_change) = as_query(&statement)?;
     if request.is_cut() || (request.is_recorded && may_be_cut(&statement)) {
-        return Err(failures::cut());
+        return Err(failures::truncated_query());
     }
     let placeholders = placeholders(&query);
     let mut plan = QueryPlan {

@@ -21,7 +21,7 @@ use mainstay_drivers::{
     runtime::{ToolCommand, ToolStreams},
     wal_archive::{ReplayTarget, SEGMENTS_DIR},
 };
-use mainstay_engine_support::{arg, migrating::said, remove_dir};
+use mainstay_engine_support::{arg, migrating::sanitize_server_message, remove_dir};
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
 use std::{
     collections::BTreeSet,
@@ -340,7 +340,7 @@ async fn replay_steps(node: &Node, steps: &[Step]) -> Result<()> {
     if let Some(error) = errors.first() {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("node {}, {ACTION}: {}", node.plan.name, said(error)),
+            format!("node {}, {ACTION}: {}", node.plan.name, sanitize_server_message(error)),
         ));
     }
     if ignored.is_empty() || applied.status < 0 {

@@ -6,7 +6,7 @@ use crate::{
     dialect::{Vendor, dialect},
 };
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::error::sanitize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -261,8 +261,9 @@ impl Catalog {
                 .take_while(|(a, b)| a == b)
                 .count()
                 .saturating_sub(40);
-            let excerpt =
-                |text: &str| said(&text.chars().skip(skipped).take(120).collect::<String>());
+            let excerpt = |text: &str| {
+                sanitize_server_message(&text.chars().skip(skipped).take(120).collect::<String>())
+            };
             (original != copied).then(|| {
                 format!(
                     "{object} differs: the original has \"{}\", the copy \"{}\"",

@@ -7,7 +7,7 @@ use super::{ACTION, COPY_SETTINGS, json, qualified_name, write_error};
 use crate::connect::{Session, error_message, ident, literal};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, progress::Progress};
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode};
 use sqlx::Row;
 use sqlx_mysql::MySqlRow;
@@ -286,7 +286,8 @@ impl RowWriter<'_> {
                     .to_string(),
             );
         }
-        let warnings = said(&warnings.into_iter().collect::<Vec<_>>().join("; "));
+        let warnings =
+            sanitize_server_message(&warnings.into_iter().collect::<Vec<_>>().join("; "));
         let message = format!(
             "{} would store other values than the original has: {warnings}",
             self.target.plan.name

@@ -11,7 +11,10 @@ use mainstay_drivers::{
     migration::{MigrationPreflight, SourceDatabase},
 };
 use mainstay_engine_support::{
-    migrating::{WITHIN, no_login, only, room, said, silent},
+    migrating::{
+        PREFLIGHT_TIMEOUT, disk_space_check, login_failure_check, preflight_with_checks,
+        sanitize_server_message, source_timeout_check,
+    },
     version_key,
 };
 use mainstay_model::{error::sanitize, migration::MigrationCheck, text::pluralize};
@@ -33,7 +36,7 @@ pub(super) async fn check(
         .await?
         .parse()
         .unwrap_or(1);
-    let mut preflight = only(vec![match objects {
+    let mut preflight = preflight_with_checks(vec![match objects {
         0 => MigrationCheck::ok("target", "the cluster is empty"),
         count => MigrationCheck::stop(
             "target",
@@ -42,10 +45,11 @@ pub(super) async fn check(
         ),
     }]);
     let Some(source) = source else { return Ok(preflight) };
-    match tokio::time::timeout(WITHIN, check_source(node, source, &mut preflight)).await {
-        Ok(Err(e)) if e.code.is_about_source() => preflight.checks.push(no_login(e)),
+    match tokio::time::timeout(PREFLIGHT_TIMEOUT, check_source(node, source, &mut preflight)).await
+    {
+        Ok(Err(e)) if e.code.is_about_source() => preflight.checks.push(login_failure_check(e)),
         Ok(result) => result?,
-        Err(_) => preflight.checks.push(silent()),
+        Err(_) => preflight.checks.push(source_timeout_check()),
     }
     Ok(preflight)
 }
@@ -86,7 +90,7 @@ async fn check_source(
         .parse()
         .unwrap_or(0);
     // The cluster's binary log needs as much space as the data.
-    preflight.checks.push(room(
+    preflight.checks.push(disk_space_check(
         preflight.bytes.saturating_mul(2),
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
@@ -96,8 +100,8 @@ async fn check_source(
     };
     let user = session.scalar(ACTION, "SELECT CURRENT_USER()").await?;
     let user = user.rsplit_once('@').map_or_else(
-        || said(&user),
-        |(name, host)| said(&format!("{}@{}", literal(name), literal(host))),
+        || sanitize_server_message(&user),
+        |(name, host)| sanitize_server_message(&format!("{}@{}", literal(name), literal(host))),
     );
     preflight.checks.push(check_privileges(node, &mut session, &grants, &user).await?);
     if !dialect(node).has_read_only_databases {
@@ -120,7 +124,10 @@ async fn check_source(
     )
     .await?;
     if !versioned.is_empty() {
-        let found = format!("the history of {} is not copied", said(&versioned.join(", ")));
+        let found = format!(
+            "the history of {} is not copied",
+            sanitize_server_message(&versioned.join(", "))
+        );
         preflight.checks.push(MigrationCheck::warning(
             "history",
             found,
@@ -230,7 +237,7 @@ async fn check_privileges(
         on_server.push("READ_ONLY ADMIN");
     }
     let scopes = [
-        (on_database, said(&ident(&grants.database)) + ".*"),
+        (on_database, sanitize_server_message(&ident(&grants.database)) + ".*"),
         (on_routines, "mysql.proc".into()),
         (on_server, "*.*".into()),
     ];
@@ -282,7 +289,10 @@ async fn check_live(
     }
     if !unsupported_tables.is_empty() {
         obstacles.push((
-            format!("these are not plain InnoDB tables: {}", said(&unsupported_tables.join(", "))),
+            format!(
+                "these are not plain InnoDB tables: {}",
+                sanitize_server_message(&unsupported_tables.join(", "))
+            ),
             "convert them with ALTER TABLE".into(),
         ));
     }

@@ -13,7 +13,7 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData, progress::Progress};
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
-    migrating::{cancellable, said},
+    migrating::{cancellable, sanitize_server_message},
 };
 use mainstay_model::{Error, error::sanitize};
 use std::{
@@ -146,7 +146,7 @@ fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
             && number.parse().is_ok_and(|number: u16| CHANGED_VALUE_WARNINGS.contains(&number))
         {
             count += 1;
-            first.get_or_insert_with(|| said(message));
+            first.get_or_insert_with(|| sanitize_server_message(message));
         }
         line.clear();
     }
@@ -172,7 +172,7 @@ async fn other_databases(session: &mut Session, default_database: &str) -> Resul
     Ok((!others.is_empty()).then(|| {
         format!(
             "databases keep the names that the dump gives them: connect to {}",
-            said(&others.join(", "))
+            sanitize_server_message(&others.join(", "))
         )
     }))
 }

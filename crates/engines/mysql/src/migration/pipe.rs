@@ -7,7 +7,7 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::{ToolCommand, ToolOutput, ToolStreams},
 };
-use mainstay_engine_support::migrating::{said, unreadable};
+use mainstay_engine_support::migrating::{sanitize_server_message, unreadable};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     fs::File,
@@ -141,7 +141,7 @@ fn run_filter(
 /// error.
 fn last_error(output: &ToolOutput) -> String {
     let mut lines = output.stderr.lines().rev().filter(|line| !line.trim().is_empty());
-    said(
+    sanitize_server_message(
         lines
             .clone()
             .find(|line| line.starts_with("ERROR"))

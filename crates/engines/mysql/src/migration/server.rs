@@ -6,7 +6,7 @@ use crate::{
     connect::{Session, literal},
 };
 use mainstay_drivers::{Result, migration::SourceDatabase};
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use std::collections::BTreeMap;
 
 const ACTION: &str = "comparing the servers";
@@ -29,7 +29,7 @@ pub(super) async fn setting_differences(
         let cluster_value = cluster_values.get(name).filter(|value| *value != source_value)?;
         Some(format!(
             "the setting {name} is '{}' at the source and '{cluster_value}' in the cluster",
-            said(source_value)
+            sanitize_server_message(source_value)
         ))
     };
     Ok(source_values.iter().filter_map(describe).collect())
@@ -77,7 +77,7 @@ pub(super) async fn accounts_note(
     let message = || {
         format!(
             "these accounts and their grants were not copied, so use the cluster's user: {}",
-            said(&names.join(", "))
+            sanitize_server_message(&names.join(", "))
         )
     };
     Ok((!names.is_empty()).then(message))

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{connect::Session, dialect::dialect, extract::prepare_reading};
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, wait::Wait};
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -92,7 +92,7 @@ async fn wait_for_statements(session: &mut Session) -> Result<()> {
     }
     let message = format!(
         "a long statement at the source uses {}; let it end, and try again",
-        said(&busy.join(", "))
+        sanitize_server_message(&busy.join(", "))
     );
     Err(Error::unavailable(ErrorCode::SourceLocked, message))
 }

@@ -3,7 +3,7 @@
 use crate::migration::binlog_position::log_status;
 use crate::{config::first_two_values, connect::Session};
 use mainstay_drivers::Result;
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::error::sanitize;
 use std::collections::BTreeMap;
 
@@ -54,8 +54,11 @@ fn filter_obstacle(only: &str, ignored: &str, database: &str) -> Option<Obstacle
         "" => ("binlog_ignore_db", ignored, ignored.split(',').any(|name| name == database)),
         _ => ("binlog_do_db", only, !only.split(',').any(|name| name == database)),
     };
-    let problem =
-        format!("the binary log leaves {} out: {setting} is {}", sanitize(database), said(list));
+    let problem = format!(
+        "the binary log leaves {} out: {setting} is {}",
+        sanitize(database),
+        sanitize_server_message(list)
+    );
     is_left_out.then(|| (problem, format!("restart the source without {setting}")))
 }
 

@@ -6,7 +6,7 @@
 use super::{changes::is_server_statement, listing::Event};
 use crate::connect::ident;
 use mainstay_drivers::Result;
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode};
 
 /// The first words of DDL statements. Changes of rows are logged as row events.
@@ -21,7 +21,7 @@ pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
     };
     let message = format!(
         "the source ran a statement that cannot be followed, as {reason}: {}",
-        said(event.text)
+        sanitize_server_message(event.text)
     );
     Err(Error::failed(ErrorCode::StatementMissed, message)
         .with_hint("start again, and change no definitions until the cutover"))

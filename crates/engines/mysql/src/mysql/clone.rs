@@ -12,7 +12,7 @@ use mainstay_drivers::{
     files,
     progress::Progress,
 };
-use mainstay_engine_support::{remove_dir, watch};
+use mainstay_engine_support::{remove_dir, track_written_bytes};
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{
     path::{Path, PathBuf},
@@ -99,7 +99,7 @@ pub(super) async fn clone_to(
     progress.set_total(size);
     tokio::select! {
         copied = run_clone(node, source, &mut session, destination) => copied?,
-        () = watch(destination, progress) => {
+        () = track_written_bytes(destination, progress) => {
             return Err(Error::failed(ErrorCode::Cancelled, format!("copying the data of {} was cancelled", source.name(node))));
         }
     }

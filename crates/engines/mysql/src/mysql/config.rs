@@ -18,7 +18,7 @@ use mainstay_drivers::{
     engine::{Exposure, Node, ServiceSpec},
     runtime::{FileSpec, InstanceSpec},
 };
-use mainstay_engine_support::{arg, private_file, stem};
+use mainstay_engine_support::{arg, instance_file_stem, private_file};
 use std::time::Duration;
 
 const BUFFER_POOL: &str = "innodb_buffer_pool_size";
@@ -93,7 +93,7 @@ fn common_lines(node: &Node) -> Vec<ConfigLine> {
         ("datadir", arg(&node.paths.data)),
         ("tmpdir", arg(&node.paths.run)),
         ("socket", arg(&socket(node))),
-        ("pid_file", arg(&node.paths.run.join(format!("{}.pid", stem(node))))),
+        ("pid_file", arg(&node.paths.run.join(format!("{}.pid", instance_file_stem(node))))),
         ("ssl_cert", arg(&certificate_file(node))),
         ("ssl_key", arg(&certificate_file(node))),
         ("skip_name_resolve", "ON".into()),

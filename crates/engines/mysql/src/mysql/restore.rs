@@ -27,7 +27,9 @@ use mainstay_drivers::{
     progress::Progress,
     storage::{FileSink, SnapshotSource},
 };
-use mainstay_engine_support::{give_to, remove_dir, remove_file, restore_checksums::WrittenFiles};
+use mainstay_engine_support::{
+    chown_to_node_user, remove_dir, remove_file, restore_checksums::WrittenFiles,
+};
 use mainstay_model::backup::{BackupMetadata, Check};
 use std::{
     io,
@@ -140,7 +142,7 @@ impl RestoreHooks for ChecksummedRestore {
         require_same_series(&self.node, metadata)?;
         let data = self.node.paths.data.clone();
         let files = self.files.clone();
-        give_to(&self.node, &data).await?;
+        chown_to_node_user(&self.node, &data).await?;
         let compared = tokio::task::spawn_blocking(move || verify_files(&data, &files)).await;
         Ok(vec![compared.map_err(mainstay_model::Error::internal)??])
     }

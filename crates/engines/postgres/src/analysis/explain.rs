@@ -31,7 +31,7 @@ pub(super) async fn query_plan(node: &Node, request: &ExplainRequest) -> Result<
     let text = request.statement.as_str();
     check_kind(text)?;
     if request.is_cut() {
-        return Err(failures::cut());
+        return Err(failures::truncated_query());
     }
     let placeholders = placeholders(text);
     let mut plan = QueryPlan {

@@ -9,7 +9,7 @@ use super::{
 use crate::{cells::Cells, connect::list_databases, names::Name, reader::Reader};
 use futures::TryStreamExt;
 use mainstay_drivers::{Result, engine::Node, runtime::ToolStreams};
-use mainstay_engine_support::last_words;
+use mainstay_engine_support::stderr_summary;
 use mainstay_model::{
     Error, ErrorCode,
     backup_contents::{BackupContents, BackupItem, ExportFormat},
@@ -166,7 +166,7 @@ async fn dump(source: &Node, mut args: Vec<String>, output: Option<File>) -> Res
         0 => Ok(String::from_utf8_lossy(&out.stdout).into_owned()),
         _ => Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("pg_dump failed: {}", last_words(&out)),
+            format!("pg_dump failed: {}", stderr_summary(&out)),
         )),
     }
 }

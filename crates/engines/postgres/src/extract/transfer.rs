@@ -15,7 +15,7 @@ use mainstay_drivers::{
     engine::Node,
     runtime::{ToolOutput, ToolStreams},
 };
-use mainstay_engine_support::{arg, last_words, private_file, remove_file};
+use mainstay_engine_support::{arg, private_file, remove_file, stderr_summary};
 use mainstay_model::{Error, ErrorCode, ErrorKind};
 use std::{
     fs::File,
@@ -133,7 +133,7 @@ impl Transfer<'_> {
         if written.status == 0 && read.status != 0 {
             return Err(Error::failed(
                 ErrorCode::ToolFailed,
-                format!("pg_dump of the backup failed: {}", last_words(&read)),
+                format!("pg_dump of the backup failed: {}", stderr_summary(&read)),
             ));
         }
         Ok(written)
@@ -159,7 +159,7 @@ impl Transfer<'_> {
     fn restore_error(&self, out: &ToolOutput) -> Error {
         let name = &self.target.plan.name;
         let detail =
-            server_errors(&out.stderr).into_iter().next().unwrap_or_else(|| last_words(out));
+            server_errors(&out.stderr).into_iter().next().unwrap_or_else(|| stderr_summary(out));
         if is_disk_full(&out.stderr) {
             return Error::new(
                 ErrorKind::NoSpace,

@@ -4,7 +4,7 @@
 use super::{NOT_OF_EXTENSIONS, OWN, OWN_SCHEMA, checksum::SETTINGS, psql_session::SessionPair};
 use crate::connect::{ident, literal};
 use mainstay_drivers::Result;
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -50,7 +50,12 @@ pub(super) async fn missing(sides: &mut SessionPair) -> Result<Option<String>> {
     let (theirs, ours) = sides.read(&question()).await?;
     let statements = changes(&theirs, &ours);
     Ok((!statements.is_empty()).then(|| {
-        statements.iter().take(10).map(|statement| said(statement)).collect::<Vec<_>>().join(" ")
+        statements
+            .iter()
+            .take(10)
+            .map(|statement| sanitize_server_message(statement))
+            .collect::<Vec<_>>()
+            .join(" ")
     }))
 }
 

@@ -9,9 +9,9 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, migration::SourceDatabase, runtime::ToolOutput};
 use mainstay_engine_support::{
-    arg, last_words,
-    migrating::{SOURCE, WITHIN, said, trusted_certificates},
-    private_file,
+    arg,
+    migrating::{PREFLIGHT_TIMEOUT, SOURCE, sanitize_server_message, trusted_certificates},
+    private_file, stderr_summary,
 };
 use mainstay_model::{Error, ErrorCode, migration::SourceTls};
 use serde::de::DeserializeOwned;
@@ -155,10 +155,12 @@ pub(super) async fn ask(node: &Node, login: Login, whom: &str, statements: &str)
 /// Returns one line for each row.
 pub async fn ask_source(node: &Node, from: &SourceDatabase, query: &str) -> Result<String> {
     let login = source(node, from).await?;
-    tokio::time::timeout(WITHIN, ask(node, login, SOURCE, query)).await.unwrap_or_else(|_| {
-        let late = format!("{SOURCE} did not answer within {} s", WITHIN.as_secs());
-        Err(Error::unavailable(ErrorCode::SourceUnreachable, late))
-    })
+    tokio::time::timeout(PREFLIGHT_TIMEOUT, ask(node, login, SOURCE, query)).await.unwrap_or_else(
+        |_| {
+            let late = format!("{SOURCE} did not answer within {} s", PREFLIGHT_TIMEOUT.as_secs());
+            Err(Error::unavailable(ErrorCode::SourceUnreachable, late))
+        },
+    )
 }
 
 /// The answer is JSON.
@@ -183,7 +185,7 @@ pub(super) fn failure(mut out: ToolOutput, whom: &str) -> Error {
         !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block")
     };
     out.stderr = out.stderr.lines().filter(is_told).collect::<Vec<_>>().join("\n");
-    let said = said(&last_words(&out));
+    let said = sanitize_server_message(&stderr_summary(&out));
     // What our own statements raise.
     if let Some((_, sentence)) = said.split_once("P0001: ") {
         return Error::failed(ErrorCode::SourceRefused, sentence);

@@ -18,7 +18,7 @@ use mainstay_drivers::{
     files::unblocked,
     partial::{OmittedFiles, PartialRestores, RestoreSubset},
 };
-use mainstay_engine_support::{give_to, private_file, version_key};
+use mainstay_engine_support::{chown_to_node_user, private_file, version_key};
 use mainstay_model::{Error, backup::BackupMetadata};
 use std::{
     collections::BTreeSet,
@@ -59,7 +59,7 @@ impl PartialRestores for Postgres {
 
     async fn add_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {
         on_files(node, omitted, placeholders::add).await?;
-        give_to(node, &node.paths.data).await
+        chown_to_node_user(node, &node.paths.data).await
     }
 
     async fn remove_placeholders(&self, node: &Node, omitted: &OmittedFiles) -> Result<()> {

@@ -8,7 +8,7 @@
 use super::single_user::SingleUser;
 use crate::{tools::ControlData, wal_names::segment_start_lsn};
 use mainstay_drivers::{Result, files};
-use mainstay_engine_support::{give_to, reflink};
+use mainstay_engine_support::{chown_to_node_user, reflink};
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeSet,
@@ -69,7 +69,7 @@ pub(super) async fn split(
         transfers.iter().try_for_each(|(from, to, is_needed)| transfer(from, to, *is_needed))
     };
     spawn_blocking(transferring).await.map_err(Error::internal)??;
-    give_to(old, into).await
+    chown_to_node_user(old, into).await
 }
 
 /// Clones a file with a reflink. Without reflinks, it copies a file that the old directory needs,

@@ -24,7 +24,7 @@ use mainstay_drivers::{
         primary_wal_end,
     },
 };
-use mainstay_engine_support::{arg, last_words, private_file, remove_file, sync_file_system};
+use mainstay_engine_support::{arg, private_file, remove_file, stderr_summary, sync_file_system};
 use mainstay_model::{Error, ErrorCode, output::RebuildMethod};
 use std::path::Path;
 
@@ -168,7 +168,7 @@ async fn pg_rewind(node: &Node, data: &Path, upstream: &ClusterPeer) -> Result<u
     start.ok_or_else(|| {
         Error::failed(
             ErrorCode::ToolFailed,
-            format!("pg_rewind changed nothing: {}", last_words(&out)),
+            format!("pg_rewind changed nothing: {}", stderr_summary(&out)),
         )
     })
 }

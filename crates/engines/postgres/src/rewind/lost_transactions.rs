@@ -3,7 +3,7 @@
 use super::source::Fork;
 use crate::tools::{LONG_TIMEOUT, Tool, parse_lsn, waldump_range};
 use mainstay_drivers::{Result, engine::Node, files, runtime::ToolStreams};
-use mainstay_engine_support::last_words;
+use mainstay_engine_support::stderr_summary;
 use mainstay_model::{Error, ErrorCode};
 use std::{
     collections::BTreeSet,
@@ -88,7 +88,7 @@ where
     if out.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,
-            format!("its WAL cannot be read: {}", last_words(&out)),
+            format!("its WAL cannot be read: {}", stderr_summary(&out)),
         ));
     }
     let reading = move || -> Result<C> {

@@ -18,9 +18,10 @@ use mainstay_drivers::{
     storage::SnapshotSource,
 };
 use mainstay_engine_support::{
-    checksummed_source::{self, SUMS},
-    give_to, not_newer, remove_file,
-    staged::{StagingDirectory, facts_now, while_it_grows},
+    check_backup_not_newer,
+    checksummed_source::{self, CHECKSUMS_FILE},
+    chown_to_node_user, remove_file,
+    staged::{StagingDirectory, new_backup_metadata, run_while_dir_grows},
 };
 use mainstay_model::backup::{BackupMetadata, Check};
 use std::path::{Path, PathBuf};
@@ -44,13 +45,13 @@ impl Backups for Dragonfly {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         let staged = StagingDirectory::new(node).await?;
         let mut session = admin_session(node).await?;
-        let mut metadata = facts_now(node);
+        let mut metadata = new_backup_metadata(node);
         remove_backup_files(node).await?;
         let before = info(&mut session).await?;
         metadata.role = before.role();
         metadata.start = position(&mut session, &before).await?;
         let log_before = read_log(node).await;
-        while_it_grows(save(node, BACKUP), &node.paths.data, progress).await?;
+        run_while_dir_grows(save(node, BACKUP), &node.paths.data, progress).await?;
         for file in backup_files(node)? {
             unblocked::rename(node.paths.data.join(&file), staged.0.join(&file)).await?;
         }
@@ -77,10 +78,10 @@ impl Backups for Dragonfly {
     }
 
     async fn prepare_restore(&self, node: &Node, metadata: &BackupMetadata) -> Result<Vec<Check>> {
-        not_newer(node, metadata)?;
+        check_backup_not_newer(node, metadata)?;
         let checked = checksummed_source::verify(&node.paths.data).await?;
         config::init_empty_primary(node).await?;
-        give_to(node, &node.paths.data).await.map(|()| vec![checked])
+        chown_to_node_user(node, &node.paths.data).await.map(|()| vec![checked])
     }
 
     /// Also saves the snapshot again, with as many files as this node has threads.
@@ -120,7 +121,7 @@ impl Backups for Dragonfly {
             format!(
                 "# Dragonfly {version} or later; DIR is the folder to which the backup was restored"
             ),
-            format!("env -C DIR sha256sum --check --quiet {SUMS}"),
+            format!("env -C DIR sha256sum --check --quiet {CHECKSUMS_FILE}"),
             format!("dragonfly --dir DIR --dbfilename {BACKUP} --bind 127.0.0.1"),
         ]
     }

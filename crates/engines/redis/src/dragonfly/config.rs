@@ -11,7 +11,7 @@ use mainstay_drivers::{
     runtime::{FileSpec, InstanceSpec},
 };
 use mainstay_engine_support::{
-    arg, derived, private_file,
+    arg, derive_secret, private_file,
     start_parameters::{self, parameter},
 };
 use mainstay_model::engine::{Parameter, ParameterKind};
@@ -142,7 +142,7 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         ("replica_announce_ip", plan.address.to_string()),
         ("aclfile", arg(&access.path)),
         // Otherwise a server that cannot read its ACL file would accept any client.
-        ("requirepass", hex::encode(derived(node, "nobody"))),
+        ("requirepass", hex::encode(derive_secret(node, "nobody"))),
         ("masteruser", REPLICATION.into()),
         ("masterauth", plan.accounts.replication.reveal().into()),
         ("break_replication_on_master_restart", "true".into()),
@@ -151,12 +151,14 @@ pub(crate) fn service(node: &Node) -> ServiceSpec {
         ("logtostderr", "true".into()),
     ]);
     // An isolated instance must not evict what was restored.
-    for (parameter, value) in start_parameters::wanted(&known_parameters, node).filter(|_| served) {
+    for (parameter, value) in
+        start_parameters::planned_values(&known_parameters, node).filter(|_| served)
+    {
         let (name, value) = match (&*parameter.name, &parameter.kind) {
             (SNAPSHOT_MINUTES, _) => (SCHEDULE_FLAG, schedule(&plan.settings)),
             (name, ParameterKind::Boolean) => (name, (value == "on").to_string()),
             (name, _) if value == NONE => (name, String::new()),
-            (name, _) => (name, start_parameters::plain(parameter, value)),
+            (name, _) => (name, start_parameters::in_base_units(parameter, value)),
         };
         flags.insert(name, value);
     }

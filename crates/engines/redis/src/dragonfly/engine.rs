@@ -26,7 +26,8 @@ use mainstay_drivers::{
     workload::WorkloadInspector,
 };
 use mainstay_engine_support::{
-    data_lost, programs, remove_file, start_parameters, version_key, without_server,
+    data_lost, discover_programs, observe_without_server, remove_file, start_parameters,
+    version_key,
 };
 use mainstay_model::{
     ClusterName, ErrorCode, Secret, Time,
@@ -65,14 +66,16 @@ impl Engine for Dragonfly {
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<InstalledEngine> {
-        programs(runtime, extra, (NAME, &["--version"]), parse_version).await
+        discover_programs(runtime, extra, (NAME, &["--version"]), parse_version).await
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
         let observing = probe::observe(node, now);
         match tokio::time::timeout(mainstay_drivers::engine::PROBE_TIMEOUT, observing).await {
             Ok(Ok(observation)) => observation,
-            Ok(Err(e)) if e.code == ErrorCode::EngineUnreachable => without_server(node, now).await,
+            Ok(Err(e)) if e.code == ErrorCode::EngineUnreachable => {
+                observe_without_server(node, now).await
+            }
             Ok(Err(e)) => NodeObservation::unknown(now, e.message),
             Err(_) => NodeObservation::unknown(now, "the server does not answer"),
         }

@@ -22,7 +22,7 @@ use mainstay_drivers::{
     runtime::StopMode,
     wait::Wait,
 };
-use mainstay_engine_support::{served_instance, staged::STILL};
+use mainstay_engine_support::{served_instance, staged::SERVER_STALL_TIMEOUT};
 use mainstay_model::{
     Error, ErrorCode,
     node::{NodeRole, PositionUnit, WalPosition},
@@ -121,7 +121,7 @@ impl FailoverControl for Dragonfly {
     /// Writes the role last, after a new snapshot. Otherwise a restart would bring back an older
     /// snapshot as the primary's data.
     async fn promote(&self, node: &Node, _replicas: &[ClusterPeer]) -> Result<()> {
-        let mut session = admin_session_with_timeout(node, STILL).await?;
+        let mut session = admin_session_with_timeout(node, SERVER_STALL_TIMEOUT).await?;
         let info = info(&mut session).await?;
         if info.role() == Some(NodeRole::Replica) {
             info.position().ok_or_else(|| incomplete(node))?;

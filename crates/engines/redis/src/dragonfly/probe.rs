@@ -3,7 +3,7 @@
 use super::{config, failover, server::info, startup};
 use crate::{connect::admin_session, info::Info, limits};
 use mainstay_drivers::{Result, engine::Node};
-use mainstay_engine_support::{migrating::said, start_parameters};
+use mainstay_engine_support::{migrating::sanitize_server_message, start_parameters};
 use mainstay_model::{
     ClusterName, Time,
     health::HealthFindings,
@@ -56,7 +56,7 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
             limits: all_limits(&info, &node.plan.cluster_name),
             ..HealthFindings::default()
         },
-        pending_settings: start_parameters::waiting(&config::parameters(), node)
+        pending_settings: start_parameters::pending_settings(&config::parameters(), node)
             .await
             .unwrap_or_default(),
         ..unknown
@@ -67,7 +67,7 @@ pub(super) async fn observe(node: &Node, now: Time) -> Result<NodeObservation> {
 /// only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success.
 fn failed_snapshot(info: &Info) -> Option<String> {
     let failed_at = info.number::<u64>("last_failed_save").filter(|time| *time > 0)?;
-    let error = said(info.text("last_error").unwrap_or_default());
+    let error = sanitize_server_message(info.text("last_error").unwrap_or_default());
     let message =
         format!("its last snapshot failed ({error}), so a restart would lose data; check the disk");
     (failed_at >= info.number("last_success_save").unwrap_or(0)).then_some(message)

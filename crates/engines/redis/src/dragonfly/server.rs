@@ -6,7 +6,7 @@ use crate::{
     info::Info as ServerInfo,
 };
 use mainstay_drivers::{Result, engine::Node, files, wait::Wait};
-use mainstay_engine_support::staged::STILL;
+use mainstay_engine_support::staged::SERVER_STALL_TIMEOUT;
 use mainstay_model::{Error, ErrorCode};
 use redis::cmd;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub(crate) fn keys_read(log: &str) -> Option<u64> {
 /// Saves a snapshot, and returns when the files `<name>-*.dfs` are complete. It first waits for a
 /// running snapshot, as the server writes only one at a time.
 pub(crate) async fn save(node: &Node, name: &str) -> Result<()> {
-    let mut session = admin_session_with_timeout(node, 24 * STILL).await?;
-    let mut wait = Wait::new(STILL, Duration::from_millis(200));
+    let mut session = admin_session_with_timeout(node, 24 * SERVER_STALL_TIMEOUT).await?;
+    let mut wait = Wait::new(SERVER_STALL_TIMEOUT, Duration::from_millis(200));
     loop {
         let result =
             session.query::<()>("writing a snapshot", cmd("SAVE").arg("DF").arg(name)).await;

@@ -17,7 +17,7 @@ use mainstay_drivers::{
     Result,
     engine::{Exposure, Node},
 };
-use mainstay_engine_support::{staged::STILL, start_parameters};
+use mainstay_engine_support::{staged::SERVER_STALL_TIMEOUT, start_parameters};
 use mainstay_model::node::NodeRole;
 use redis::cmd;
 
@@ -75,7 +75,7 @@ pub(super) async fn pending(
 /// Gives a server that has its data the flags for serving it.
 pub(super) async fn finish(node: &Node) -> Result<()> {
     // A change of the schedule waits for a snapshot that is being written.
-    let mut session = admin_session_with_timeout(node, STILL).await?;
+    let mut session = admin_session_with_timeout(node, SERVER_STALL_TIMEOUT).await?;
     let info = info(&mut session).await?;
     for (name, value) in pending(node, &mut session, &info).await? {
         let action = format!("setting {name}");

@@ -15,7 +15,10 @@ use mainstay_drivers::{
     engine::Node,
     migration::{MigrationPreflight, SourceDatabase},
 };
-use mainstay_engine_support::migrating::{WITHIN, no_login, only, room, said, silent};
+use mainstay_engine_support::migrating::{
+    PREFLIGHT_TIMEOUT, disk_space_check, login_failure_check, preflight_with_checks,
+    sanitize_server_message, source_timeout_check,
+};
 use mainstay_model::{ErrorCode, migration::MigrationCheck, node::NodeRole, text::pluralize};
 use redis::cmd;
 
@@ -24,7 +27,7 @@ pub(super) async fn check(
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
     let mut target = admin_session(node).await?;
-    let mut preflight = only(vec![match target.info().await?.keys() {
+    let mut preflight = preflight_with_checks(vec![match target.info().await?.keys() {
         0 => MigrationCheck::ok("target", "the cluster has no keys"),
         keys => MigrationCheck::stop(
             "target",
@@ -33,12 +36,15 @@ pub(super) async fn check(
         ),
     }]);
     let Some(source) = source else { return Ok(preflight) };
-    match tokio::time::timeout(WITHIN, check_source(node, &mut target, source, &mut preflight))
-        .await
+    match tokio::time::timeout(
+        PREFLIGHT_TIMEOUT,
+        check_source(node, &mut target, source, &mut preflight),
+    )
+    .await
     {
-        Ok(Err(e)) if e.code.is_about_source() => preflight.checks.push(no_login(e)),
+        Ok(Err(e)) if e.code.is_about_source() => preflight.checks.push(login_failure_check(e)),
         Ok(result) => result?,
-        Err(_) => preflight.checks.push(silent()),
+        Err(_) => preflight.checks.push(source_timeout_check()),
     }
     Ok(preflight)
 }
@@ -94,7 +100,7 @@ async fn check_source(
         )
     }));
     checks.extend(check_capacity(target, &source_info).await?);
-    checks.push(room(
+    checks.push(disk_space_check(
         used_memory(&source_info),
         node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
     ));
@@ -195,7 +201,8 @@ async fn check_version(
     let (engine, version) = info
         .text("valkey_version")
         .map_or(("Redis", info.text("redis_version")), |version| ("Valkey", Some(version)));
-    let source_version = format!("{engine} {}", said(version.unwrap_or("of an unknown version")));
+    let source_version =
+        format!("{engine} {}", sanitize_server_message(version.unwrap_or("of an unknown version")));
     let sample = match sample_dump(source, info).await {
         Err(e) if !e.is_transient() => {
             return Ok(MigrationCheck::stop(

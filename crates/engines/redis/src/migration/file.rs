@@ -24,8 +24,8 @@ use mainstay_drivers::{
     runtime::{InstanceId, InstanceState},
 };
 use mainstay_engine_support::{
-    give_to,
-    migrating::{said, unpacked, unreadable},
+    chown_to_node_user,
+    migrating::{open_decompressed, sanitize_server_message, unreadable},
     remove_dir, remove_file,
 };
 use mainstay_model::{Error, text::pluralize};
@@ -64,7 +64,7 @@ pub(super) async fn load(
     .await
     .map_err(Error::internal)??;
     notes.extend(lost_member_expiries(snapshot).await?);
-    give_to(node, &reader.paths.data).await?;
+    chown_to_node_user(node, &reader.paths.data).await?;
     let (session, expired) = if is_dragonfly {
         to_dragonfly::start_reader(&reader, &instance, progress, &mut notes).await?
     } else {
@@ -114,7 +114,7 @@ fn unpack(
     is_for_dragonfly: bool,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let mut input = unpacked(dump)?;
+    let mut input = open_decompressed(dump)?;
     let mut output = files::create(snapshot)?;
     let mut verifier = RdbVerifier::default();
     let mut buffer = vec![0; 1 << 20];
@@ -179,7 +179,7 @@ async fn wait_until_loaded(
     let message = format!(
         "version {} cannot load this file: {}",
         reader.installed.version,
-        said(&warnings.join("; "))
+        sanitize_server_message(&warnings.join("; "))
     );
     Err(Error::invalid("file", message).with_hint(
         "use the engine and version that wrote it: Valkey cannot read files of Redis 7.4 and later, nor Redis those of Valkey 9",

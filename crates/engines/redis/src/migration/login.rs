@@ -4,7 +4,7 @@
 use crate::connect::Session;
 use mainstay_drivers::{Result, migration::SourceDatabase};
 use mainstay_engine_support::{
-    migrating::{SOURCE, said},
+    migrating::{SOURCE, sanitize_server_message},
     source_tls,
 };
 use mainstay_model::{Error, ErrorCode, migration::SourceTls};
@@ -61,6 +61,6 @@ async fn open(
 fn unreachable(reason: impl Display) -> Error {
     Error::unavailable(
         ErrorCode::SourceUnreachable,
-        format!("{SOURCE} cannot be reached: {}", said(&reason.to_string())),
+        format!("{SOURCE} cannot be reached: {}", sanitize_server_message(&reason.to_string())),
     )
 }

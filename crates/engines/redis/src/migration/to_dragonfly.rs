@@ -21,7 +21,9 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::{InstanceId, InstanceState, Signal},
 };
-use mainstay_engine_support::{migrating::said, remove_file, staged::while_it_grows};
+use mainstay_engine_support::{
+    migrating::sanitize_server_message, remove_file, staged::run_while_dir_grows,
+};
 use mainstay_model::{Error, OperationId, migration::MigrationCheck, text::pluralize};
 use redis::cmd;
 use std::{path::PathBuf, time::Duration};
@@ -57,7 +59,7 @@ pub(super) async fn check_source(
     info: &Info,
     preflight: &mut MigrationPreflight,
 ) -> Result<()> {
-    let version = said(info.text("dragonfly_version").unwrap_or_default());
+    let version = sanitize_server_message(info.text("dragonfly_version").unwrap_or_default());
     preflight.checks.push(
         match source.query::<()>("reading a key", cmd("DUMP").arg(unused_key())).await {
             Ok(()) => MigrationCheck::ok("version", format!("the source is Dragonfly {version}")),
@@ -137,7 +139,7 @@ pub(super) async fn left_out(
     }
     let indexes = query_list(source, &cmd("FT._LIST")).await?;
     if !indexes.is_empty() {
-        let names = said(&indexes.join(", "));
+        let names = sanitize_server_message(&indexes.join(", "));
         notes.push(format!("search indexes are not copied; create them with FT.CREATE: {names}"));
     }
     Ok(notes)
@@ -158,7 +160,7 @@ pub(super) async fn persist(node: &Node, progress: &Progress) -> Result<()> {
     if !is_target(node) {
         return Ok(());
     }
-    while_it_grows(save(node, config::SNAPSHOT), &node.paths.data, progress).await
+    run_while_dir_grows(save(node, config::SNAPSHOT), &node.paths.data, progress).await
 }
 
 /// Returns the path at which the temporary server looks for an RDB file.
@@ -225,7 +227,7 @@ fn not_loaded(reader: &Node, log: &str) -> Error {
     let message = format!(
         "Dragonfly {} cannot load this file: {}",
         reader.installed.version,
-        said(reason.unwrap_or("its log is empty"))
+        sanitize_server_message(reason.unwrap_or("its log is empty"))
     );
     Error::invalid("file", message).with_hint(
         "it reads no functions, no hashes of Redis or Valkey with expiring fields, and no format above RDB 12, such as Valkey 9's",
@@ -235,7 +237,8 @@ fn not_loaded(reader: &Node, log: &str) -> Error {
 /// Finds in the log the data of modules that the server has skipped, which it reports nowhere else.
 /// A skipped key is an error, and other data a note.
 fn skipped_module_data(log: &str) -> Result<Option<String>> {
-    let after = |words: &str| Some(said(log.split_once(words)?.1.lines().next()?));
+    let after =
+        |words: &str| Some(sanitize_server_message(log.split_once(words)?.1.lines().next()?));
     if let Some(kind) = after("Skipping key with unsupported module type: ") {
         let message = format!("the file has keys of the type {kind}, which Dragonfly cannot load");
         return Err(

@@ -13,7 +13,7 @@ use mainstay_drivers::{
     progress::Progress,
 };
 use mainstay_engine_support::{
-    migrating::{cancellable, only},
+    migrating::{cancellable, preflight_with_checks},
     start_parameters,
 };
 use mainstay_model::{Error, amount::parse_size, migration::MigrationCheck, text::pluralize};
@@ -46,7 +46,7 @@ impl Migrator for Etcd {
             target_check,
             MigrationCheck::warning("revisions", REVISIONS_WARNING, RESTART_ADVICE),
         ];
-        let Some(source) = source else { return Ok(only(checks)) };
+        let Some(source) = source else { return Ok(preflight_with_checks(checks)) };
         checks.extend(check_url(source, &[]));
         let settings = start_parameters::in_force(node).await?;
         let quota = settings.get(QUOTA).and_then(|size| parse_size(size));
@@ -114,7 +114,10 @@ async fn check_source(source: &SourceDatabase, quota: Option<u64>) -> Result<Mig
     let status = source_store.call("asking for its size", "maintenance/status", json!({})).await;
     let bytes = status.map_or(0, |status| parse_number(&status["dbSizeInUse"]));
     let login = MigrationCheck::ok("login", format!("the source has {}", pluralize(keys, "key")));
-    Ok(MigrationPreflight { bytes, ..only(vec![login, check_quota(bytes, quota)]) })
+    Ok(MigrationPreflight {
+        bytes,
+        ..preflight_with_checks(vec![login, check_quota(bytes, quota)])
+    })
 }
 
 /// Checks that the source's data fits into the quota. `bytes` is 0 if its size is unknown.

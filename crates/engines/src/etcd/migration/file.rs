@@ -19,9 +19,9 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{
     host_files,
-    migrating::{said, unpacked, unreadable},
+    migrating::{open_decompressed, sanitize_server_message, unreadable},
     remove_dir,
-    staged::STILL,
+    staged::SERVER_STALL_TIMEOUT,
 };
 use mainstay_model::{Error, ErrorCode, Time, backup::BackupMetadata, node::EngineState};
 use std::{io::Write, path::Path, time::Duration};
@@ -79,7 +79,7 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
 
 /// Decompresses the dump to `snapshot`, and verifies its checksum.
 fn extract(dump: &Path, snapshot: &Path, progress: &Progress) -> Result<()> {
-    let mut input = unpacked(dump)?;
+    let mut input = open_decompressed(dump)?;
     let mut output = files::create(snapshot)?;
     let mut buffer = vec![0; 1 << 20];
     loop {
@@ -106,14 +106,17 @@ async fn start_server(server: &Node, instance: &InstanceId) -> Result<()> {
     service.spec.restarts = 0;
     server.put_files(service.files).await?;
     server.runtime.ensure_running(instance, &service.spec).await?;
-    let mut wait = Wait::new(STILL, Duration::from_millis(50));
+    let mut wait = Wait::new(SERVER_STALL_TIMEOUT, Duration::from_millis(50));
     while probe(server, Time::default()).await.state != EngineState::Ready {
         if server.runtime.inspect(instance).await?.state != InstanceState::Running
             || !wait.tick().await
         {
             let log = server.runtime.logs(instance, 2).await.unwrap_or_default().join(" | ");
             let version = &server.installed.version;
-            let reason = format!("etcd {version} cannot open this snapshot: {}", said(&log));
+            let reason = format!(
+                "etcd {version} cannot open this snapshot: {}",
+                sanitize_server_message(&log)
+            );
             return Err(Error::invalid("file", reason)
                 .with_hint("use a cluster of the version that made it, or the running source"));
         }

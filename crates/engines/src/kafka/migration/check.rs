@@ -13,7 +13,10 @@ use mainstay_drivers::{
     engine::Node,
     migration::{MigrationPreflight, SourceDatabase},
 };
-use mainstay_engine_support::migrating::{WITHIN, no_login, only, room, silent};
+use mainstay_engine_support::migrating::{
+    PREFLIGHT_TIMEOUT, disk_space_check, login_failure_check, preflight_with_checks,
+    source_timeout_check,
+};
 use mainstay_model::{migration::MigrationCheck, text::pluralize};
 use std::collections::BTreeMap;
 use tokio::time::timeout;
@@ -26,34 +29,34 @@ pub(super) async fn check(
 ) -> Result<MigrationPreflight> {
     let Some(login) = login else {
         let fix = "migrate from the running brokers, with --from";
-        return Ok(only(vec![MigrationCheck::stop("source", NO_DUMP, fix)]));
+        return Ok(preflight_with_checks(vec![MigrationCheck::stop("source", NO_DUMP, fix)]));
     };
     let target = TargetBrokers::open(node).await?;
     let mut checks = vec![check_empty(&target).await?, check_jars(node)];
     if let Err(e) = source::mechanism(&login.user, &login.options) {
         checks.push(MigrationCheck::stop("options", e.message, "correct the source's URL"));
-        return Ok(only(checks));
+        return Ok(preflight_with_checks(checks));
     }
     if !login.database.is_empty() {
         let finding = "the source's URL has a path, but Kafka is migrated with all its topics";
         checks.push(MigrationCheck::stop("options", finding, "remove the path from the URL"));
-        return Ok(only(checks));
+        return Ok(preflight_with_checks(checks));
     }
-    let (inventory, size) = match timeout(WITHIN, read_source(node, login)).await {
+    let (inventory, size) = match timeout(PREFLIGHT_TIMEOUT, read_source(node, login)).await {
         Ok(Ok(contents)) => contents,
         Ok(Err(obstacle)) => {
             checks.push(obstacle);
-            return Ok(only(checks));
+            return Ok(preflight_with_checks(checks));
         }
         Err(_) => {
-            checks.push(silent());
-            return Ok(only(checks));
+            checks.push(source_timeout_check());
+            return Ok(preflight_with_checks(checks));
         }
     };
     checks.extend(check_contents(&inventory, &target.cluster_id));
     let free_bytes = node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes;
     checks.push(match size {
-        Some(bytes) => room(bytes, free_bytes),
+        Some(bytes) => disk_space_check(bytes, free_bytes),
         None => MigrationCheck::warning(
             "disk",
             format!("the source does not tell its size; {} MB are free", free_bytes >> 20),
@@ -61,7 +64,7 @@ pub(super) async fn check(
         ),
     });
     let tables = inventory.topics.len() as u64;
-    Ok(MigrationPreflight { bytes: size.unwrap_or(0), tables, ..only(checks) })
+    Ok(MigrationPreflight { bytes: size.unwrap_or(0), tables, ..preflight_with_checks(checks) })
 }
 
 async fn check_empty(target: &TargetBrokers) -> Result<MigrationCheck> {
@@ -94,7 +97,7 @@ async fn read_source(
     node: &Node,
     login: &SourceDatabase,
 ) -> std::result::Result<(TopicInventory, Option<u64>), MigrationCheck> {
-    let source = SourceBrokers::open(node, login).await.map_err(no_login)?;
+    let source = SourceBrokers::open(node, login).await.map_err(login_failure_check)?;
     let inventory = TopicInventory::read(&source).await.map_err(|e| {
         let fix = "all brokers must run, and the user needs the rights Read and DescribeConfigs on \
                    topics, and Describe on groups";

@@ -15,7 +15,8 @@ use mainstay_drivers::{
     runtime::{ToolCommand, ToolOutput},
 };
 use mainstay_engine_support::{
-    arg, host_files, last_words, migrating::said, netns, private_file, remove_dir,
+    arg, host_files, migrating::sanitize_server_message, netns, private_file, remove_dir,
+    stderr_summary,
 };
 use mainstay_model::{Error, ErrorCode, cluster::SocketAddress, migration::SourceTls};
 use std::{
@@ -255,7 +256,7 @@ fn last_causes(log: &str, password: &str) -> Option<String> {
     if !password.is_empty() {
         last = last.replace(password, "***");
     }
-    (!last.is_empty()).then(|| said(&last))
+    (!last.is_empty()).then(|| sanitize_server_message(&last))
 }
 
 async fn read_log(node: &Node, source: &SourceBrokers, name: &str) -> Option<String> {
@@ -279,7 +280,11 @@ pub(super) async fn failure(node: &Node, source: &SourceBrokers, problem: &str) 
 
 /// Describes MirrorMaker's exit, for [`failure`].
 pub(super) fn describe_exit(output: &ToolOutput) -> String {
-    format!("ended with status {} ({})", output.status, said(&last_words(output)))
+    format!(
+        "ended with status {} ({})",
+        output.status,
+        sanitize_server_message(&stderr_summary(output))
+    )
 }
 
 #[cfg(test)]

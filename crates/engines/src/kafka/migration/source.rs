@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, MetadataRequest, SaslHandshakeRequest};
 use mainstay_drivers::{Result, egress::EgressPolicy, engine::Node, migration::SourceDatabase};
 use mainstay_engine_support::{
-    migrating::{SOURCE, said},
+    migrating::{SOURCE, sanitize_server_message},
     source_tls,
 };
 use mainstay_model::{Error, ErrorCode, error::sanitize, migration::SourceTls};
@@ -163,7 +163,7 @@ impl SourceBrokers {
         match response.error_code {
             UNSUPPORTED_SASL_MECHANISM => {
                 let offered: Vec<&str> = response.mechanisms.iter().map(|m| m.as_str()).collect();
-                let offered = said(&offered.join(", "));
+                let offered = sanitize_server_message(&offered.join(", "));
                 return Err(refused(format!(
                     "the source offers {offered} and not {mechanism}; add ?{MECHANISM_OPTION}=NAME to its URL"
                 )));
@@ -237,8 +237,10 @@ fn refused(message: impl Into<String>) -> Error {
 }
 
 fn unreachable(host: &str, port: u16, reason: impl Display) -> Error {
-    let message =
-        format!("{SOURCE} cannot be reached at {host}:{port}: {}", said(&reason.to_string()));
+    let message = format!(
+        "{SOURCE} cannot be reached at {host}:{port}: {}",
+        sanitize_server_message(&reason.to_string())
+    );
     Error::unavailable(ErrorCode::SourceUnreachable, message)
 }
 

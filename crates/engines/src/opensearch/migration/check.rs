@@ -19,7 +19,7 @@ use mainstay_drivers::{
     engine::Node,
     migration::{MigrationPreflight, SourceDatabase},
 };
-use mainstay_engine_support::{migrating::only, version_key};
+use mainstay_engine_support::{migrating::preflight_with_checks, version_key};
 use mainstay_model::{error::sanitize, migration::MigrationCheck};
 use std::collections::BTreeSet;
 
@@ -42,7 +42,9 @@ pub(super) async fn check(
     source: Option<&SourceDatabase>,
 ) -> Result<MigrationPreflight> {
     let Some(source) = source else {
-        return Ok(only(vec![MigrationCheck::stop("method", NO_DUMPS, USE_SOURCE)]));
+        return Ok(preflight_with_checks(vec![MigrationCheck::stop(
+            "method", NO_DUMPS, USE_SOURCE,
+        )]));
     };
     let mut checks = vec![check_empty(node).await?];
     checks.extend(check_allowlist(node).await?);
@@ -51,7 +53,7 @@ pub(super) async fn check(
         Ok(options) => add_source_checks(node, checks, check_source(node, source, &options)).await,
         Err(e) => {
             checks.push(MigrationCheck::stop("url", e.message, "correct the source's URL"));
-            Ok(only(checks))
+            Ok(preflight_with_checks(checks))
         }
     }
 }
@@ -94,7 +96,7 @@ async fn check_source(
     let is_opensearch = server_info["version"]["distribution"] == "opensearch";
     // OpenSearch can be configured to report itself as Elasticsearch 7.10.
     if !is_opensearch && !(vec![7, 9]..vec![8]).contains(&version_key(version)) {
-        return Ok(only(vec![MigrationCheck::stop(
+        return Ok(preflight_with_checks(vec![MigrationCheck::stop(
             "version",
             format!("the source is not OpenSearch, and has the version \"{}\"", sanitize(version)),
             "migrate from OpenSearch, or from Elasticsearch 7.9 to 7.17",
@@ -109,7 +111,7 @@ async fn check_source(
     checks.push(MigrationCheck::warning("differences", differences, fix));
     let sizes = inventory.all_indices().into_iter().map(|index| index.bytes);
     let bytes = sizes.fold(0, u64::saturating_add);
-    Ok(MigrationPreflight { bytes, tables: inventory.tables(), ..only(checks) })
+    Ok(MigrationPreflight { bytes, tables: inventory.tables(), ..preflight_with_checks(checks) })
 }
 
 /// Returns why the documents of an index cannot be copied, and what to do.

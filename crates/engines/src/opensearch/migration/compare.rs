@@ -10,7 +10,7 @@ use crate::{
     opensearch::{api::admin_api, assertion_queries::percent_encode, shards::format_names},
 };
 use mainstay_drivers::{Result, engine::Node, migration::MigratedData};
-use mainstay_engine_support::staged::STILL;
+use mainstay_engine_support::staged::SERVER_STALL_TIMEOUT;
 use mainstay_model::{Error, error::sanitize};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -115,7 +115,8 @@ async fn compare_index(
 ) -> Result<u64> {
     let name = sanitize(&index.name);
     let documents = index.refresh_and_count(source).await?;
-    let copied = copy.refresh_and_count(&admin_api(node)?.with_timeout(STILL)).await?;
+    let copied =
+        copy.refresh_and_count(&admin_api(node)?.with_timeout(SERVER_STALL_TIMEOUT)).await?;
     if copied != documents {
         return Err(mismatch_error(format!(
             "{copied} of the {documents} documents of {name} arrived"

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 use mainstay_drivers::{Result, engine::Node, progress::Progress, wait::Wait};
-use mainstay_engine_support::{migrating::said, staged::STILL};
+use mainstay_engine_support::{migrating::sanitize_server_message, staged::SERVER_STALL_TIMEOUT};
 use mainstay_model::{Error, ErrorCode, error::sanitize, migration::describe_blockers};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -68,7 +68,12 @@ impl Transfer<'_> {
         }
         self.progress.start_phase("waiting for the replicas");
         let path = "/_cluster/health?wait_for_no_initializing_shards=true&timeout=9m";
-        get(&admin_api(self.node)?.with_timeout(STILL), "waiting for the replicas", path).await?;
+        get(
+            &admin_api(self.node)?.with_timeout(SERVER_STALL_TIMEOUT),
+            "waiting for the replicas",
+            path,
+        )
+        .await?;
         Ok(notes(&inventory, peers))
     }
 
@@ -140,8 +145,8 @@ impl Transfer<'_> {
             stalled = self.watch_progress(&name, documents) => return Err(stalled),
         };
         let reason = match elements(&response.body["failures"]).next() {
-            Some(failure) => said(&failure.to_string()),
-            None if !response.status.is_success() => said(&response.reason()),
+            Some(failure) => sanitize_server_message(&failure.to_string()),
+            None if !response.status.is_success() => sanitize_server_message(&response.reason()),
             None if response.body["canceled"].is_string() => "the task was cancelled".into(),
             None if response.body["timed_out"] == true => "the source timed out".into(),
             None => return Ok(()),
@@ -156,7 +161,7 @@ impl Transfer<'_> {
     /// Reports the progress of the reindex. Returns only if it stalls.
     async fn watch_progress(&self, name: &str, documents: u64) -> Error {
         let mut last_created = None;
-        let mut wait = Wait::new(STILL, Duration::from_secs(1));
+        let mut wait = Wait::new(SERVER_STALL_TIMEOUT, Duration::from_secs(1));
         self.progress.start_phase(&format!("copying the index {name}"));
         while wait.tick().await {
             if let Ok(Some(created)) = self.created_documents().await
@@ -170,7 +175,7 @@ impl Transfer<'_> {
         }
         Error::timed_out(format!(
             "no document of the index {name} was copied for {} s; the node's log may say why",
-            STILL.as_secs()
+            SERVER_STALL_TIMEOUT.as_secs()
         ))
     }
 

@@ -15,7 +15,10 @@ use mainstay_drivers::{
     engine::Node,
     migration::{MigrationPreflight, SourceDatabase},
 };
-use mainstay_engine_support::migrating::{WITHIN, only, room, said, silent};
+use mainstay_engine_support::migrating::{
+    PREFLIGHT_TIMEOUT, disk_space_check, preflight_with_checks, sanitize_server_message,
+    source_timeout_check,
+};
 use mainstay_model::{
     ErrorCode,
     migration::{MigrationCheck, SourceTls},
@@ -45,15 +48,22 @@ pub(super) async fn check(
             "migrate into a new cluster",
         ),
     }];
-    let Some(login) = source else { return Ok(only(checks)) };
-    let (definitions, source_queues) = match timeout(WITHIN, read_source(node, login)).await {
+    let Some(login) = source else { return Ok(preflight_with_checks(checks)) };
+    let (definitions, source_queues) = match timeout(PREFLIGHT_TIMEOUT, read_source(node, login))
+        .await
+    {
         Ok(Ok(source_data)) => source_data,
         failed => {
-            checks.push(failed.ok().and_then(|result| result.err()).unwrap_or_else(silent));
-            return Ok(only(checks));
+            checks.push(
+                failed.ok().and_then(|result| result.err()).unwrap_or_else(source_timeout_check),
+            );
+            return Ok(preflight_with_checks(checks));
         }
     };
-    checks.push(MigrationCheck::ok("login", format!("{} is an administrator", said(&login.user))));
+    checks.push(MigrationCheck::ok(
+        "login",
+        format!("{} is an administrator", sanitize_server_message(&login.user)),
+    ));
     checks.push(check_amqp_port(login).await);
     checks.push(match target::select(node, &definitions, &login.database) {
         Ok(selection) => {
@@ -71,9 +81,12 @@ pub(super) async fn check(
         .filter(|queue| is_movable(queue))
         .filter_map(|queue| queue["message_bytes"].as_u64())
         .fold(0, u64::saturating_add);
-    checks.push(room(bytes, node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes));
+    checks.push(disk_space_check(
+        bytes,
+        node.runtime.host_resources(&node.paths.root).await?.disk_free_bytes,
+    ));
     let tables = source_queues.iter().filter(|queue| !queues::is_temporary(queue)).count() as u64;
-    Ok(MigrationPreflight { bytes, tables, drains_source: true, ..only(checks) })
+    Ok(MigrationPreflight { bytes, tables, drains_source: true, ..preflight_with_checks(checks) })
 }
 
 /// Reads the source's definitions and queues, or returns the check that says why it cannot.
@@ -107,8 +120,10 @@ async fn read_source(
     // The shovels log in as a temporary user, which only RabbitMQ's internal authentication backend
     // can hold.
     if !elements(&definitions["users"]).any(is_stored) {
-        let finding =
-            format!("the source itself does not store the administrator {}", said(&login.user));
+        let finding = format!(
+            "the source itself does not store the administrator {}",
+            sanitize_server_message(&login.user)
+        );
         return Err(MigrationCheck::stop(
             "login",
             finding,

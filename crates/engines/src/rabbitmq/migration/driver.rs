@@ -20,7 +20,7 @@ use mainstay_drivers::{
     migration::{MigratedData, MigrationPreflight, Migrator, SourceDatabase, SourceStaysWritable},
     progress::Progress,
 };
-use mainstay_engine_support::migrating::{unpacked, unreadable};
+use mainstay_engine_support::migrating::{open_decompressed, unreadable};
 use mainstay_model::{Error, ErrorCode};
 use serde_json::Value;
 use std::{io::Read, path::Path};
@@ -170,7 +170,10 @@ fn source_in_use_error(finding: &str) -> Error {
 
 fn read_dump(dump: &Path) -> Result<Value> {
     let mut bytes = vec![];
-    unpacked(dump)?.take(MAX_DUMP_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    open_decompressed(dump)?
+        .take(MAX_DUMP_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(unreadable)?;
     if bytes.len() as u64 > MAX_DUMP_BYTES {
         let message = "the dump is larger than 20 MB, which RabbitMQ does not import at once";
         return Err(Error::invalid("file", message));

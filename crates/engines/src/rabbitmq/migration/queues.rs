@@ -2,7 +2,7 @@
 
 use crate::{http::text, rabbitmq::api::format_names};
 use mainstay_drivers::Result;
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
@@ -55,7 +55,7 @@ pub(super) fn is_movable(queue: &Value) -> bool {
 /// Lists the first few names, sanitized for a message. Returns `None` if there are none.
 pub(super) fn some_names<'a>(queues: impl IntoIterator<Item = &'a Value>) -> Option<String> {
     let queues: Vec<&Value> = queues.into_iter().collect();
-    (!queues.is_empty()).then(|| said(&format_names(queues)))
+    (!queues.is_empty()).then(|| sanitize_server_message(&format_names(queues)))
 }
 
 /// Returns the movable queues that have messages, each with only its key and its length. Fails if a

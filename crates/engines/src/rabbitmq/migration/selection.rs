@@ -9,7 +9,7 @@ use crate::{
     },
 };
 use mainstay_drivers::Result;
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode, db_user::DbAccess};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -182,7 +182,8 @@ pub(super) fn users_note(definitions: &Value) -> Option<String> {
 
 /// Joins the first descriptions, and counts the others. `None` if there are none.
 fn join_descriptions(descriptions: impl Iterator<Item = String>) -> Option<String> {
-    let mut sanitized: Vec<String> = descriptions.map(|description| said(&description)).collect();
+    let mut sanitized: Vec<String> =
+        descriptions.map(|description| sanitize_server_message(&description)).collect();
     if sanitized.len() > MAX_NAMED {
         let more = sanitized.len() - MAX_NAMED;
         sanitized.truncate(MAX_NAMED);
@@ -257,7 +258,7 @@ pub(super) fn first_difference(wanted: &Value, imported: &Value) -> Option<Strin
         let name = text(&missing[*fields.first()?]);
         let location =
             missing["vhost"].as_str().map(|vhost| format!(" in {vhost}")).unwrap_or_default();
-        Some(said(&format!("{kind}: {name}{location}")))
+        Some(sanitize_server_message(&format!("{kind}: {name}{location}")))
     })
 }
 

@@ -6,7 +6,7 @@ use crate::{
     rabbitmq::config::management_address,
 };
 use mainstay_drivers::{Result, egress::EgressPolicy, engine::Node, migration::SourceDatabase};
-use mainstay_engine_support::migrating::said;
+use mainstay_engine_support::migrating::sanitize_server_message;
 use mainstay_model::{Error, ErrorCode, migration::SourceTls};
 use reqwest::{Certificate, Client, Method, header::AUTHORIZATION, redirect::Policy};
 use serde_json::Value;
@@ -29,7 +29,7 @@ pub(super) struct Source<'a> {
 
 fn management_port(options: &BTreeMap<String, String>, tls: SourceTls) -> Result<u16> {
     if let Some(unknown) = options.keys().find(|key| *key != MANAGEMENT_PORT) {
-        let message = format!("the option {} is unknown", said(unknown));
+        let message = format!("the option {} is unknown", sanitize_server_message(unknown));
         return Err(Error::invalid("options", message));
     }
     let Some(port) = options.get(MANAGEMENT_PORT) else {
@@ -99,10 +99,10 @@ impl<'a> Source<'a> {
             return Ok(parsed.body);
         }
         let subject = match parsed.refuses_login() {
-            true => format!("the login of {}", said(&self.login.user)),
+            true => format!("the login of {}", sanitize_server_message(&self.login.user)),
             false => format!("/api/{path}"),
         };
-        let reason = said(&parsed.reason());
+        let reason = sanitize_server_message(&parsed.reason());
         let message = format!("the source at {} refused {subject}: {reason}", self.url);
         Err(match status.is_server_error() {
             true => Error::unavailable(ErrorCode::SourceRefused, message),
@@ -158,7 +158,7 @@ impl<'a> Source<'a> {
         if elements(&exported["vhosts"]).any(|entry| vhost.is_empty() || entry["name"] == vhost) {
             return Ok(exported);
         }
-        let message = format!("the source has no virtual host {}", said(vhost));
+        let message = format!("the source has no virtual host {}", sanitize_server_message(vhost));
         Err(Error::failed(ErrorCode::SourceInvalid, message.trim_end()))
     }
 }

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 use mainstay_drivers::{Result, engine::Node, users::DatabaseManager};
-use mainstay_engine_support::{migrating::said, users::is_mainstays};
+use mainstay_engine_support::{migrating::sanitize_server_message, users::is_mainstay_name};
 use mainstay_model::{Error, ErrorCode};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -25,7 +25,10 @@ use std::collections::BTreeSet;
 /// Whether Mainstay manages the user of this name, so that no import may change it.
 fn is_own_user(node: &Node, name: &str) -> bool {
     let accounts = &node.plan.accounts;
-    is_mainstays(name) || name == GUEST || name == accounts.user.user || accounts.has_login(name)
+    is_mainstay_name(name)
+        || name == GUEST
+        || name == accounts.user.user
+        || accounts.has_login(name)
 }
 
 /// Returns the virtual hosts that an empty cluster may have: the default one, and those of managed
@@ -100,7 +103,7 @@ pub(super) async fn fill(node: &Node, wanted: &Value) -> Result<()> {
     }
     let imported = definitions::import(node, wanted).await?;
     if !imported.ok {
-        return Err(Error::failed(ErrorCode::NotCopied, said(&imported.detail)));
+        return Err(Error::failed(ErrorCode::NotCopied, sanitize_server_message(&imported.detail)));
     }
     defaults::apply(node).await?;
     permissions::put_all_accounts(node).await?;

@@ -18,7 +18,7 @@ pub fn not_a_query() -> Error {
 }
 
 /// The error for a query whose recorded text is truncated.
-pub fn cut() -> Error {
+pub fn truncated_query() -> Error {
     Error::invalid(
         "statement",
         "only the beginning of this query is recorded; give the whole statement, from the application or the slow log",
