@@ -61,7 +61,7 @@ const SSH_OPTIONS: [&str; 20] = [
 ];
 
 fn find_program(name: &str) -> Option<PathBuf> {
-    PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(name)).find_program(|path| path.is_file())
+    PROGRAM_DIRS.iter().map(|dir| Path::new(dir).join(name)).find(|path| path.is_file())
 }
 
 /// Borg's commands that only read, and can run without a lock.

@@ -133,7 +133,7 @@ impl Objects for Sftp {
         self.client.wait(self.destroy_all())
     }
 
-    fn free(&self) -> Result<Option<u64>> {
+    fn free_bytes(&self) -> Result<Option<u64>> {
         self.client.wait(async { Ok(disk_space(self).await?.map(|(free, _)| free)) })
     }
 
