@@ -5,7 +5,7 @@ use mainstay_model::{
     backup::{self, Backup, BackupMetadata},
 };
 
-/// A completed and verified backup, without copies.
+/// Returns a completed and verified backup without copies.
 pub fn backup(bytes: u64, facts: BackupMetadata) -> Backup {
     Backup {
         id: BackupId::new(),
@@ -35,7 +35,7 @@ pub fn backup(bytes: u64, facts: BackupMetadata) -> Backup {
     }
 }
 
-/// A verified copy.
+/// Returns a verified copy in `storage`.
 pub fn good_copy(storage: &StorageId) -> backup::StoredCopy {
     backup::StoredCopy {
         storage: storage.clone(),

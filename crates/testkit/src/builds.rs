@@ -1,4 +1,4 @@
-//! Small builds for tests, and a mirror that fails as networks do.
+//! Small engine builds for tests, and a package mirror that can simulate network faults.
 
 use mainstay_builds::{ARCH, Cache, Catalogue, write_bundle};
 use mainstay_model::build::Build;
@@ -11,9 +11,10 @@ use std::{
     sync::Arc,
 };
 
-/// What packages have in the place of their directory.
+/// The path that a package contains in place of its installation directory.
 pub const PLACEHOLDER: &str = "/placeholder";
 
+/// An entry of a tar archive: its path, then its content or its link target.
 pub enum Item<'a> {
     File(&'a str, &'a [u8]),
     Symlink(&'a str, &'a str),
@@ -21,7 +22,8 @@ pub enum Item<'a> {
     Fifo(&'a str),
 }
 
-/// Paths are written as they are, also those that no tool would write. Files have the mode 6777.
+/// Builds a tar archive. Paths are not validated, so a test can include unsafe ones. Files have the
+/// mode 6777.
 pub fn tar(items: &[Item<'_>]) -> Vec<u8> {
     let mut tar = tar::Builder::new(vec![]);
     for item in items {
@@ -43,7 +45,8 @@ pub fn tar(items: &[Item<'_>]) -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
-/// A `.conda` file. Its file `etc/home`, if it has one, is text with the placeholder.
+/// Builds a `.conda` package. Its file `etc/home`, if any, is declared as text that contains
+/// [`PLACEHOLDER`].
 pub fn package(items: &[Item<'_>]) -> Vec<u8> {
     let home = serde_json::json!({ "_path": "etc/home", "path_type": "hardlink", "file_mode": "text", "prefix_placeholder": PLACEHOLDER });
     let paths = serde_json::json!({ "paths": [home], "paths_version": 1 }).to_string();
@@ -58,12 +61,13 @@ pub fn package(items: &[Item<'_>]) -> Vec<u8> {
     zip.finish().unwrap().into_inner()
 }
 
-/// A real `.conda` file, in which `change` gives each file its content.
+/// Repacks a real `.conda` package. `change` gets the path and the content of each file, and
+/// returns the new content.
 pub fn rewritten(package: &[u8], change: impl Fn(&str, Vec<u8>) -> Vec<u8>) -> Vec<u8> {
-    let mut from = zip::ZipArchive::new(Cursor::new(package)).unwrap();
+    let mut original = zip::ZipArchive::new(Cursor::new(package)).unwrap();
     let mut zip = zip::ZipWriter::new(Cursor::new(vec![]));
-    for index in 0..from.len() {
-        let member = from.by_index(index).unwrap();
+    for index in 0..original.len() {
+        let member = original.by_index(index).unwrap();
         let name = String::from_utf8_lossy(member.name_raw()).into_owned();
         if name.ends_with(".tar.zst") {
             let tar = rewritten_tar(&zstd::decode_all(member).unwrap(), &change);
@@ -76,9 +80,9 @@ pub fn rewritten(package: &[u8], change: impl Fn(&str, Vec<u8>) -> Vec<u8>) -> V
     zip.finish().unwrap().into_inner()
 }
 
-fn rewritten_tar(from: &[u8], change: &dyn Fn(&str, Vec<u8>) -> Vec<u8>) -> Vec<u8> {
+fn rewritten_tar(original: &[u8], change: &dyn Fn(&str, Vec<u8>) -> Vec<u8>) -> Vec<u8> {
     let mut tar = tar::Builder::new(vec![]);
-    for entry in tar::Archive::new(from).entries().unwrap() {
+    for entry in tar::Archive::new(original).entries().unwrap() {
         let mut entry = entry.unwrap();
         let mut header = entry.header().clone();
         let path = entry.path().unwrap().to_string_lossy().into_owned();
@@ -93,14 +97,14 @@ fn rewritten_tar(from: &[u8], change: &dyn Fn(&str, Vec<u8>) -> Vec<u8>) -> Vec<
 
 /// Replaces a text in a program by one of the same length.
 pub fn replaced(mut program: Vec<u8>, old: &str, new: &str) -> Vec<u8> {
-    let places: Vec<usize> = memchr::memmem::find_iter(&program, old).collect();
-    for at in places {
-        program[at..at + old.len()].copy_from_slice(new.as_bytes());
+    let offsets: Vec<usize> = memchr::memmem::find_iter(&program, old).collect();
+    for offset in offsets {
+        program[offset..offset + old.len()].copy_from_slice(new.as_bytes());
     }
     program
 }
 
-/// The build `tool` of one package, which is at `noarch/tool.conda`.
+/// Returns the catalogue entry `tool`, whose only package is at `noarch/tool.conda`.
 pub fn build(package: &[u8]) -> Build {
     let file = serde_json::json!({ "path": "noarch/tool.conda", "size": package.len(), "sha256": hex::encode(Sha256::digest(package)) });
     let entry = serde_json::json!([{ "name": "tool", "title": "Tool", "version": "1.0", "arch": ARCH, "disk_bytes": 1, "files": [file] }]);
@@ -109,7 +113,7 @@ pub fn build(package: &[u8]) -> Build {
     catalogue.builds.remove(0)
 }
 
-/// Puts the package into the cache.
+/// Puts the package into the cache, and returns its build.
 pub fn cached(package: &[u8], cache: &Cache) -> Build {
     let build = build(package);
     let mut file = cache.begin().unwrap();
@@ -118,6 +122,7 @@ pub fn cached(package: &[u8], cache: &Cache) -> Build {
     build
 }
 
+/// Returns an offline bundle that contains the package.
 pub fn bundle(package: &[u8]) -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
     let mut bundle = vec![];
@@ -126,23 +131,26 @@ pub fn bundle(package: &[u8]) -> Vec<u8> {
     bundle
 }
 
+/// The ways in which a [`Mirror`] can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     None,
-    /// Each answer ends after half of the file's size.
+    /// Each response ends after half of the file's size.
     Cut,
-    /// The same, and ranges are not known: no attempt gets further.
+    /// Responses end early too, and range requests are ignored, so no retry gets further.
     CutWithoutRanges,
-    /// Half of the file, and then nothing for as long as the client waits.
+    /// The mirror sends half of the file, and then waits until the client disconnects.
     Stall,
+    /// The last byte of each response is wrong.
     WrongByte,
     Status(u16),
 }
 
-/// Serves files below `/conda-forge/`, also as a proxy is asked for them.
+/// An HTTP server for the files below `/conda-forge/`. It also accepts proxy requests for them.
 pub struct Mirror {
     pub url: String,
     files: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
+    /// The current fault, and the first line of each request so far.
     state: Arc<Mutex<(Fault, Vec<String>)>>,
 }
 
@@ -160,7 +168,7 @@ impl Mirror {
             for client in listener.incoming().flatten() {
                 let files = files.clone();
                 let state = state.clone();
-                std::thread::spawn(move || answer(client, &files, &state));
+                std::thread::spawn(move || respond(client, &files, &state));
             }
         });
         mirror
@@ -175,13 +183,13 @@ impl Mirror {
         self.state.lock().0 = fault;
     }
 
-    /// The first line of each.
+    /// Returns the first line of each request so far.
     pub fn requests(&self) -> Vec<String> {
         self.state.lock().1.clone()
     }
 }
 
-fn answer(
+fn respond(
     mut client: TcpStream,
     files: &Mutex<BTreeMap<String, Vec<u8>>>,
     state: &Mutex<(Fault, Vec<String>)>,

@@ -11,21 +11,21 @@ use std::{
     process::Command,
 };
 
-/// Mounted at [`Disk::path`] and gone with the value.
+/// A file system that is mounted at [`Disk::path`] until the value is dropped.
 pub struct Disk {
     dir: tempfile::TempDir,
 }
 
 impl Disk {
-    /// `kind` as `mkfs` names it. `None`, with a line that says so, where this machine cannot mount
-    /// one.
+    /// Creates and mounts a file system of the `mkfs` type `kind`. If this machine cannot mount
+    /// one, the test is reported as skipped and `None` is returned.
     pub fn mount(kind: &str, mebibytes: u64) -> Option<Disk> {
         let options: &[&str] = if kind == "ext4" { &["-q", "-F"] } else { &["-q"] };
         Disk::mount_with(kind, mebibytes, options, None)
     }
 
-    /// Like a thin volume, it has less room than it reports; see [`Disk::use_up_room`]. It has no
-    /// journal, whose failure would make it read-only: only `fsync` tells of a write that was lost.
+    /// Mounts a thin volume, which has less space than it reports; see [`Disk::use_up_room`]. It
+    /// has no journal, whose failure would make it read-only, so only `fsync` reports a lost write.
     pub fn thin(mebibytes: u64, room_mebibytes: u64) -> Option<Disk> {
         Disk::mount_with(
             "ext4",
@@ -35,15 +35,15 @@ impl Disk {
         )
     }
 
-    /// From now on, new data on a thin disk is accepted, and fails when it is written back.
+    /// Fills the backing store of a thin disk. New data is still accepted, and fails on writeback.
     pub fn use_up_room(&self) {
         let mut filler =
-            std::fs::File::create(self.below().join("filler")).expect("the disk is thin");
+            std::fs::File::create(self.backing_dir().join("filler")).expect("the disk is thin");
         while filler.write_all(&[1; 4096]).is_ok() {}
     }
 
-    /// Where the image is.
-    fn below(&self) -> PathBuf {
+    /// Returns the directory that holds the image file.
+    fn backing_dir(&self) -> PathBuf {
         self.dir.path().join("below")
     }
 
@@ -57,26 +57,27 @@ impl Disk {
             return skipped(kind, "only root may mount");
         }
         let disk = Disk { dir: tempfile::tempdir().ok()? };
-        std::fs::create_dir(disk.below()).ok()?;
+        std::fs::create_dir(disk.backing_dir()).ok()?;
         if let Some(room) = room_mebibytes
-            && let Err(why) = run(Command::new("mount")
+            && let Err(reason) = run(Command::new("mount")
                 .args(["-t", "tmpfs", "-o", &format!("size={room}m"), "tmpfs"])
-                .arg(disk.below()))
+                .arg(disk.backing_dir()))
         {
-            return skipped(kind, &why);
+            return skipped(kind, &reason);
         }
-        let image = disk.below().join("image");
-        let made = std::fs::File::create(&image).and_then(|f| f.set_len(mebibytes << 20));
-        if let Err(e) = made.and_then(|()| std::fs::create_dir(disk.path())) {
+        let image = disk.backing_dir().join("image");
+        let created = std::fs::File::create(&image).and_then(|f| f.set_len(mebibytes << 20));
+        if let Err(e) = created.and_then(|()| std::fs::create_dir(disk.path())) {
             return skipped(kind, &e.to_string());
         }
-        if let Err(why) = run(Command::new(format!("/sbin/mkfs.{kind}")).args(options).arg(&image))
+        if let Err(reason) =
+            run(Command::new(format!("/sbin/mkfs.{kind}")).args(options).arg(&image))
         {
-            return skipped(kind, &format!("scripts/setup.sh test installs mkfs.{kind}: {why}"));
+            return skipped(kind, &format!("scripts/setup.sh test installs mkfs.{kind}: {reason}"));
         }
         match run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path())) {
             Ok(()) => Some(disk),
-            Err(why) => skipped(kind, &why),
+            Err(reason) => skipped(kind, &reason),
         }
     }
 
@@ -84,12 +85,12 @@ impl Disk {
         self.dir.path().join("m")
     }
 
-    /// Bytes that are left, after everything written has reached the disk.
+    /// Syncs the file system, and returns its free bytes.
     pub fn free(&self) -> u64 {
         let _ = run(Command::new("sync").arg("-f").arg(self.path()));
-        let said = Command::new("df").args(["--output=avail", "-B1"]).arg(self.path()).output();
+        let output = Command::new("df").args(["--output=avail", "-B1"]).arg(self.path()).output();
         let text =
-            said.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default();
+            output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default();
         text.split_whitespace().last().and_then(|n| n.parse().ok()).unwrap_or(0)
     }
 }
@@ -97,7 +98,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         unmount(&self.path());
-        unmount(&self.below());
+        unmount(&self.backing_dir());
     }
 }
 
@@ -105,7 +106,7 @@ fn unmount(path: &Path) {
     for _ in 0..50 {
         match run(Command::new("umount").arg(path)) {
             Ok(()) => return,
-            Err(why) if why.contains("not mounted") => return,
+            Err(reason) if reason.contains("not mounted") => return,
             Err(_) => std::thread::sleep(std::time::Duration::from_millis(100)),
         }
     }
@@ -118,8 +119,8 @@ fn is_root() -> bool {
     std::fs::metadata(Path::new("/proc/self")).is_ok_and(|m| m.uid() == 0)
 }
 
-fn skipped(kind: &str, why: &str) -> Option<Disk> {
-    crate::skipped(&format!("{kind} on a loop device: {}", why.trim()));
+fn skipped(kind: &str, reason: &str) -> Option<Disk> {
+    crate::skipped(&format!("{kind} on a loop device: {}", reason.trim()));
     None
 }
 

@@ -23,12 +23,12 @@ impl FakeEndpoint {
         FakeEndpoint { faults, routes: Mutex::default() }
     }
 
-    /// What is in force.
+    /// Returns the current route of each cluster.
     pub fn routes(&self) -> BTreeMap<ClusterId, ClusterRoute> {
         self.routes.lock().clone()
     }
 
-    pub(crate) fn put_back(&self, routes: BTreeMap<ClusterId, ClusterRoute>) {
+    pub(crate) fn restore(&self, routes: BTreeMap<ClusterId, ClusterRoute>) {
         *self.routes.lock() = routes;
     }
 }
@@ -75,7 +75,7 @@ impl GatewayControl for FakeEndpoint {
         {
             let mut routes = self.routes.lock();
             match routes.get(&route.cluster) {
-                Some(now) if now.generation > route.generation => {
+                Some(current) if current.generation > route.generation => {
                     return Err(Error::conflict(
                         ErrorCode::StaleGeneration,
                         "a newer route is in force",
@@ -99,7 +99,7 @@ impl GatewayControl for FakeEndpoint {
         Ok(self.routes.lock().values().map(|r| (r.cluster.to_string(), status(r))).collect())
     }
 
-    /// Nobody else lives in this world.
+    /// No other program listens in the fake world.
     async fn foreign_listener(
         &self,
         _address: SocketAddr,

@@ -79,33 +79,33 @@ pub struct FakeEngine {
     style: Style,
     faults: Faults,
     runtime: Arc<FakeRuntime>,
-    /// One look or write at a time: files are read and written whole.
-    world: Arc<Mutex<()>>,
+    /// Serializes access to the files, which are read and written whole.
+    files_lock: Arc<Mutex<()>>,
 }
 
-/// The newer one stands behind the older, so that clusters are made with that.
+/// The installed versions. The older one is first, so that new clusters use it.
 const VERSIONS: [&str; 2] = ["3.1.4", "4.0.1"];
 const PROGRAM: &str = "/fake/bin";
-/// What keeps a process from taking writes.
+/// The keys in a process's memory that block writes.
 pub const PAUSES: [&str; 4] = ["paused", HELD, REFUSES, failures::HANGS];
-/// In a process's memory while it lets no client in.
+/// The key in a process's memory while it refuses clients.
 const REFUSES: &str = "refuses clients";
-/// While it is there, only an isolated start is right.
+/// A marker file of an unfinished restore. While it exists, the server may only start isolated.
 const RECOVERY: &str = "recovery";
 
-/// Two engines on one runtime: one of each style.
-pub fn both(runtime: &Arc<FakeRuntime>, faults: &Faults) -> [Arc<FakeEngine>; 2] {
-    let world = Arc::new(Mutex::new(()));
+/// Installs one engine of each style on the runtime.
+pub fn create_engines(runtime: &Arc<FakeRuntime>, faults: &Faults) -> [Arc<FakeEngine>; 2] {
+    let files_lock = Arc::new(Mutex::new(()));
     [Style::Pausing, Style::Halting].map(|style| {
         let engine = FakeEngine {
             style,
             faults: faults.clone(),
             runtime: Arc::clone(runtime),
-            world: Arc::clone(&world),
+            files_lock: Arc::clone(&files_lock),
         };
         let machine = Arc::downgrade(runtime);
         let program = move |spec: &InstanceSpec| match machine.upgrade() {
-            Some(machine) => comes_up(&machine, spec),
+            Some(machine) => check_start(&machine, spec),
             None => Err("no machine".into()),
         };
         runtime.install(engine.program(), Arc::new(program));
@@ -113,11 +113,11 @@ pub fn both(runtime: &Arc<FakeRuntime>, faults: &Faults) -> [Arc<FakeEngine>; 2]
     })
 }
 
-/// Whether a server started like this serves: its data must be there and whole, its address free.
-fn comes_up(machine: &FakeRuntime, spec: &InstanceSpec) -> Result<(), String> {
+/// Fails unless a server with this spec can start: its data must be complete and its address free.
+fn check_start(machine: &FakeRuntime, spec: &InstanceSpec) -> Result<(), String> {
     let data = PathBuf::from(fake_runtime::argument(spec, "--data").unwrap_or_default());
     read_db(&data).map_err(|e| format!("no database in {}: {e}", data.display()))?;
-    fake_settings::fit(spec)?;
+    fake_settings::check_limits(spec)?;
     failures::refuse_broken(&data)?;
     let address = fake_runtime::argument(spec, "--listen");
     if address.is_some() && data.join(RECOVERY).exists() {
@@ -133,17 +133,17 @@ fn comes_up(machine: &FakeRuntime, spec: &InstanceSpec) -> Result<(), String> {
     Ok(())
 }
 
-/// A running server of this engine and what it serves.
+/// A running server of this engine.
 struct Server {
     id: InstanceId,
     data: PathBuf,
     paused: bool,
     starting: bool,
-    /// Reaches nobody, whoever its data says it replicated from.
+    /// Whether the server has no network, so that it does not replicate even if it has an upstream.
     isolated: bool,
-    /// One of several that all take writes.
+    /// Whether the server is a node of a multi-primary cluster.
     is_member: bool,
-    /// Its cluster, if that is sharded.
+    /// The server's cluster, if that is sharded.
     shard_of: Option<String>,
 }
 
@@ -161,31 +161,34 @@ impl FakeEngine {
 
     /// Writes one row as a client of that node would.
     pub fn write(&self, node: &NodeId, row: &str) -> Result<()> {
-        let _world = self.world.lock();
-        let server = self.redirect(self.serving(node)?, row)?;
+        let _guard = self.files_lock.lock();
+        let server = self.redirect(self.server_of(node)?, row)?;
         let db = read_db(&server.data)?;
         self.replicate()?;
-        if db.upstream.is_some() || server.paused || server.is_member && !self.belongs(&server.id) {
+        if db.upstream.is_some()
+            || server.paused
+            || server.is_member && !self.is_active_member(&server.id)
+        {
             return Err(Error::conflict("read_only".into(), format!("{node} takes no writes")));
         }
         append_to_log(&server.data, row)?;
         self.replicate()
     }
 
-    /// The rows a client of that node sees.
+    /// Returns the rows that a client of the node sees.
     pub fn read(&self, node: &NodeId) -> Result<Vec<String>> {
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         self.replicate()?;
-        Ok(read_log(&self.serving(node)?.data))
+        Ok(read_log(&self.server_of(node)?.data))
     }
 
-    /// Whether a client of that node gets in.
+    /// Returns whether the node accepts this login.
     pub fn log_in(&self, node: &NodeId, user: &str, password: &str) -> Result<bool> {
-        let db = read_db(&self.serving(node)?.data)?;
+        let db = read_db(&self.server_of(node)?.data)?;
         Ok(db.accounts.get(user).is_some_and(|p| p == password))
     }
 
-    fn serving(&self, node: &NodeId) -> Result<Server> {
+    fn server_of(&self, node: &NodeId) -> Result<Server> {
         let id = InstanceId(node.to_string());
         self.servers().into_iter().find(|s| s.id == id).ok_or_else(|| {
             Error::unavailable("connect".into(), format!("{node}: connection refused"))
@@ -195,25 +198,25 @@ impl FakeEngine {
     fn servers(&self) -> Vec<Server> {
         let program = self.program();
         let startup = self.faults.delay_of("engine.startup");
-        let of = |(id, p): (InstanceId, fake_runtime::Process)| {
-            let ours = failures::works(&p) && p.spec.program == program;
-            let data = PathBuf::from(p.argument("--data")?);
-            let isolated = p.argument("--listen").is_none();
-            let paused = PAUSES.iter().any(|key| p.memory.contains_key(*key));
-            let starting = p.since.elapsed() < startup;
-            let is_member = p.argument(GROUP).is_some();
-            let shard_of = p.argument(shards::SHARD_OF).map(String::from);
-            ours.then_some(Server { id, data, paused, starting, isolated, is_member, shard_of })
+        let to_server = |(id, process): (InstanceId, fake_runtime::Process)| {
+            let is_ours = failures::is_responsive(&process) && process.spec.program == program;
+            let data = PathBuf::from(process.argument("--data")?);
+            let isolated = process.argument("--listen").is_none();
+            let paused = PAUSES.iter().any(|key| process.memory.contains_key(*key));
+            let starting = process.since.elapsed() < startup;
+            let is_member = process.argument(GROUP).is_some();
+            let shard_of = process.argument(shards::SHARD_OF).map(String::from);
+            is_ours.then_some(Server { id, data, paused, starting, isolated, is_member, shard_of })
         };
-        self.runtime.processes().into_iter().filter_map(of).collect()
+        self.runtime.processes().into_iter().filter_map(to_server).collect()
     }
 
     fn server_on(&self, data: &Path) -> Option<Server> {
         self.servers().into_iter().find(|s| s.data == data)
     }
 
-    fn listening(&self, upstream: &ClusterPeer) -> Option<Server> {
-        let address = listen(upstream.address, upstream.port);
+    fn server_at(&self, upstream: &ClusterPeer) -> Option<Server> {
+        let address = listen_address(upstream.address, upstream.port);
         let found = self
             .runtime
             .processes()
@@ -222,29 +225,31 @@ impl FakeEngine {
         found.and_then(|(id, _)| self.servers().into_iter().find(|s| s.id == id))
     }
 
-    /// Brings every running replica to where its running upstream is. Chains need a turn a link.
+    /// Copies to each running replica the rows of its running upstream. A chain needs one pass for
+    /// each link.
     fn replicate(&self) -> Result<()> {
         if self.faults.is_on("engine.replication_stopped") {
             return Ok(());
         }
-        self.gather()?;
+        self.sync_members()?;
         let servers = self.servers();
         for _ in 0..servers.len() {
             for server in servers.iter().filter(|s| !s.isolated) {
                 let mut db = read_db(&server.data)?;
-                let Some(source) = db.upstream.as_ref().and_then(|u| self.listening(u)) else {
+                let Some(source) = db.upstream.as_ref().and_then(|u| self.server_at(u)) else {
                     continue;
                 };
                 let rows = read_log(&server.data);
-                let theirs = read_log(&source.data);
+                let upstream_rows = read_log(&source.data);
                 // Rows leave a shard when their slot moves.
-                if theirs.starts_with(&rows) || server.shard_of.is_some() {
+                if upstream_rows.starts_with(&rows) || server.shard_of.is_some() {
                     let upstream = read_db(&source.data)?;
-                    if rows != theirs {
-                        write_log(&server.data, &theirs)?;
+                    if rows != upstream_rows {
+                        write_log(&server.data, &upstream_rows)?;
                     }
-                    (db.history, db.timeline, db.name) =
-                        (upstream.history, upstream.timeline, upstream.name);
+                    db.history = upstream.history;
+                    db.timeline = upstream.timeline;
+                    db.name = upstream.name;
                     db.hash_slots = upstream.hash_slots;
                     if self.style == Style::Halting {
                         db.accounts = upstream.accounts;
@@ -256,35 +261,38 @@ impl FakeEngine {
         Ok(())
     }
 
-    /// Whether the link of a replica is up: its upstream runs and its own log is no other history.
-    fn linked(&self, data: &Path, upstream: &ClusterPeer) -> Option<u64> {
-        let source = self.listening(upstream)?;
+    /// Returns how many rows a replica is behind, or `None` if its upstream is down or has another
+    /// history.
+    fn replica_lag(&self, data: &Path, upstream: &ClusterPeer) -> Option<u64> {
+        let source = self.server_at(upstream)?;
         let rows = read_log(data);
-        let theirs = read_log(&source.data);
-        theirs.starts_with(&rows).then(|| (theirs.len() - rows.len()) as u64)
+        let upstream_rows = read_log(&source.data);
+        upstream_rows.starts_with(&rows).then(|| (upstream_rows.len() - rows.len()) as u64)
     }
 
     fn observe(&self, node: &Node, now: Time) -> Result<NodeObservation> {
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         self.replicate()?;
         let Some(server) = self.server_on(&node.paths.data) else {
-            return Ok(failures::without_answer(node, now));
+            return Ok(failures::observe_unresponsive(node, now));
         };
         let db = read_db(&server.data)?;
-        let lag = db.upstream.as_ref().map(|u| self.linked(&server.data, u));
-        let mut seen = NodeObservation::unknown(now, "");
-        seen.detail = (lag == Some(None))
+        let lag = db.upstream.as_ref().map(|u| self.replica_lag(&server.data, u));
+        let mut observation = NodeObservation::unknown(now, "");
+        observation.detail = (lag == Some(None))
             .then(|| "its upstream does not answer or has another history".into());
-        seen.state = if server.starting { EngineState::Starting } else { EngineState::Ready };
-        seen.role = Some(if db.upstream.is_some() { NodeRole::Replica } else { NodeRole::Primary });
-        seen.position = Some(position_of(&db, log_length(&server.data)));
-        seen.link_up = lag.map(|l| l.is_some());
-        seen.lag_bytes = lag.flatten();
-        seen.connections = Some(0);
-        seen.replicas = self.followers(node);
-        seen.shard = shards::state(&server, &db);
-        seen.pending_settings = self.waiting(&server.id, node);
-        Ok(seen)
+        observation.state =
+            if server.starting { EngineState::Starting } else { EngineState::Ready };
+        observation.role =
+            Some(if db.upstream.is_some() { NodeRole::Replica } else { NodeRole::Primary });
+        observation.position = Some(position_of(&db, log_length(&server.data)));
+        observation.link_up = lag.map(|l| l.is_some());
+        observation.lag_bytes = lag.flatten();
+        observation.connections = Some(0);
+        observation.replicas = self.followers(node);
+        observation.shard = shards::state(&server, &db);
+        observation.pending_settings = self.pending_settings(&server.id, node);
+        Ok(observation)
     }
 
     fn followers(&self, node: &Node) -> Vec<String> {
@@ -298,9 +306,9 @@ impl FakeEngine {
         self.servers().iter().filter_map(follows).collect()
     }
 
-    /// Changes `db.json` of a node, running or not.
+    /// Changes `db.json` of a node, whether it runs or not.
     fn change(&self, data: &Path, change: impl FnOnce(&mut Database)) -> Result<()> {
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         let mut db = read_db(data)?;
         change(&mut db);
         write_db(data, &db)?;
@@ -312,7 +320,7 @@ impl FakeEngine {
         upstream: &ClusterPeer,
         change: impl FnOnce(&mut Database),
     ) -> Result<()> {
-        match self.listening(upstream) {
+        match self.server_at(upstream) {
             Some(source) => self.change(&source.data, change),
             None => Err(Error::unavailable(
                 ErrorCode::Upstream,
@@ -322,21 +330,21 @@ impl FakeEngine {
     }
 }
 
-fn listen(address: std::net::IpAddr, port: u16) -> String {
+fn listen_address(address: std::net::IpAddr, port: u16) -> String {
     std::net::SocketAddr::new(address, port).to_string()
 }
 
-/// Accounts of a new database of this plan.
+/// Returns the password of each enabled account in the node's plan.
 fn accounts_of(node: &Node) -> BTreeMap<String, String> {
-    let a = &node.plan.accounts;
-    let others = a
+    let accounts = &node.plan.accounts;
+    let others = accounts
         .users
         .iter()
         .filter(|other| !other.user.disabled)
         .map(|other| (other.user.name.as_str(), &other.password));
     others
-        .chain([(a.user.user.as_str(), &a.user.password), ("admin", &a.admin)])
-        .map(|(u, p)| (u.into(), p.reveal().into()))
+        .chain([(accounts.user.user.as_str(), &accounts.user.password), ("admin", &accounts.admin)])
+        .map(|(user, password)| (user.into(), password.reveal().into()))
         .collect()
 }
 
@@ -370,13 +378,13 @@ impl Engine for FakeEngine {
         if self.faults.before("engine.discover").await.is_err() {
             return vec![];
         }
-        let one = |version: &str| InstalledEngine {
+        let installed = |version: &str| InstalledEngine {
             version: version.into(),
             bin_dir: PROGRAM.into(),
             user: None,
             env: BTreeMap::new(),
         };
-        VERSIONS.map(one).into()
+        VERSIONS.map(installed).into()
     }
 
     async fn probe(&self, node: &Node, now: Time) -> NodeObservation {
@@ -461,7 +469,7 @@ impl mainstay_drivers::engine::ManagedServer for FakeEngine {
         let mut args = vec!["--data".into(), node.paths.data.to_string_lossy().into_owned()];
         match node.exposure {
             Exposure::Served => {
-                args.extend(["--listen".into(), listen(node.plan.address, node.plan.port)])
+                args.extend(["--listen".into(), listen_address(node.plan.address, node.plan.port)])
             }
             Exposure::Isolated => args.push("--isolated".into()),
         }
@@ -516,18 +524,20 @@ impl AssertionQueries for FakeEngine {
         "`count`, or the beginning of rows"
     }
 
-    async fn run_query(&self, node: &Node, question: &str, _: Duration) -> Result<String> {
+    async fn run_query(&self, node: &Node, query: &str, _: Duration) -> Result<String> {
         self.faults.before("engine.ask").await?;
         let server = self
             .server_on(&node.paths.data)
             .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let rows = read_log(&server.data);
-        match question {
+        match query {
             "count" => Ok(rows.len().to_string()),
             "?" => Err(Error::failed(ErrorCode::EngineRefused, "what is that?")),
-            begin => {
-                Ok(rows.into_iter().filter(|r| r.starts_with(begin)).collect::<Vec<_>>().join("\n"))
-            }
+            prefix => Ok(rows
+                .into_iter()
+                .filter(|r| r.starts_with(prefix))
+                .collect::<Vec<_>>()
+                .join("\n")),
         }
     }
 }

@@ -9,33 +9,34 @@ use mainstay_model::{Error, ErrorCode, Result, Time, notification::Notification}
 use parking_lot::Mutex;
 use std::{net::SocketAddr, sync::Arc};
 
+/// The behaviour of the channels whose URL is `ok`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mood {
     #[default]
     Fine,
-    /// The server does not respond.
+    /// The server is unreachable.
     Away,
-    /// Takes messages and never says so.
+    /// The server receives messages and never acknowledges them.
     Mute,
-    /// Takes messages for all recipients but one.
+    /// The server accepts messages for all recipients but one.
     RefusesOne,
 }
 
 #[derive(Default)]
 pub struct FakeNotifiers {
     sent: Arc<Mutex<Vec<(String, Notification)>>>,
-    mood: Arc<Mutex<Mood>>,
+    behavior: Arc<Mutex<Mood>>,
 }
 
-struct Fake {
+struct FakeNotifier {
     name: String,
-    does: String,
+    url: String,
     sent: Arc<Mutex<Vec<(String, Notification)>>>,
-    mood: Arc<Mutex<Mood>>,
+    behavior: Arc<Mutex<Mood>>,
 }
 
 impl FakeNotifiers {
-    /// What arrived at the notifier of this name, in order.
+    /// Returns the messages that the notifier `name` has received, in order.
     pub fn sent(&self, name: &str) -> Vec<Notification> {
         self.sent
             .lock()
@@ -45,9 +46,9 @@ impl FakeNotifiers {
             .collect()
     }
 
-    /// How those that are `ok` are from now on.
-    pub fn are(&self, mood: Mood) {
-        *self.mood.lock() = mood;
+    /// Sets the behaviour of all channels whose URL is `ok`.
+    pub fn are(&self, behavior: Mood) {
+        *self.behavior.lock() = behavior;
     }
 }
 
@@ -63,23 +64,23 @@ impl NotifierFactory for FakeNotifiers {
         if hook.url == "retired" {
             return Err(Error::invalid("url", "this URL is retired"));
         }
-        Ok(Arc::new(Fake {
+        Ok(Arc::new(FakeNotifier {
             name: spec.name.clone(),
-            does: hook.url.clone(),
+            url: hook.url.clone(),
             sent: self.sent.clone(),
-            mood: self.mood.clone(),
+            behavior: self.behavior.clone(),
         }))
     }
 }
 
 #[async_trait]
-impl Notifier for Fake {
+impl Notifier for FakeNotifier {
     fn name(&self) -> &str {
         &self.name
     }
 
     fn target(&self) -> String {
-        format!("fake that is {}", self.does)
+        format!("fake that is {}", self.url)
     }
 
     async fn check(&self) -> Result<()> {
@@ -87,26 +88,26 @@ impl Notifier for Fake {
     }
 
     async fn send(&self, notice: &Notification, _: Time) -> Result<SendReceipt> {
-        match self.does.as_str() {
+        match self.url.as_str() {
             "hangs" => std::future::pending().await,
             "refuses" => Err(Error::failed(ErrorCode::Refused, "it does not want that")),
-            _ => self.hear(notice).await,
+            _ => self.receive(notice).await,
         }
     }
 }
 
-impl Fake {
-    async fn hear(&self, notice: &Notification) -> Result<SendReceipt> {
-        let mood = *self.mood.lock();
-        if mood == Mood::Away {
+impl FakeNotifier {
+    async fn receive(&self, notice: &Notification) -> Result<SendReceipt> {
+        let behavior = *self.behavior.lock();
+        if behavior == Mood::Away {
             return Err(Error::unavailable("away".into(), "nobody answers"));
         }
         self.sent.lock().push((self.name.clone(), notice.clone()));
-        if mood == Mood::Mute {
+        if behavior == Mood::Mute {
             std::future::pending::<()>().await;
         }
         let refusals = Vec::from_iter(
-            (mood == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()),
+            (behavior == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()),
         );
         Ok(SendReceipt { response: "taken".into(), refusals })
     }

@@ -27,7 +27,7 @@ use std::{
 };
 use tokio::sync::broadcast;
 
-/// Says whether a program started like this comes up; an error is its last line.
+/// Decides whether a process with this spec starts. An error becomes the last line of its log.
 pub type Program = Arc<dyn Fn(&InstanceSpec) -> Result<(), String> + Send + Sync>;
 
 pub struct FakeRuntime {
@@ -45,7 +45,7 @@ struct Machine {
     disk_free_bytes: u64,
 }
 
-/// One row of the table.
+/// A row of the process table.
 #[derive(Clone)]
 pub struct Process {
     pub spec: InstanceSpec,
@@ -55,7 +55,7 @@ pub struct Process {
     pub restarted: u32,
     pub crashes: u32,
     pub crash: Option<Crash>,
-    /// What a process knows and its disk does not: gone when it ends.
+    /// The in-memory state of the process, which is lost when it exits.
     pub memory: BTreeMap<String, String>,
     started_at: Time,
 }
@@ -65,16 +65,16 @@ impl Process {
         self.state == InstanceState::Running
     }
 
-    /// The value after an argument of this name.
+    /// Returns the value that follows the argument `name`.
     pub fn argument(&self, name: &str) -> Option<&str> {
         argument(&self.spec, name)
     }
 }
 
-/// The value after an argument of this name.
+/// Returns the value that follows the argument `name`.
 pub fn argument<'a>(spec: &'a InstanceSpec, name: &str) -> Option<&'a str> {
-    let at = spec.args.iter().position(|a| a == name)?;
-    spec.args.get(at + 1).map(String::as_str)
+    let index = spec.args.iter().position(|arg| arg == name)?;
+    spec.args.get(index + 1).map(String::as_str)
 }
 
 impl FakeRuntime {
@@ -94,7 +94,7 @@ impl FakeRuntime {
         }
     }
 
-    /// Puts a program on the machine.
+    /// Installs `program` at `path`.
     pub fn install(&self, path: impl Into<PathBuf>, program: Program) {
         self.machine.lock().programs.insert(path.into(), program);
     }
@@ -103,11 +103,11 @@ impl FakeRuntime {
         self.machine.lock().processes.clone()
     }
 
-    pub(crate) fn put_back(&self, processes: BTreeMap<InstanceId, Process>) {
+    pub(crate) fn restore(&self, processes: BTreeMap<InstanceId, Process>) {
         self.machine.lock().processes = processes;
     }
 
-    /// Changes what a running process has in memory.
+    /// Sets `key` in the memory of a running process, or removes it if `value` is `None`.
     pub fn remember(&self, id: &InstanceId, key: &str, value: Option<&str>) {
         if let Some(process) = self.machine.lock().processes.get_mut(id).filter(|p| p.runs()) {
             match value {
@@ -121,7 +121,7 @@ impl FakeRuntime {
         self.machine.lock().disk_free_bytes = bytes;
     }
 
-    /// kill -9 from outside. It is started again as often as its spec allows.
+    /// Simulates `kill -9`. The process is restarted if its spec allows another restart.
     pub fn crash(&self, id: &InstanceId) {
         if let Some(process) = self.kill(id) {
             self.restart(id, process);
@@ -136,12 +136,9 @@ impl FakeRuntime {
             Some(guard) => guard.veto_reason(id).await,
             None => None,
         };
-        let has_changed = self
-            .machine
-            .lock()
-            .processes
-            .get(id)
-            .is_none_or(|now| now.pid != process.pid || now.state == InstanceState::Stopped);
+        let has_changed = self.machine.lock().processes.get(id).is_none_or(|current| {
+            current.pid != process.pid || current.state == InstanceState::Stopped
+        });
         match veto {
             _ if has_changed => {}
             Some(detail) => self.set_state(id, InstanceState::Crashed { detail }),
@@ -149,7 +146,7 @@ impl FakeRuntime {
         }
     }
 
-    /// Returns the process if its spec allows another restart.
+    /// Marks the process as crashed, and returns it if its spec allows another restart.
     fn kill(&self, id: &InstanceId) -> Option<Process> {
         let detail = "signal 9";
         let process = {
@@ -172,7 +169,7 @@ impl FakeRuntime {
         let _ = self.events.send(InstanceEvent::Restarted { id: id.clone() });
     }
 
-    /// The machine went down and came up again: nothing runs.
+    /// Simulates a reboot, after which no process runs.
     pub fn reboot(&self) {
         let mut machine = self.machine.lock();
         machine.boots += 1;
@@ -191,24 +188,24 @@ impl FakeRuntime {
 
     fn start(&self, id: &InstanceId, spec: InstanceSpec, restarted: u32) {
         let program = self.machine.lock().programs.get(&spec.program).cloned();
-        // Its own former life does not stand in its way.
+        // The previous process of this instance must not count as a user of its address or data.
         self.set_state(id, InstanceState::Stopped);
-        let up = program.map_or_else(
+        let started = program.map_or_else(
             || Err(format!("{}: no such program", spec.program.display())),
             |program| program(&spec),
         );
-        // One that does not come up has used up all its restarts at once.
-        let (line, state, restarted, ended) = match up {
+        // A process that fails to start uses up all its restarts at once.
+        let (line, state, restarted, new_crashes) = match started {
             Ok(()) => ("ready".to_string(), InstanceState::Running, restarted, 0),
-            Err(why) => {
+            Err(reason) => {
                 let state = InstanceState::Crashed { detail: "exit status 1".into() };
-                (format!("fatal: {why}"), state, spec.restarts, spec.restarts - restarted + 1)
+                (format!("fatal: {reason}"), state, spec.restarts, spec.restarts - restarted + 1)
             }
         };
         append(&spec.log_file, &line);
         let mut machine = self.machine.lock();
         machine.next_pid += 1;
-        let crashes = machine.processes.get(id).map_or(0, |p| p.crashes) + ended;
+        let crashes = machine.processes.get(id).map_or(0, |p| p.crashes) + new_crashes;
         let pid = machine.next_pid;
         let crash = machine.processes.get(id).and_then(|p| p.crash.clone());
         let process = Process {
@@ -227,16 +224,16 @@ impl FakeRuntime {
 
     fn instance(&self, id: &InstanceId) -> InstanceStatus {
         match self.machine.lock().processes.get(id) {
-            Some(p) => InstanceStatus {
+            Some(process) => InstanceStatus {
                 id: id.clone(),
-                state: p.state.clone(),
-                pid: p.runs().then_some(p.pid),
-                started_at: p.runs().then_some(p.started_at),
-                restarted: p.restarted,
-                crashes: p.crashes,
-                is_offline: p.runs() && p.spec.offline,
-                is_sandboxed: p.spec.sandbox.is_some(),
-                crash: p.crash.clone(),
+                state: process.state.clone(),
+                pid: process.runs().then_some(process.pid),
+                started_at: process.runs().then_some(process.started_at),
+                restarted: process.restarted,
+                crashes: process.crashes,
+                is_offline: process.runs() && process.spec.offline,
+                is_sandboxed: process.spec.sandbox.is_some(),
+                crash: process.crash.clone(),
             },
             None => InstanceStatus {
                 id: id.clone(),
@@ -268,9 +265,9 @@ impl Runtime for FakeRuntime {
 
     async fn ensure_running(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<InstanceStatus> {
         self.faults.before("runtime.ensure").await?;
-        let same =
+        let is_up_to_date =
             self.machine.lock().processes.get(id).is_some_and(|p| p.runs() && p.spec == *spec);
-        if !same {
+        if !is_up_to_date {
             self.start(id, spec.clone(), 0);
         }
         self.faults.after("runtime.ensure")?;
@@ -322,7 +319,7 @@ impl Runtime for FakeRuntime {
         *self.guard.lock() = Some(guard);
     }
 
-    /// This machine has no tools.
+    /// The fake machine has no tools, so every command exits with "no such program".
     async fn exec(&self, exec: ToolCommand) -> Result<ToolOutput> {
         self.faults.before("runtime.exec").await?;
         Ok(ToolOutput {
@@ -343,10 +340,10 @@ impl Runtime for FakeRuntime {
     async fn put_files(&self, _user: Option<&str>, files: Vec<FileSpec>) -> Result<()> {
         self.faults.before("runtime.put_files").await?;
         for file in files {
-            let fresh = file.path.with_extension("new");
-            std::fs::write(&fresh, &file.content)?;
-            std::fs::set_permissions(&fresh, std::fs::Permissions::from_mode(file.mode))?;
-            std::fs::rename(&fresh, &file.path)?;
+            let temporary = file.path.with_extension("new");
+            std::fs::write(&temporary, &file.content)?;
+            std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(file.mode))?;
+            std::fs::rename(&temporary, &file.path)?;
         }
         self.faults.after("runtime.put_files")
     }

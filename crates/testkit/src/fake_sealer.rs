@@ -5,18 +5,18 @@ use mainstay_model::{Error, Result, SecretCipher};
 
 pub struct FakeSealer;
 
-fn place(owner: &str, kind: &str) -> String {
+fn prefix(owner: &str, kind: &str) -> String {
     format!("{owner}/{kind}/")
 }
 
 impl SecretCipher for FakeSealer {
     fn encrypt(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String> {
-        Ok(format!("{}{}", place(owner, kind), hex::encode(plain)))
+        Ok(format!("{}{}", prefix(owner, kind), hex::encode(plain)))
     }
 
     fn decrypt(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
-        let closed = || Error::integrity(format!("the {kind} of {owner} does not open"));
-        hex::decode(sealed.strip_prefix(&place(owner, kind)).ok_or_else(closed)?)
-            .map_err(|_| closed())
+        let cannot_open = || Error::integrity(format!("the {kind} of {owner} does not open"));
+        hex::decode(sealed.strip_prefix(&prefix(owner, kind)).ok_or_else(cannot_open)?)
+            .map_err(|_| cannot_open())
     }
 }

@@ -1,10 +1,22 @@
 //! Fake storages that keep repositories in memory and outlive any agent. A snapshot exists once its
 //! record does, which is written last. Tests can corrupt stored bytes to check that the damage is
 //! detected.
-
-mod damage;
+//!
+//! A switch `storage.<state>.<name>` in [`Faults`] affects only the storage `<name>`:
+//!
+//! | state | effect |
+//! |---|---|
+//! | `gone` | checking and opening the storage fail |
+//! | `stalls` | uploads wait until the switch is off |
+//! | `breaks` | uploads fail |
+//! | `append_only` | deletions are refused |
+//! | `crawls` | the count of transferred bytes keeps growing, even during a stall |
+//! | `locks` | snapshots can be locked |
+//! | `full` | one mebibyte is free |
+//! | `low` | the check reports too little space, but backups still fit |
 
 mod capabilities;
+mod damage;
 
 use crate::{Faults, now};
 use async_trait::async_trait;
@@ -44,26 +56,26 @@ pub struct FakeStorages {
 #[derive(Default)]
 struct Repository {
     keys: Mutex<Vec<Secret>>,
-    snapshots: Mutex<BTreeMap<String, Kept>>,
-    /// Files whose bytes were found to be wrong, by the hash they should have.
+    snapshots: Mutex<BTreeMap<String, SnapshotRecord>>,
+    /// The expected hashes of the files that a verification found damaged.
     damaged: Mutex<BTreeSet<Vec<u8>>>,
 }
 
-/// Everything in the storages at one moment.
+/// A saved copy of the keys and snapshots of all repositories.
 #[derive(Clone, Default)]
-pub(crate) struct Saved(BTreeMap<String, (Vec<Secret>, BTreeMap<String, Kept>)>);
+pub(crate) struct Saved(BTreeMap<String, (Vec<Secret>, BTreeMap<String, SnapshotRecord>)>);
 
 #[derive(Clone)]
-struct Kept {
-    /// It cannot be deleted before this time.
-    locked: Option<Time>,
+struct SnapshotRecord {
+    /// The snapshot cannot be deleted before this time.
+    locked_until: Option<Time>,
     label: SnapshotLabel,
     stored: StoredSnapshot,
-    entries: Vec<Piece>,
+    entries: Vec<StoredEntry>,
 }
 
 #[derive(Clone)]
-struct Piece {
+struct StoredEntry {
     entry: SnapshotEntry,
     bytes: Arc<Vec<u8>>,
     hash: Vec<u8>,
@@ -72,27 +84,23 @@ struct Piece {
 /// An opened repository.
 struct FakeStorage {
     faults: Faults,
-    /// The storage it lies in: `storage.gone.<name>`, `storage.stalls.<name>`,
-    /// `storage.breaks.<name>` and `storage.append_only.<name>` are switches for one storage among
-    /// others; with `storage.crawls.<name>` it says that it moves, whatever else it does, with
-    /// `storage.locks.<name>` it can lock what it has, and with `storage.full.<name>` it has a
-    /// mebibyte left; with `storage.low.<name>` its check finds too little, and there is enough.
+    /// The name of the storage that holds the repository.
     name: String,
-    looked: AtomicU64,
+    /// How often the transferred bytes were read while `storage.crawls` was on.
+    crawl_bytes: AtomicU64,
     repository: Arc<Repository>,
 }
 
-/// Stands for where the storage lies. One that came after it with another master key lies there
-/// too.
-fn place(spec: &StorageSpec) -> &str {
+/// Returns the location of a storage. Editions with different master keys share one location.
+fn location(spec: &StorageSpec) -> &str {
     spec.name.split("-edition-").next().unwrap_or_default()
 }
 
-fn address(r: &RepositoryRef) -> String {
-    format!("{}/{}", place(&r.storage), r.relative_path())
+fn address(repository: &RepositoryRef) -> String {
+    format!("{}/{}", location(&repository.storage), repository.relative_path())
 }
 
-async fn on_a_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(Error::internal)?
@@ -103,23 +111,27 @@ impl FakeStorages {
         FakeStorages { faults, repositories: Mutex::default() }
     }
 
-    /// Backup ids by repository.
+    /// Returns the IDs of the published backups, by repository.
     pub fn published(&self) -> BTreeMap<String, Vec<String>> {
         let backups = |r: &Repository| {
-            r.snapshots.lock().values().map(|k| k.label.backup.to_string()).collect()
+            r.snapshots.lock().values().map(|record| record.label.backup.to_string()).collect()
         };
         self.repositories.lock().iter().map(|(address, r)| (address.clone(), backups(r))).collect()
     }
 
     pub(crate) fn save(&self) -> Saved {
-        let of = |r: &Repository| (r.keys.lock().clone(), r.snapshots.lock().clone());
+        let copy = |r: &Repository| (r.keys.lock().clone(), r.snapshots.lock().clone());
         Saved(
-            self.repositories.lock().iter().map(|(address, r)| (address.clone(), of(r))).collect(),
+            self.repositories
+                .lock()
+                .iter()
+                .map(|(address, r)| (address.clone(), copy(r)))
+                .collect(),
         )
     }
 
-    pub(crate) fn put_back(&self, saved: Saved) {
-        let of = |(keys, snapshots)| {
+    pub(crate) fn restore(&self, saved: Saved) {
+        let rebuild = |(keys, snapshots)| {
             Arc::new(Repository {
                 keys: Mutex::new(keys),
                 snapshots: Mutex::new(snapshots),
@@ -127,18 +139,20 @@ impl FakeStorages {
             })
         };
         *self.repositories.lock() =
-            saved.0.into_iter().map(|(address, kept)| (address, of(kept))).collect();
+            saved.0.into_iter().map(|(address, contents)| (address, rebuild(contents))).collect();
     }
 
-    /// A file as a backup holds it.
+    /// Returns the content of a file in a backup.
     pub fn file(&self, backup: &str, path: &str) -> Option<Vec<u8>> {
-        let held = |r: &Repository| {
+        let find_file = |r: &Repository| {
             let snapshots = r.snapshots.lock();
-            let kept = snapshots.values().find(|k| k.label.backup.as_str() == backup)?;
-            let piece = kept.entries.iter().find(|p| p.entry.path == std::path::Path::new(path))?;
-            Some(piece.bytes.to_vec())
+            let record =
+                snapshots.values().find(|record| record.label.backup.as_str() == backup)?;
+            let item =
+                record.entries.iter().find(|item| item.entry.path == std::path::Path::new(path))?;
+            Some(item.bytes.to_vec())
         };
-        self.repositories.lock().values().find_map(|r| held(r))
+        self.repositories.lock().values().find_map(|r| find_file(r))
     }
 }
 
@@ -164,10 +178,10 @@ impl Storages for FakeStorages {
         if self.faults.is_on(&format!("storage.locks.{}", spec.name)) {
             rows.push(Check::new("object_lock", true, "objects can be locked"));
         }
-        let is = |state: &str| self.faults.is_on(&format!("storage.{state}.{}", spec.name));
-        let free = if is("full") {
+        let is_on = |state: &str| self.faults.is_on(&format!("storage.{state}.{}", spec.name));
+        let free = if is_on("full") {
             1 << 20
-        } else if is("low") {
+        } else if is_on("low") {
             800 << 20
         } else {
             100 << 30
@@ -181,7 +195,7 @@ impl Storages for FakeStorages {
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<RepositoryId>> {
         self.faults.before("storage.discover").await?;
         let ids = |address: &String| {
-            let mut parts = address.strip_prefix(place(spec))?.split('/').skip(1);
+            let mut parts = address.strip_prefix(location(spec))?.split('/').skip(1);
             let project = ProjectId::parse(parts.next()?)?;
             parse_directory(parts.next()?).map(|(cluster, edition)| (project, cluster, edition))
         };
@@ -197,19 +211,19 @@ impl Storages for FakeStorages {
                 format!("storage {name} does not answer"),
             ));
         }
-        let mut all = self.repositories.lock();
+        let mut repositories = self.repositories.lock();
         let address = address(repository);
-        if !all.contains_key(&address) {
+        if !repositories.contains_key(&address) {
             if !create {
                 return Err(Error::not_found("repository", &address));
             }
-            let made = Repository {
+            let created = Repository {
                 keys: Mutex::new(all_keys(&repository.keys)),
                 ..Repository::default()
             };
-            all.insert(address.clone(), Arc::new(made));
+            repositories.insert(address.clone(), Arc::new(created));
         }
-        let found = Arc::clone(&all[&address]);
+        let found = Arc::clone(&repositories[&address]);
         if !found.keys.lock().contains(&repository.keys.own) {
             return Err(Error::forbidden("the key does not open the repository")
                 .with_code(ErrorCode::WrongKey));
@@ -217,20 +231,20 @@ impl Storages for FakeStorages {
         Ok(Arc::new(FakeStorage {
             faults: self.faults.clone(),
             name,
-            looked: AtomicU64::new(0),
+            crawl_bytes: AtomicU64::new(0),
             repository: found,
         }))
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
         self.faults.before("storage.remove").await?;
-        append_only(&self.faults, &repository.storage.name)?;
+        refuse_if_append_only(&self.faults, &repository.storage.name)?;
         self.repositories.lock().remove(&address(repository));
         self.faults.after("storage.remove")
     }
 }
 
-fn append_only(faults: &Faults, name: &str) -> Result<()> {
+fn refuse_if_append_only(faults: &Faults, name: &str) -> Result<()> {
     match faults.is_on(&format!("storage.append_only.{name}")) {
         true => Err(Error::conflict(
             ErrorCode::AppendOnly,
@@ -244,22 +258,22 @@ fn all_keys(keys: &RepositoryKeys) -> Vec<Secret> {
     std::iter::once(&keys.own).chain(&keys.recovery).cloned().collect()
 }
 
-fn piece(entry: SnapshotEntry, bytes: Vec<u8>) -> Piece {
-    Piece { entry, hash: Sha256::digest(&bytes).to_vec(), bytes: Arc::new(bytes) }
+fn stored_entry(entry: SnapshotEntry, bytes: Vec<u8>) -> StoredEntry {
+    StoredEntry { entry, hash: Sha256::digest(&bytes).to_vec(), bytes: Arc::new(bytes) }
 }
 
-/// Reads a source to its end. Any error of it is the error of the backup.
-fn read(
+/// Reads all entries of a source. Any error of the source fails the backup.
+fn read_source(
     mut source: Box<dyn SnapshotSource>,
-    base: Option<&Kept>,
+    base: Option<&SnapshotRecord>,
     progress: &Progress,
-    pace: impl Fn() -> Result<()>,
-) -> Result<(Vec<Piece>, BackupMetadata)> {
-    let mut pieces = vec![];
+    before_entry: impl Fn() -> Result<()>,
+) -> Result<(Vec<StoredEntry>, BackupMetadata)> {
+    let mut items = vec![];
     progress.set_total(source.expected_bytes().unwrap_or(0));
     while let Some(entry) = source.next() {
         let entry = entry?;
-        pace()?;
+        before_entry()?;
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled"));
         }
@@ -274,7 +288,7 @@ fn read(
                     Error::failed(ErrorCode::BaseLost, format!("{} is gone", entry.path.display()))
                 };
                 let old = base
-                    .and_then(|b| b.entries.iter().find(|p| p.entry.path == entry.path))
+                    .and_then(|b| b.entries.iter().find(|item| item.entry.path == entry.path))
                     .ok_or_else(lost)?;
                 bytes = old.bytes.to_vec();
                 SnapshotEntryKind::File { size: bytes.len() as u64 }
@@ -288,30 +302,30 @@ fn read(
             }
         };
         progress.add(bytes.len() as u64);
-        pieces.push(piece(
+        items.push(stored_entry(
             SnapshotEntry { path: entry.path, mode: entry.mode, mtime: entry.mtime, kind },
             bytes,
         ));
     }
     let facts = source.finish()?;
-    Ok((pieces, facts))
+    Ok((items, facts))
 }
 
 impl FakeStorage {
-    /// What is known to be damaged and comes again is whole for all that have it.
-    fn mend(&self, new: &[Piece]) {
-        let mut known = self.repository.damaged.lock();
+    /// Repairs a file that is known to be damaged, in all snapshots, when it is uploaded again.
+    fn repair(&self, new: &[StoredEntry]) {
+        let mut damaged = self.repository.damaged.lock();
         let mut snapshots = self.repository.snapshots.lock();
-        for piece in new.iter().filter(|p| known.remove(&p.hash)) {
+        for uploaded in new.iter().filter(|item| damaged.remove(&item.hash)) {
             snapshots
                 .values_mut()
-                .flat_map(|k| &mut k.entries)
-                .filter(|p| p.hash == piece.hash)
-                .for_each(|p| p.bytes = piece.bytes.clone());
+                .flat_map(|record| &mut record.entries)
+                .filter(|item| item.hash == uploaded.hash)
+                .for_each(|item| item.bytes = uploaded.bytes.clone());
         }
     }
 
-    fn find(&self, snapshot: &str) -> Result<Kept> {
+    fn find(&self, snapshot: &str) -> Result<SnapshotRecord> {
         self.repository
             .snapshots
             .lock()
@@ -320,8 +334,9 @@ impl FakeStorage {
             .ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
-    /// What the storage does before it takes the next entry.
-    fn pace(&self, progress: &Progress) -> impl Fn() -> Result<()> + Send + 'static {
+    /// Returns the hook that runs before each uploaded entry, and applies the switches `stalls` and
+    /// `breaks`.
+    fn entry_hook(&self, progress: &Progress) -> impl Fn() -> Result<()> + Send + 'static {
         let faults = self.faults.clone();
         let name = self.name.clone();
         let progress = progress.clone();
@@ -338,33 +353,33 @@ impl FakeStorage {
         }
     }
 
-    fn stored(&self, label: &SnapshotLabel) -> Option<StoredSnapshot> {
+    fn find_by_label(&self, label: &SnapshotLabel) -> Option<StoredSnapshot> {
         self.repository
             .snapshots
             .lock()
             .values()
-            .find(|k| k.label.backup == label.backup)
-            .map(|k| k.stored.clone())
+            .find(|record| record.label.backup == label.backup)
+            .map(|record| record.stored.clone())
     }
 }
 
-fn good(piece: &Piece) -> Result<()> {
-    if Sha256::digest(piece.bytes.as_slice()).to_vec() == piece.hash {
+fn check_hash(item: &StoredEntry) -> Result<()> {
+    if Sha256::digest(item.bytes.as_slice()).to_vec() == item.hash {
         return Ok(());
     }
-    Err(Error::integrity(format!("{} is damaged in the storage", piece.entry.path.display())))
+    Err(Error::integrity(format!("{} is damaged in the storage", item.entry.path.display())))
 }
 
-/// Writes one entry, a few bytes at a time.
-fn deliver(piece: &Piece, sink: &dyn SnapshotSink, pace: Duration) -> Result<()> {
-    good(piece)?;
-    match &piece.entry.kind {
-        SnapshotEntryKind::Dir => sink.create_dir(&piece.entry)?,
-        SnapshotEntryKind::Symlink { target } => sink.create_symlink(&piece.entry, target)?,
+/// Writes one entry to `sink`, and sleeps for `chunk_delay` before each 1,000 bytes.
+fn restore_entry(item: &StoredEntry, sink: &dyn SnapshotSink, chunk_delay: Duration) -> Result<()> {
+    check_hash(item)?;
+    match &item.entry.kind {
+        SnapshotEntryKind::Dir => sink.create_dir(&item.entry)?,
+        SnapshotEntryKind::Symlink { target } => sink.create_symlink(&item.entry, target)?,
         SnapshotEntryKind::File { .. } => {
-            let mut file = sink.create_file(&piece.entry)?;
-            for chunk in piece.bytes.chunks(1_000) {
-                std::thread::sleep(pace);
+            let mut file = sink.create_file(&item.entry)?;
+            for chunk in item.bytes.chunks(1_000) {
+                std::thread::sleep(chunk_delay);
                 file.write(chunk)?;
             }
             file.finish()?;
@@ -382,17 +397,19 @@ impl Storage for FakeStorage {
         progress: &Progress,
     ) -> Result<StoredSnapshot> {
         self.faults.before("storage.put").await?;
-        if let Some(there) = self.stored(label) {
-            return Ok(there);
+        if let Some(existing) = self.find_by_label(label) {
+            return Ok(existing);
         }
-        let reading = progress.clone();
+        let thread_progress = progress.clone();
         let label = label.clone();
-        let pace = self.pace(progress);
+        let before_entry = self.entry_hook(progress);
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base_snapshot().map(|id| self.find(id)).transpose().map_err(lost)?;
-        let (entries, facts) =
-            on_a_thread(move || read(source, base.as_ref(), &reading, pace)).await?;
-        let data_bytes = entries.iter().map(|p| p.bytes.len() as u64).sum();
+        let (entries, facts) = run_blocking(move || {
+            read_source(source, base.as_ref(), &thread_progress, before_entry)
+        })
+        .await?;
+        let data_bytes = entries.iter().map(|item| item.bytes.len() as u64).sum();
         let snapshot =
             hex::encode(&Sha256::digest(format!("{}/{}", label.backup, label.cluster))[..8]);
         let stored = StoredSnapshot {
@@ -405,20 +422,20 @@ impl Storage for FakeStorage {
             verified_at: now(),
         };
         self.faults.before("storage.publish").await?;
-        self.mend(&entries);
-        self.repository
-            .snapshots
-            .lock()
-            .insert(snapshot, Kept { locked: None, label, stored: stored.clone(), entries });
+        self.repair(&entries);
+        self.repository.snapshots.lock().insert(
+            snapshot,
+            SnapshotRecord { locked_until: None, label, stored: stored.clone(), entries },
+        );
         self.faults.after("storage.publish")?;
         Ok(stored)
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
-        Ok(self.find(snapshot)?.entries.into_iter().map(|p| p.entry).collect())
+        Ok(self.find(snapshot)?.entries.into_iter().map(|item| item.entry).collect())
     }
 
-    /// Directories first, then files from three threads.
+    /// Restores the directories and symlinks first, then the files on three threads.
     async fn get(
         &self,
         snapshot: &str,
@@ -426,81 +443,79 @@ impl Storage for FakeStorage {
         progress: &Progress,
     ) -> Result<()> {
         self.faults.before("storage.get").await?;
-        let kept = self.find(snapshot)?;
+        let record = self.find(snapshot)?;
         let faults = self.faults.clone();
         let progress = progress.clone();
-        on_a_thread(move || {
-            let (files, others): (Vec<_>, Vec<_>) = kept
+        run_blocking(move || {
+            let (files, others): (Vec<_>, Vec<_>) = record
                 .entries
                 .into_iter()
-                .filter(|p| sink.wants(&p.entry))
-                .partition(|p| matches!(p.entry.kind, SnapshotEntryKind::File { .. }));
-            others.iter().try_for_each(|p| deliver(p, sink.as_ref(), Duration::ZERO))?;
+                .filter(|item| sink.wants(&item.entry))
+                .partition(|item| matches!(item.entry.kind, SnapshotEntryKind::File { .. }));
+            others
+                .iter()
+                .try_for_each(|item| restore_entry(item, sink.as_ref(), Duration::ZERO))?;
             faults.before_blocking("storage.get.half")?;
-            let pace = faults.delay_of("storage.get.chunk");
-            let one = |worker: usize| {
+            let chunk_delay = faults.delay_of("storage.get.chunk");
+            let restore_share = |worker: usize| {
                 files
                     .iter()
                     .skip(worker)
                     .step_by(3)
-                    .try_for_each(|p| deliver(p, sink.as_ref(), pace))
+                    .try_for_each(|item| restore_entry(item, sink.as_ref(), chunk_delay))
             };
-            let one = &one;
-            let ends: Vec<Result<()>> = std::thread::scope(|s| {
-                let workers: Vec<_> = (0..3).map(|n| s.spawn(move || one(n))).collect();
+            let restore_share = &restore_share;
+            let results: Vec<Result<()>> = std::thread::scope(|s| {
+                let workers: Vec<_> = (0..3).map(|n| s.spawn(move || restore_share(n))).collect();
                 workers
                     .into_iter()
                     .map(|w| w.join().unwrap_or_else(|_| Err(Error::internal("a worker panicked"))))
                     .collect()
             });
-            progress.add(files.iter().map(|p| p.bytes.len() as u64).sum());
-            ends.into_iter().collect()
+            progress.add(files.iter().map(|item| item.bytes.len() as u64).sum());
+            results.into_iter().collect()
         })
         .await
     }
 
     async fn metadata(&self, snapshot: &str) -> Result<(SnapshotLabel, BackupMetadata)> {
         self.faults.before("storage.facts").await?;
-        let kept = self.find(snapshot)?;
-        Ok((kept.label, kept.stored.facts))
+        let record = self.find(snapshot)?;
+        Ok((record.label, record.stored.facts))
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
         self.faults.before("storage.list").await?;
-        let of = |(id, k): (&String, &Kept)| Snapshot {
+        let describe = |(id, record): (&String, &SnapshotRecord)| Snapshot {
             id: id.clone(),
-            label: k.label.clone(),
-            time: k.label.created_at,
+            label: record.label.clone(),
+            time: record.label.created_at,
         };
-        let mut all: Vec<_> = self.repository.snapshots.lock().iter().map(of).collect();
-        all.sort_by_key(|s| s.time);
-        Ok(all)
+        let mut snapshots: Vec<_> = self.repository.snapshots.lock().iter().map(describe).collect();
+        snapshots.sort_by_key(|s| s.time);
+        Ok(snapshots)
     }
 
     async fn verify(&self, snapshot: &str, depth: ScrubDepth, _: &Progress) -> Result<u64> {
         self.faults.before("storage.verify").await?;
-        let kept = self.find(snapshot)?;
-        let mut known = self.repository.damaged.lock();
-        for piece in &kept.entries {
-            if depth != ScrubDepth::Structure || known.contains(&piece.hash) {
-                good(piece).inspect_err(|_| {
-                    known.insert(piece.hash.clone());
+        let record = self.find(snapshot)?;
+        let mut damaged = self.repository.damaged.lock();
+        for item in &record.entries {
+            if depth != ScrubDepth::Structure || damaged.contains(&item.hash) {
+                check_hash(item).inspect_err(|_| {
+                    damaged.insert(item.hash.clone());
                 })?;
             }
         }
-        Ok(kept.stored.data_bytes)
+        Ok(record.stored.data_bytes)
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         self.faults.before("storage.delete").await?;
-        append_only(&self.faults, &self.name)?;
-        if self
-            .repository
-            .snapshots
-            .lock()
-            .iter()
-            .any(|(id, k)| snapshots.contains(id) && k.locked.is_some_and(|t| t > now()))
-        {
+        refuse_if_append_only(&self.faults, &self.name)?;
+        if self.repository.snapshots.lock().iter().any(|(id, record)| {
+            snapshots.contains(id) && record.locked_until.is_some_and(|t| t > now())
+        }) {
             return Err(Error::forbidden("it is locked").with_code(ErrorCode::ObjectLocked));
         }
         self.repository.snapshots.lock().retain(|id, _| !snapshots.contains(id));
@@ -509,14 +524,14 @@ impl Storage for FakeStorage {
 
     async fn prune(&self) -> Result<u64> {
         self.faults.before("storage.prune").await?;
-        append_only(&self.faults, &self.name)?;
+        refuse_if_append_only(&self.faults, &self.name)?;
         Ok(0)
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
         let snapshots = self.repository.snapshots.lock();
         Ok(StorageUsage {
-            repository_bytes: snapshots.values().map(|k| k.stored.data_bytes).sum(),
+            repository_bytes: snapshots.values().map(|record| record.stored.data_bytes).sum(),
             snapshots: snapshots.len() as u64,
         })
     }
@@ -532,7 +547,7 @@ impl Storage for FakeStorage {
 
     fn transferred_bytes(&self) -> u64 {
         match self.faults.is_on(&format!("storage.crawls.{}", self.name)) {
-            true => self.looked.fetch_add(1, Ordering::Relaxed),
+            true => self.crawl_bytes.fetch_add(1, Ordering::Relaxed),
             false => 0,
         }
     }

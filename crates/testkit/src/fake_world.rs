@@ -4,7 +4,7 @@
 
 use crate::{
     FakeEndpoint, FakeEngine, FakeRuntime, FakeStorages, Faults,
-    fake_engine::{PAUSES, both, read_db, read_log},
+    fake_engine::{PAUSES, create_engines, read_db, read_log},
     fake_runtime::Process,
     fake_storage,
 };
@@ -28,9 +28,9 @@ use std::{
 pub struct FakeWorld {
     pub faults: Faults,
     pub runtime: Arc<FakeRuntime>,
-    /// Hands over by pausing: the engine `memo`.
+    /// The engine `memo`, which pauses writes for a promotion.
     pub memo: Arc<FakeEngine>,
-    /// Hands over by stopping: the engine `ledger`.
+    /// The engine `ledger`, which stops its server for a promotion.
     pub ledger: Arc<FakeEngine>,
     pub storages: Arc<FakeStorages>,
     pub endpoint: Arc<FakeEndpoint>,
@@ -44,17 +44,17 @@ pub struct FakeWorld {
 pub struct Snapshot {
     /// State and address of every recorded process.
     pub processes: BTreeMap<String, String>,
-    /// What every complete database directory holds, by its path below the nodes.
+    /// A summary of each complete database directory, by its path.
     pub databases: BTreeMap<String, String>,
-    /// Paths below the data directory, and sockets' directories.
+    /// All paths below the data directory and the sockets' directory.
     pub directories: BTreeSet<String>,
     /// Backups by repository.
     pub repositories: BTreeMap<String, Vec<String>>,
-    /// Where each cluster's route leads.
+    /// The targets and access rules of each cluster's route.
     pub routes: BTreeMap<String, String>,
 }
 
-/// A world at one moment: tests that begin there again and again need not make it each time.
+/// A saved state of the world, so that tests with the same starting point build it only once.
 pub struct Saved {
     processes: BTreeMap<InstanceId, Process>,
     storages: fake_storage::Saved,
@@ -72,8 +72,8 @@ impl FakeWorld {
     pub fn new() -> FakeWorld {
         let faults = Faults::default();
         let runtime = Arc::new(FakeRuntime::new(faults.clone()));
-        let [memo, ledger] = both(&runtime, &faults);
-        let dir = scratch();
+        let [memo, ledger] = create_engines(&runtime, &faults);
+        let dir = temporary_dir();
         let storage = StorageSpec {
             id: StorageId::new(),
             name: "local".into(),
@@ -104,7 +104,7 @@ impl FakeWorld {
         self.dir.path().join("s")
     }
 
-    /// A directory of the test's own.
+    /// Returns the temporary directory of this world.
     pub fn scratch(&self) -> PathBuf {
         self.dir.path().into()
     }
@@ -117,7 +117,7 @@ impl FakeWorld {
         if name == self.memo.name() { &self.memo } else { &self.ledger }
     }
 
-    /// The plan of a node of the cluster `cluster`, the `number`th.
+    /// Returns the plan of the node `shop-<number>` in `cluster`.
     pub fn plan(&self, engine: &str, cluster: &ClusterId, number: u8) -> NodePlan {
         let user = Credentials {
             user: "app".into(),
@@ -154,6 +154,7 @@ impl FakeWorld {
         }
     }
 
+    /// Returns the node as a peer that replicas can follow.
     pub fn upstream(&self, plan: &NodePlan) -> ClusterPeer {
         ClusterPeer {
             node: plan.id.clone(),
@@ -163,7 +164,7 @@ impl FakeWorld {
         }
     }
 
-    /// The cluster's repository in the world's storage.
+    /// Returns the cluster's repository in the world's storage.
     pub fn repository(&self, cluster: &ClusterId) -> RepositoryRef {
         RepositoryRef {
             storage: self.storage.clone(),
@@ -174,6 +175,7 @@ impl FakeWorld {
         }
     }
 
+    /// Returns the label of a new manual backup.
     pub fn label(&self, cluster: &ClusterId) -> SnapshotLabel {
         SnapshotLabel {
             backup: BackupId::new(),
@@ -185,10 +187,10 @@ impl FakeWorld {
         }
     }
 
-    /// Keeps everything there is, files included. Nothing may be working meanwhile.
+    /// Saves the whole state, including the files. No operation may run meanwhile.
     pub fn save(&self) -> std::io::Result<Saved> {
-        let files = scratch();
-        copy(self.dir.path(), files.path())?;
+        let files = temporary_dir();
+        copy_tree(self.dir.path(), files.path())?;
         Ok(Saved {
             processes: self.runtime.processes(),
             storages: self.storages.save(),
@@ -197,7 +199,7 @@ impl FakeWorld {
         })
     }
 
-    /// The world is again as it was, and nothing of what it was since is left.
+    /// Restores a saved state, and discards all faults and all later changes.
     pub fn put_back(&self, saved: &Saved) -> std::io::Result<()> {
         self.faults.clear();
         for entry in std::fs::read_dir(self.dir.path())?.flatten() {
@@ -208,58 +210,61 @@ impl FakeWorld {
                 std::fs::remove_file(entry.path())?
             }
         }
-        copy(saved.files.path(), self.dir.path())?;
-        self.runtime.put_back(saved.processes.clone());
-        self.storages.put_back(saved.storages.clone());
-        self.endpoint.put_back(saved.routes.clone());
+        copy_tree(saved.files.path(), self.dir.path())?;
+        self.runtime.restore(saved.processes.clone());
+        self.storages.restore(saved.storages.clone());
+        self.endpoint.restore(saved.routes.clone());
         Ok(())
     }
 
-    /// What there is outside Mainstay, and what Mainstay has on this machine.
+    /// Describes the processes, files, backups and routes that exist now.
     pub fn snapshot(&self) -> Snapshot {
-        let mut all = Snapshot::default();
+        let mut snapshot = Snapshot::default();
         for (id, process) in self.runtime.processes() {
-            let at = process.argument("--listen").unwrap_or("isolated");
+            let address = process.argument("--listen").unwrap_or("isolated");
             let paused = if PAUSES.iter().any(|key| process.memory.contains_key(*key)) {
                 ", writes paused"
             } else {
                 ""
             };
-            all.processes.insert(id.0, format!("{:?} {at}{paused}", process.state));
+            snapshot.processes.insert(id.0, format!("{:?} {address}{paused}", process.state));
         }
-        for top in [self.data_dir(), self.sockets_root()] {
-            walk(&top, self.dir.path(), &mut all);
+        for root in [self.data_dir(), self.sockets_root()] {
+            add_directory(&root, self.dir.path(), &mut snapshot);
         }
-        all.repositories = self.storages.published();
-        let leads = |r: &ClusterRoute| {
-            format!("{:?} {:?} {:?} {}", r.read_write, r.read_only, r.allow_list, r.require_tls)
+        snapshot.repositories = self.storages.published();
+        let describe = |route: &ClusterRoute| {
+            format!(
+                "{:?} {:?} {:?} {}",
+                route.read_write, route.read_only, route.allow_list, route.require_tls
+            )
         };
-        all.routes = self
+        snapshot.routes = self
             .endpoint
             .routes()
             .into_iter()
-            .map(|(id, route)| (id.to_string(), leads(&route)))
+            .map(|(id, route)| (id.to_string(), describe(&route)))
             .collect();
-        all
+        snapshot
     }
 }
 
-/// In memory where the machine has such a place: what tests sync to the disk has nobody to outlive.
-fn scratch() -> tempfile::TempDir {
-    let named = || tempfile::Builder::new().prefix("mk").to_owned();
-    let made = named().tempdir_in("/dev/shm").or_else(|_| named().tempdir());
-    made.expect("a temporary directory can be made")
+/// Creates a temporary directory, in memory if possible, because tests need no durable syncs.
+fn temporary_dir() -> tempfile::TempDir {
+    let builder = || tempfile::Builder::new().prefix("mk").to_owned();
+    let created = builder().tempdir_in("/dev/shm").or_else(|_| builder().tempdir());
+    created.expect("a temporary directory can be made")
 }
 
-/// Directories and plain files with their modes. Sockets are nobody's past.
-fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
+/// Copies directories and regular files with their modes. Sockets are skipped.
+fn copy_tree(from: &Path, to: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         let target = to.join(entry.file_name());
         if kind.is_dir() {
             std::fs::create_dir(&target)?;
-            copy(&entry.path(), &target)?;
+            copy_tree(&entry.path(), &target)?;
             std::fs::set_permissions(&target, entry.metadata()?.permissions())?;
         } else if kind.is_file() {
             std::fs::copy(entry.path(), &target)?;
@@ -268,12 +273,12 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn walk(dir: &Path, top: &Path, all: &mut Snapshot) {
+/// Adds the paths and databases below `dir` to `snapshot`, relative to `root`.
+fn add_directory(dir: &Path, root: &Path, snapshot: &mut Snapshot) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
-        let name = path.strip_prefix(top).unwrap_or(&path).to_string_lossy().into_owned();
-        // A build that is complete stays when its operation fails later, so stories check builds by
-        // themselves.
+        let name = path.strip_prefix(root).unwrap_or(&path).to_string_lossy().into_owned();
+        // A complete build stays when its operation fails later, so tests check builds separately.
         if name == "data/engines" {
             continue;
         }
@@ -284,16 +289,16 @@ fn walk(dir: &Path, top: &Path, all: &mut Snapshot) {
                 .map_or("primary".to_string(), |u| format!("replica of {}", u.name));
             let users: Vec<_> = db.accounts.keys().collect();
             let slots: Vec<_> = db.slots.iter().collect();
-            let says = format!(
+            let summary = format!(
                 "{role}, database {:?}, users {users:?}, slots {slots:?}, rows {:?}",
                 db.name,
                 read_log(&path)
             );
-            all.databases.insert(name.clone(), says);
+            snapshot.databases.insert(name.clone(), summary);
         }
         if entry.file_type().is_ok_and(|t| t.is_dir()) {
-            walk(&path, top, all);
+            add_directory(&path, root, snapshot);
         }
-        all.directories.insert(name);
+        snapshot.directories.insert(name);
     }
 }

@@ -11,25 +11,29 @@ use std::{
     time::Duration,
 };
 
-/// Shared by all fakes of a world; clones are the same.
+/// The injected faults of a world. All its fakes share them, and so do all clones of this value.
 #[derive(Clone, Default)]
 pub struct Faults(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
+    /// The errors to return before the effect, by point.
     before: BTreeMap<String, VecDeque<Error>>,
+    /// The errors to return after the effect, by point.
     after: BTreeMap<String, VecDeque<Error>>,
     delays: BTreeMap<String, Duration>,
+    /// The points at which calls must wait.
     holds: BTreeSet<String>,
+    /// The number of calls that wait at each point.
     held: BTreeMap<String, u64>,
     switches: BTreeSet<String>,
     visits: Vec<String>,
 }
 
-const LOOK_AGAIN: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Faults {
-    /// The next `times` visitors of `point` fail before they have done anything.
+    /// Makes the next `times` calls fail at `point`, before they have any effect.
     pub fn fail(&self, point: &str, times: usize, error: Error) {
         self.0
             .lock()
@@ -39,14 +43,14 @@ impl Faults {
             .extend(std::iter::repeat_n(error, times));
     }
 
-    /// The next visitor does its work, and its caller does not hear of it.
+    /// Makes the next call at `point` take effect and then fail, as if its reply were lost.
     pub fn lose_reply(&self, point: &str) {
         let lost =
             Error::unavailable(ErrorCode::ReplyLost, format!("the reply of {point} was lost"));
         self.0.lock().after.entry(point.into()).or_default().push_back(lost);
     }
 
-    /// Every visitor takes this long from now on.
+    /// Delays every later call at `point`.
     pub fn delay(&self, point: &str, delay: Duration) {
         self.0.lock().delays.insert(point.into(), delay);
     }
@@ -55,7 +59,7 @@ impl Faults {
         self.0.lock().delays.get(point).copied().unwrap_or_default()
     }
 
-    /// Visitors stop at `point`, before their effect, until [`Faults::release`].
+    /// Makes calls wait at `point`, before their effect, until [`Faults::release`].
     pub fn hold(&self, point: &str) {
         self.0.lock().holds.insert(point.into());
     }
@@ -64,10 +68,10 @@ impl Faults {
         self.0.lock().holds.remove(point);
     }
 
-    /// Returns once a visitor is held at `point`.
+    /// Waits until a call is held at `point`.
     pub async fn reached(&self, point: &str) {
         while self.0.lock().held.get(point).is_none_or(|n| *n == 0) {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -85,12 +89,12 @@ impl Faults {
         self.0.lock().switches.contains(name)
     }
 
-    /// Forgets every fault that was ordered; what is held goes on.
+    /// Removes all injected faults. Calls that were held continue.
     pub fn clear(&self) {
         let mut state = self.0.lock();
         let visits = std::mem::take(&mut state.visits);
         let held = std::mem::take(&mut state.held);
-        // They say what the engine is like, and are no faults.
+        // These switches select features of the engine and are not faults, so they stay.
         let switches = [VOTES, ATTACHED, COLD, HAS_LEVEL]
             .into_iter()
             .filter_map(|switch| state.switches.take(switch))
@@ -98,75 +102,77 @@ impl Faults {
         *state = State { visits, held, switches, ..State::default() };
     }
 
-    /// How often `point` was visited.
+    /// Returns how often `point` was reached.
     pub fn visits(&self, point: &str) -> usize {
         self.0.lock().visits.iter().filter(|v| *v == point).count()
     }
 
-    /// All visits, in order: what a loop over fault points goes through.
+    /// Returns all points that were reached, in order, so that a test can inject a fault at each.
     pub fn all_visits(&self) -> Vec<String> {
         self.0.lock().visits.clone()
     }
 
-    /// For tests that measure their memory.
+    /// Clears the list of reached points, which would distort a test of memory use.
     pub fn forget_visits(&self) {
         self.0.lock().visits.clear();
     }
 
-    /// What a fake does first at `point`.
+    /// Applies the delay, the hold and the error that are set at `point`. A fake calls this before
+    /// its effect.
     pub async fn before(&self, point: &str) -> Result<()> {
-        let delay = self.visit(point);
+        let delay = self.record_visit(point);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        let _held = Held::at(self, point);
+        let _held = HoldGuard::enter(self, point);
         while self.0.lock().holds.contains(point) {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.planned(point)
+        self.take_error(point)
     }
 
-    /// The same on a thread that may block.
+    /// Does the same as [`Faults::before`] on a thread that may block.
     pub fn before_blocking(&self, point: &str) -> Result<()> {
-        std::thread::sleep(self.visit(point));
-        let _held = Held::at(self, point);
+        std::thread::sleep(self.record_visit(point));
+        let _held = HoldGuard::enter(self, point);
         while self.0.lock().holds.contains(point) {
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        self.planned(point)
+        self.take_error(point)
     }
 
-    /// What a fake does last at `point`.
+    /// Fails if a lost reply is set at `point`. A fake calls this after its effect.
     pub fn after(&self, point: &str) -> Result<()> {
-        let planned = self.0.lock().after.get_mut(point).and_then(VecDeque::pop_front);
-        planned.map_or(Ok(()), Err)
+        let error = self.0.lock().after.get_mut(point).and_then(VecDeque::pop_front);
+        error.map_or(Ok(()), Err)
     }
 
-    fn visit(&self, point: &str) -> Duration {
+    fn record_visit(&self, point: &str) -> Duration {
         self.0.lock().visits.push(point.into());
         self.delay_of(point)
     }
 
-    fn planned(&self, point: &str) -> Result<()> {
-        let planned = self.0.lock().before.get_mut(point).and_then(VecDeque::pop_front);
-        planned.map_or(Ok(()), Err)
+    fn take_error(&self, point: &str) -> Result<()> {
+        let error = self.0.lock().before.get_mut(point).and_then(VecDeque::pop_front);
+        error.map_or(Ok(()), Err)
     }
 }
 
-/// Counts a visitor as held for as long as it is, also where its future is dropped.
-struct Held<'a>(&'a Faults, String);
+/// Counts a call as held until the guard is dropped, which also happens when its future is
+/// cancelled.
+struct HoldGuard<'a>(&'a Faults, String);
 
-impl<'a> Held<'a> {
-    fn at(faults: &'a Faults, point: &str) -> Option<Held<'a>> {
+impl<'a> HoldGuard<'a> {
+    fn enter(faults: &'a Faults, point: &str) -> Option<HoldGuard<'a>> {
         let mut state = faults.0.lock();
         state.holds.contains(point).then(|| {
             *state.held.entry(point.into()).or_default() += 1;
-            Held(faults, point.into())
+            HoldGuard(faults, point.into())
         })
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for HoldGuard<'_> {
     fn drop(&mut self) {
         if let Some(n) = self.0.0.lock().held.get_mut(&self.1) {
             *n = n.saturating_sub(1);

@@ -41,27 +41,26 @@ pub use wait::{eventually, saw, until, until_within};
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The pause after the `n`th write of a load. Except in `make soak` it grows, because a backup
-/// gives way to the writers: at full speed they would take most of the processors for as long as it
-/// waits.
+/// Returns the pause after the `n`th write of a load. Except in `make soak`, the pause grows: a
+/// backup yields to writers, which at full speed would use most of the processors while it waits.
 pub fn pause_after_write(n: u64) -> std::time::Duration {
     std::time::Duration::from_millis(if soaks() { 1 } else { (n / 150).clamp(1, 10) })
 }
 
-static SKIPPED_MICROS: AtomicI64 = AtomicI64::new(0);
+static CLOCK_OFFSET_MICROS: AtomicI64 = AtomicI64::new(0);
 
-/// Sets the clock of [`now`], which goes on from there. It is that of the whole process, so the
-/// test needs a binary of its own.
+/// Sets the clock of [`now`], which keeps running from there. The whole process shares this clock,
+/// so the test needs its own test binary.
 pub fn set_now(to: mainstay_model::Time) {
-    SKIPPED_MICROS.fetch_add(to.micros() - now().micros(), Ordering::SeqCst);
+    CLOCK_OFFSET_MICROS.fetch_add(to.micros() - now().micros(), Ordering::SeqCst);
 }
 
-/// Now, by the machine's clock unless a test has called [`set_now`].
+/// Returns the current time: the machine's clock, shifted by [`set_now`].
 pub fn now() -> mainstay_model::Time {
     let since =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     mainstay_model::Time::from_micros(
         i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
-            + SKIPPED_MICROS.load(Ordering::SeqCst),
+            + CLOCK_OFFSET_MICROS.load(Ordering::SeqCst),
     )
 }

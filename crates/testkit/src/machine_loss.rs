@@ -1,4 +1,5 @@
-//! A random walk that gives an installation a past, loses its machine, recovers it and goes on.
+//! A random walk that runs commands on an installation, loses its machine, recovers it and
+//! continues.
 //!
 //! A small model checks each cluster's rows, version and logins against what the status had
 //! promised, and that the rehearsal predicted the result. The walk runs on anything that implements
@@ -34,7 +35,7 @@ pub struct Walk<'a> {
     rng: StdRng,
     clusters: Vec<Cluster>,
     /// The clusters whose deletion has had time to get off-site.
-    gone: Vec<String>,
+    deleted_names: Vec<String>,
     /// The last number that a row, a cluster or a user got.
     counter: u64,
     /// The number of saved kits. The last one is current.
@@ -57,7 +58,7 @@ impl<'a> Walk<'a> {
             seed,
             rng: StdRng::seed_from_u64(seed),
             clusters: vec![],
-            gone: vec![],
+            deleted_names: vec![],
             counter: 0,
             kits: 0,
             has_second_project: false,
@@ -73,7 +74,7 @@ impl<'a> Walk<'a> {
         walk
     }
 
-    /// Takes so many random steps before each loss of the machine.
+    /// Takes the given number of random steps before each loss of the machine.
     pub fn run(&mut self, steps_before_losses: &[usize]) {
         for steps in steps_before_losses {
             for _ in 0..*steps {
@@ -105,7 +106,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Only waits, until the status promises everything that is due.
+    /// Waits, without any command, until the status promises all data that is due off-site.
     fn settle(&mut self) {
         self.end_outage();
         eprintln!("{} waiting", now());
@@ -128,7 +129,7 @@ impl<'a> Walk<'a> {
             self.site.wait();
         }
         let deleted = self.clusters.extract_if(.., |cluster| cluster.is_deleted);
-        self.gone.extend(deleted.map(|cluster| cluster.target.name));
+        self.deleted_names.extend(deleted.map(|cluster| cluster.target.name));
         self.clusters.iter_mut().for_each(Cluster::settle);
     }
 }

@@ -1,12 +1,12 @@
-//! Ports for servers that cannot listen on port 0 and report what they got, or that restart at the
-//! same address.
+//! Reserves ports for servers that cannot listen on port 0 and report their port, or that restart
+//! at the same address.
 
 use std::net::{IpAddr, SocketAddr};
 use tokio::net::TcpSocket;
 
-/// A port that the kernel gives to nobody else until this process ends. It stays bound without
-/// listening: connections are refused, and a server that sets `SO_REUSEADDR`, as all engines do,
-/// can listen on it.
+/// Returns a port that the kernel assigns to no other socket until this process ends. The port
+/// stays bound without listening: connections are refused, and a server that sets `SO_REUSEADDR`,
+/// as all engines do, can listen on it.
 pub fn reserve_port(address: impl Into<IpAddr>) -> u16 {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();

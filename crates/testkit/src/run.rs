@@ -1,4 +1,4 @@
-//! What tests and their runner, `scripts/test.sh`, tell each other: lines on standard error, and
+//! The interface between tests and their runner, `scripts/test.sh`: lines on standard error, and
 //! environment variables.
 
 use std::{
@@ -7,29 +7,29 @@ use std::{
     time::Duration,
 };
 
-/// Writes past the capture of `cargo test`.
+/// Writes a line to standard error, bypassing the output capture of `cargo test`.
 fn report(line: &str) {
     let _ = std::io::stderr().write_all(format!("\n{line}\n").as_bytes());
 }
 
-/// This machine cannot run the test, or a part of it. The test counts as skipped.
-pub fn skipped(why: &str) {
-    report(&format!("SKIPPED {why}"));
+/// Reports that this machine cannot run the test, or a part of it. The test counts as skipped.
+pub fn skipped(reason: &str) {
+    report(&format!("SKIPPED {reason}"));
 }
 
-/// A program that `scripts/setup.sh` installs is not here. The test counts as skipped, and as
-/// failed in CI.
-pub fn missing(what: &str) {
-    report(&format!("MISSING {what}"));
+/// Reports that a program from `scripts/setup.sh` is not installed. The test counts as skipped, and
+/// as failed in CI.
+pub fn missing(message: &str) {
+    report(&format!("MISSING {message}"));
 }
 
-/// Says whether the test ran with an engine's real server or with a stub. The runner lists each
+/// Reports whether the test ran with an engine's real server or with a stub. The runner lists each
 /// such text once at its end.
-pub fn used_server(what: &str) {
-    report(&format!("SERVER {what}"));
+pub fn used_server(description: &str) {
+    report(&format!("SERVER {description}"));
 }
 
-/// The test is about an ability that the chosen engine does not have. It is not counted.
+/// Reports that the chosen engine lacks the feature under test. The test is not counted.
 pub fn not_applicable() {
     report("NOT-APPLICABLE");
 }
@@ -39,8 +39,8 @@ pub fn soaks() -> bool {
     std::env::var_os("MAINSTAY_SOAK").is_some()
 }
 
-/// A new seed with each call. The sequence starts at `MAINSTAY_SEED`, which only `make soak`
-/// varies.
+/// Returns a new seed with each call. The sequence starts at `MAINSTAY_SEED`, which only `make
+/// soak` varies.
 pub fn next_seed() -> u64 {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     let first: u64 = std::env::var("MAINSTAY_SEED")
@@ -48,13 +48,13 @@ pub fn next_seed() -> u64 {
     first.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Only `make bench` enforces the limit, on a machine that does nothing else. Name the test under
-/// `[bench]` in `tests/tiers.toml`.
+/// Reports a duration. Only `make bench` enforces the limit, on an otherwise idle machine. List the
+/// test under `[bench]` in `tests/tiers.toml`.
 #[track_caller]
-pub fn assert_fast(what: &str, took: Duration, limit: Duration) {
-    report(&format!("TIMED {what}: {took:.1?} (limit {limit:?})"));
+pub fn assert_fast(action: &str, elapsed: Duration, limit: Duration) {
+    report(&format!("TIMED {action}: {elapsed:.1?} (limit {limit:?})"));
     assert!(
-        took < limit || std::env::var_os("MAINSTAY_BENCH").is_none(),
-        "{what} took {took:?}; the limit is {limit:?}"
+        elapsed < limit || std::env::var_os("MAINSTAY_BENCH").is_none(),
+        "{action} took {elapsed:?}; the limit is {limit:?}"
     );
 }

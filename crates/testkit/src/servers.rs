@@ -1,5 +1,5 @@
-//! Programs that tests of several crates talk to: each a child of the test, on loopback, and gone
-//! with it.
+//! Real servers that the tests of several crates use. Each is a child process that listens on
+//! loopback and is killed when its value is dropped.
 #![allow(clippy::disallowed_methods, reason = "tests need real servers")]
 
 use crate::{missing, reserve_port, until};
@@ -16,8 +16,8 @@ fn reserve_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, reserve_port(Ipv4Addr::LOCALHOST)).into()
 }
 
-/// Waits until the child listens there. `false` if it ends before.
-fn listens(child: &mut Child, address: SocketAddr) -> bool {
+/// Waits until the child listens at `address`. Returns `false` if it exits first.
+fn wait_until_listening(child: &mut Child, address: SocketAddr) -> bool {
     until("the server listens", || {
         if child.try_wait().unwrap().is_some() {
             Ok(false)
@@ -27,7 +27,7 @@ fn listens(child: &mut Child, address: SocketAddr) -> bool {
     })
 }
 
-fn end(child: &mut Child) {
+fn kill_and_wait(child: &mut Child) {
     let _ = child.kill();
     let _ = child.wait();
 }
@@ -50,8 +50,8 @@ impl EtcdServer {
         let address = reserve_address();
         let clients = format!("http://{address}");
         let peers = format!("http://{}", reserve_address());
-        let mut run = Command::new(program);
-        run.args([
+        let mut command = Command::new(program);
+        command.args([
             "--listen-client-urls",
             &clients,
             "--advertise-client-urls",
@@ -59,29 +59,34 @@ impl EtcdServer {
             "--listen-peer-urls",
             &peers,
         ]);
-        run.args(flags).arg("--data-dir").arg(dir.path());
-        let mut server =
-            run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        assert!(listens(&mut server, address), "etcd does not listen at {address}");
+        command.args(flags).arg("--data-dir").arg(dir.path());
+        let mut server = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        assert!(wait_until_listening(&mut server, address), "etcd does not listen at {address}");
         Some(EtcdServer { server, _dir: dir, address })
     }
 }
 
 impl Drop for EtcdServer {
     fn drop(&mut self) {
-        end(&mut self.server);
+        kill_and_wait(&mut self.server);
     }
 }
 
-/// moto's S3 server, which knows versions and object lock and checks no signatures. What it holds
-/// is in its memory.
+/// The S3 server of moto. It supports versioning and object lock, checks no signatures, and keeps
+/// its objects in memory.
 pub struct Moto {
     server: Child,
     pub address: SocketAddr,
 }
 
 impl Moto {
-    /// `None`, with a line that says so, where it is not installed.
+    /// Starts the server. If moto is not installed, it is reported as missing and `None` is
+    /// returned.
     pub fn start() -> Option<Moto> {
         let program =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/moto/bin/moto_server");
@@ -90,20 +95,27 @@ impl Moto {
             return None;
         }
         let address = reserve_address();
-        let mut run = Command::new(program);
-        run.args(["-H", &address.ip().to_string(), "-p", &address.port().to_string()]);
-        let mut server =
-            run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        assert!(listens(&mut server, address), "the S3 server does not listen at {address}");
+        let mut command = Command::new(program);
+        command.args(["-H", &address.ip().to_string(), "-p", &address.port().to_string()]);
+        let mut server = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        assert!(
+            wait_until_listening(&mut server, address),
+            "the S3 server does not listen at {address}"
+        );
         Some(Moto { server, address })
     }
 
-    /// The whole answer, with its head.
+    /// Sends a request without a body, and returns the whole response with its headers.
     pub fn ask(&self, method: &str, path: &str) -> String {
-        self.ask_with(method, path, "")
+        self.request_with_header(method, path, "")
     }
 
-    fn ask_with(&self, method: &str, path: &str, header: &str) -> String {
+    fn request_with_header(&self, method: &str, path: &str, header: &str) -> String {
         let mut stream = TcpStream::connect(self.address).unwrap();
         let signed = "AWS4-HMAC-SHA256 Credential=AK/20260101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0";
         let head = format!(
@@ -111,25 +123,26 @@ impl Moto {
             self.address
         );
         stream.write_all(head.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
+    /// Creates a bucket, with object lock if `locks` is set.
     pub fn bucket(&self, name: &str, locks: bool) {
         let header = if locks { "x-amz-bucket-object-lock-enabled: true\r\n" } else { "" };
-        let made = self.ask_with("PUT", name, header);
-        assert!(made.starts_with("HTTP/1.1 200"), "{made}");
+        let response = self.request_with_header("PUT", name, header);
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }
 }
 
 impl Drop for Moto {
     fn drop(&mut self) {
-        end(&mut self.server);
+        kill_and_wait(&mut self.server);
     }
 }
 
-/// OpenSSH's server, with a directory of its own for keys and for what clients leave.
+/// An OpenSSH server, with a temporary directory for its keys and for the clients' files.
 pub struct SshServer {
     pub dir: tempfile::TempDir,
     pub address: SocketAddr,
@@ -137,9 +150,10 @@ pub struct SshServer {
 }
 
 impl SshServer {
-    /// Lets in each key of `users`, to the one command that is named with it or, without, to
-    /// anything; `DIR` in it stands for the server's directory. The key `other` exists and is not
-    /// let in. `None`, with a line that says so, where OpenSSH is not installed.
+    /// Generates and authorizes a key for each `(name, command)` in `users`. A command that is not
+    /// empty is forced, and `DIR` in it stands for the server's directory. The key `other` is
+    /// generated but not authorized. If OpenSSH is not installed, it is reported as missing and
+    /// `None` is returned.
     pub fn start(users: &[(&str, &str)]) -> Option<SshServer> {
         if !Path::new("/usr/sbin/sshd").exists() {
             missing("SSH: sshd is not installed");
@@ -149,10 +163,11 @@ impl SshServer {
         fs::create_dir(dir.path().join("home")).unwrap();
         let mut server = SshServer { dir, address: reserve_address(), server: None };
         for name in ["host", "other"].into_iter().chain(users.iter().map(|(name, _)| *name)) {
-            let mut make = Command::new("ssh-keygen");
-            make.args(["-q", "-t", "ed25519", "-N", "", "-C", name, "-f"])
+            let mut keygen = Command::new("ssh-keygen");
+            keygen
+                .args(["-q", "-t", "ed25519", "-N", "", "-C", name, "-f"])
                 .arg(server.dir.path().join(name));
-            assert!(make.status().unwrap().success());
+            assert!(keygen.status().unwrap().success());
         }
         let line = |(name, command): &(&str, &str)| match *command {
             "" => server.public_key(name) + "\n",
@@ -173,10 +188,10 @@ impl SshServer {
         Some(server)
     }
 
-    /// At the address it had before.
+    /// Starts `sshd`, always at the same address, and returns whether it listens.
     pub fn listen(&mut self) -> bool {
-        // A home without the user's shell profile, which each session would run, and a key exchange
-        // that takes no time.
+        // An empty home keeps the user's shell profile out of each session. The key exchange is a
+        // fast one.
         let config = format!(
             "ListenAddress {1}\nHostKey {0}/host\nAuthorizedKeysFile {0}/authorized\nPidFile none\nStrictModes no\nUsePAM no\n\
              PasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\nMaxStartups 100\n\
@@ -186,23 +201,23 @@ impl SshServer {
         );
         fs::write(self.file("sshd_config"), config).unwrap();
         let log = fs::File::create(self.file("log")).unwrap();
-        let mut run = Command::new("/usr/sbin/sshd");
-        let mut child = run
+        let mut command = Command::new("/usr/sbin/sshd");
+        let mut child = command
             .args(["-D", "-e", "-f", &self.file("sshd_config")])
             .stdin(Stdio::null())
             .stderr(log)
             .spawn()
             .unwrap();
-        let listens = listens(&mut child, self.address);
-        self.server = listens.then_some(child);
-        listens
+        let is_listening = wait_until_listening(&mut child, self.address);
+        self.server = is_listening.then_some(child);
+        is_listening
     }
 
-    /// The server and all connections it has.
+    /// Kills the server and all its sessions.
     pub fn stop(&mut self) {
         let Some(mut server) = self.server.take() else { return };
-        let sessions = children(server.id());
-        end(&mut server);
+        let sessions = descendants(server.id());
+        kill_and_wait(&mut server);
         for pid in
             sessions.into_iter().filter_map(|pid| rustix::process::Pid::from_raw(pid.cast_signed()))
         {
@@ -210,7 +225,7 @@ impl SshServer {
         }
     }
 
-    /// Who logs in: a server that is not root's knows nobody else.
+    /// Returns the user who runs the tests. Without root, `sshd` cannot log in any other user.
     pub fn user() -> String {
         String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout)
             .unwrap()
@@ -218,6 +233,7 @@ impl SshServer {
             .into()
     }
 
+    /// Returns the path of a file in the server's directory.
     pub fn file(&self, name: &str) -> String {
         self.dir.path().join(name).to_str().unwrap().into()
     }
@@ -226,6 +242,7 @@ impl SshServer {
         fs::read_to_string(self.file(&format!("{name}.pub"))).unwrap().trim().into()
     }
 
+    /// Returns the private key `name`.
     pub fn key(&self, name: &str) -> Secret {
         Secret::new(fs::read_to_string(self.file(name)).unwrap())
     }
@@ -237,9 +254,9 @@ impl Drop for SshServer {
     }
 }
 
-/// Of a process, at any depth, by what /proc says of parents.
-fn children(of: u32) -> Vec<u32> {
-    let mut all = Vec::new();
+/// Returns the IDs of all descendants of a process, from `/proc`.
+fn descendants(root: u32) -> Vec<u32> {
+    let mut parents = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|n| n.parse::<u32>().ok()) else {
             continue;
@@ -249,14 +266,14 @@ fn children(of: u32) -> Vec<u32> {
             .rsplit(')')
             .next()
             .and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u32>().ok());
-        all.extend(parent.map(|parent| (pid, parent)));
+        parents.extend(parent.map(|parent| (pid, parent)));
     }
-    let mut found = vec![of];
-    let mut at = 0;
-    while at < found.len() {
-        let parent = found[at];
-        found.extend(all.iter().filter(|(_, p)| *p == parent).map(|(pid, _)| *pid));
-        at += 1;
+    let mut found = vec![root];
+    let mut index = 0;
+    while index < found.len() {
+        let parent = found[index];
+        found.extend(parents.iter().filter(|(_, p)| *p == parent).map(|(pid, _)| *pid));
+        index += 1;
     }
     found.split_off(1)
 }

@@ -25,7 +25,8 @@ BEGIN
 END $$;
 ";
 
-/// An empty index. With it, the function runs whenever a query of the table is planned.
+/// Returns the SQL for an empty index that makes the function run whenever a query of the table is
+/// planned.
 pub fn postgres_index(table: &str) -> String {
     format!(
         "CREATE INDEX IF NOT EXISTS {table}_tripwire ON {table} ((0)) WHERE public.tripwire(0) = 1;\n"
@@ -56,12 +57,13 @@ CREATE VIEW wired_view AS SELECT public.tripwire(id) AS id FROM wired;
 CREATE MATERIALIZED VIEW wired_totals AS SELECT sum(id) + public.tripwire(0) AS total FROM wired;
 ";
 
+/// Returns the SQL that creates the function, the table `wired` and its index.
 pub fn postgres() -> String {
     [POSTGRES_FUNCTION, POSTGRES_TABLE, &postgres_index("wired")].concat()
 }
 
-/// Apart from the rest, because `pg_upgrade` itself runs the function of such a partition key as
-/// the superuser.
+/// A partitioned table. It is separate, because `pg_upgrade` itself runs the function of such a
+/// partition key as the superuser.
 pub const POSTGRES_PARTITIONS: &str = "
 CREATE TABLE wired_parts (id int) PARTITION BY RANGE ((id + public.tripwire(0)));
 CREATE TABLE wired_low PARTITION OF wired_parts FOR VALUES FROM (0) TO (10);

@@ -9,8 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Far more than a busy machine needs. How long something may take is for [`crate::assert_fast`] to
-/// say.
+/// The default timeout, which is far more than a busy machine needs. Use [`crate::assert_fast`] to
+/// limit a duration.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 const MAX_OBSERVATIONS: usize = 3;
 const MAX_CHARACTERS: usize = 4000;
@@ -29,7 +29,7 @@ pub fn saw<T: Debug>(value: T) -> T {
     value
 }
 
-/// What a condition returns: `true`, `Some` or `Ok` ends the wait.
+/// The result of a condition: `true`, `Some` or `Ok` ends the wait.
 pub trait Outcome {
     type Value;
     fn value(self) -> Option<Self::Value>;
@@ -56,20 +56,21 @@ impl<T, E: Debug> Outcome for Result<T, E> {
     }
 }
 
+/// Polls `condition` until it succeeds, and returns its value. Panics after [`TIMEOUT`].
 #[track_caller]
-pub fn until<O: Outcome>(what: &str, condition: impl FnMut() -> O) -> O::Value {
-    until_within(TIMEOUT, what, condition)
+pub fn until<O: Outcome>(description: &str, condition: impl FnMut() -> O) -> O::Value {
+    until_within(TIMEOUT, description, condition)
 }
 
-/// For a condition that would also come true by a timer of the product: `timeout` is shorter than
-/// that timer.
+/// Does the same as [`until`] with another timeout. Use it if a timer of the product would also
+/// make the condition true, and choose a shorter `timeout` than that timer.
 #[track_caller]
 pub fn until_within<O: Outcome>(
     timeout: Duration,
-    what: &str,
+    description: &str,
     mut condition: impl FnMut() -> O,
 ) -> O::Value {
-    let wait = Wait::start(what, timeout);
+    let wait = Wait::start(description, timeout);
     loop {
         match condition().value() {
             Some(value) => return value,
@@ -78,13 +79,13 @@ pub fn until_within<O: Outcome>(
     }
 }
 
-/// [`until`] for async tests.
+/// Does the same as [`until`] in async tests.
 #[track_caller]
 pub fn eventually<O: Outcome>(
-    what: &str,
+    description: &str,
     mut condition: impl AsyncFnMut() -> O,
 ) -> impl Future<Output = O::Value> {
-    let wait = Wait::start(what, TIMEOUT);
+    let wait = Wait::start(description, TIMEOUT);
     async move {
         loop {
             match condition().await.value() {
@@ -96,7 +97,7 @@ pub fn eventually<O: Outcome>(
 }
 
 struct Wait<'a> {
-    what: &'a str,
+    description: &'a str,
     timeout: Duration,
     started: Instant,
     caller: &'static Location<'static>,
@@ -104,14 +105,15 @@ struct Wait<'a> {
 
 impl<'a> Wait<'a> {
     #[track_caller]
-    fn start(what: &'a str, timeout: Duration) -> Self {
+    fn start(description: &'a str, timeout: Duration) -> Self {
         OBSERVATIONS.take();
-        Wait { what, timeout, started: Instant::now(), caller: Location::caller() }
+        Wait { description, timeout, started: Instant::now(), caller: Location::caller() }
     }
 
-    /// Most attempts start a process or log in, so a long wait asks less often.
+    /// Returns the pause before the next attempt, or panics after the timeout. The pause grows,
+    /// because most attempts start a process or log in.
     fn pause_or_fail(&self) -> Duration {
-        let Wait { what, timeout, started, caller } = self;
+        let Wait { description, timeout, started, caller } = self;
         let seen = OBSERVATIONS.take();
         let seen = if seen.is_empty() {
             "the condition was false".into()
@@ -120,7 +122,7 @@ impl<'a> Wait<'a> {
         };
         assert!(
             started.elapsed() < *timeout,
-            "{caller}: not within {timeout:?}: {what}\nlast seen: {seen:.MAX_CHARACTERS$}"
+            "{caller}: not within {timeout:?}: {description}\nlast seen: {seen:.MAX_CHARACTERS$}"
         );
         (started.elapsed() / 6).clamp(Duration::from_millis(2), Duration::from_millis(500))
     }

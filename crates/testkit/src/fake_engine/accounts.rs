@@ -32,7 +32,7 @@ impl AccountManager for FakeEngine {
             }
         })?;
         // Galera and etcd replicate a change of the accounts like any other write.
-        for member in self.members_with(&server.id) {
+        for member in self.member_dirs(&server.id) {
             self.change(&member, |db| db.accounts = accounts_of(node))?;
         }
         self.runtime.remember(&server.id, REFUSES, None);

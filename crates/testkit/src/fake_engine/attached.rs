@@ -20,7 +20,7 @@ impl FakeEngine {
     }
 }
 
-/// Nothing connects to it.
+/// Returns the only setting, a URL. Nothing ever connects to that URL.
 pub(super) fn parameters() -> Vec<Parameter> {
     let kind = ParameterKind::Text { form: None };
     let default = "http://127.0.0.1:7001".into();

@@ -17,7 +17,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, Time,
-    backup::{BackupMetadata, Check, IncrementalState as How},
+    backup::{BackupMetadata, Check, IncrementalState},
     node::NodeRole,
 };
 use std::{
@@ -26,25 +26,26 @@ use std::{
     sync::Arc,
 };
 
-/// The number of rows, captured late, as a check of the whole.
+/// A file with the number of rows. It is captured last, to check that a backup is complete.
 const MARK: &str = "mark";
 const LOG: &str = "data/log";
 
-/// A capture: all of it read at one moment.
+/// A snapshot source whose files were all read at one moment.
 pub(super) struct Captured {
     faults: Faults,
     entries: std::vec::IntoIter<(&'static str, Option<Vec<u8>>)>,
-    /// The rows are those of an earlier backup: whether they need not be read by anybody.
+    /// `Some` if the rows equal those of the base backup, and `Some(true)` if all storages have
+    /// that base, so that the rows need not be read.
     same_rows: Option<bool>,
     facts: BackupMetadata,
     at: Time,
     bytes: u64,
 }
 
-/// Reads well for a while, then fails: a disk that goes bad during a backup.
-struct Failing(io::Cursor<Vec<u8>>);
+/// A reader that fails at its end, like a disk that breaks during a backup.
+struct FailingReader(io::Cursor<Vec<u8>>);
 
-impl io::Read for Failing {
+impl io::Read for FailingReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self.0.read(into)? {
             0 => Err(io::Error::other("the disk went bad")),
@@ -59,12 +60,12 @@ impl SnapshotSource for Captured {
         if let Err(e) = self.faults.before_blocking("source.next") {
             return Some(Err(e));
         }
-        let bad = self.faults.is_on("source.fails");
+        let should_fail = self.faults.is_on("source.fails");
         let kind = match content {
             None => SourceEntryKind::Dir,
             Some(bytes) if path == LOG && self.same_rows.is_some() => {
-                let everywhere = self.same_rows == Some(true);
-                let read = if everywhere { vec![] } else { bytes.clone() };
+                let is_in_all_storages = self.same_rows == Some(true);
+                let read = if is_in_all_storages { vec![] } else { bytes.clone() };
                 let open = Box::new(move || {
                     Ok(Box::new(io::Cursor::new(read)) as Box<dyn io::Read + Send>)
                 });
@@ -80,8 +81,8 @@ impl SnapshotSource for Captured {
                 may_vanish: false,
                 open: Box::new(move || {
                     let bytes = io::Cursor::new(bytes);
-                    Ok(if bad {
-                        Box::new(Failing(bytes)) as Box<dyn io::Read + Send>
+                    Ok(if should_fail {
+                        Box::new(FailingReader(bytes)) as Box<dyn io::Read + Send>
                     } else {
                         Box::new(bytes)
                     })
@@ -101,9 +102,9 @@ impl SnapshotSource for Captured {
 }
 
 impl FakeEngine {
-    /// All of it as it is now.
-    pub(super) fn take(&self, node: &Node) -> Result<Captured> {
-        let _world = self.world.lock();
+    /// Captures the node's current data.
+    pub(super) fn capture_now(&self, node: &Node) -> Result<Captured> {
+        let _guard = self.files_lock.lock();
         self.replicate()?;
         let db = read_db(&node.paths.data)?;
         let rows = read_log(&node.paths.data);
@@ -118,7 +119,7 @@ impl FakeEngine {
             exact: [("rows".to_string(), rows.len() as u64)].into(),
             names: db.name.iter().map(|n| ("database".to_string(), n.clone())).collect(),
             node: node.plan.name.clone(),
-            incremental: Some(How {
+            incremental: Some(IncrementalState {
                 began_at: crate::now(),
                 identity: db.history.clone(),
                 token: String::new(),
@@ -161,11 +162,11 @@ impl IncrementalBackups for FakeEngine {
         &["late/mark"]
     }
 
-    /// The rows are kept where the position is still that of the earlier backup.
+    /// Reuses the rows of the base backup if the position has not changed.
     async fn capture_incremental(
         &self,
         node: &Node,
-        known: Arc<BaseBackup>,
+        base_backup: Arc<BaseBackup>,
         gate: Option<Arc<dyn CaptureGate>>,
         progress: &Progress,
     ) -> Result<Box<dyn SnapshotSource>> {
@@ -174,22 +175,28 @@ impl IncrementalBackups for FakeEngine {
         }
         self.faults.before("engine.capture").await?;
         progress.start_phase("reading");
-        let mut taken = self.take(node)?;
-        let before = &known.base.facts;
-        let same = before.start == taken.facts.start
-            && before.exact == taken.facts.exact
-            && before.history == taken.facts.history;
-        let held =
-            known.base.files.get(Path::new(LOG)).is_some_and(|held| held.size == taken.bytes);
-        if same && held && known.base.manifests.len() == self.manifest_paths().len() {
-            taken.same_rows = Some(known.is_in_all_storages);
-            taken.facts.incremental = taken.facts.incremental.map(|how| How {
-                base: Some(known.backup.clone()),
-                kept_bytes: taken.bytes,
-                ..how
+        let mut captured = self.capture_now(node)?;
+        let before = &base_backup.base.facts;
+        let is_unchanged = before.start == captured.facts.start
+            && before.exact == captured.facts.exact
+            && before.history == captured.facts.history;
+        let has_log = base_backup
+            .base
+            .files
+            .get(Path::new(LOG))
+            .is_some_and(|file| file.size == captured.bytes);
+        if is_unchanged
+            && has_log
+            && base_backup.base.manifests.len() == self.manifest_paths().len()
+        {
+            captured.same_rows = Some(base_backup.is_in_all_storages);
+            captured.facts.incremental = captured.facts.incremental.map(|state| IncrementalState {
+                base: Some(base_backup.backup.clone()),
+                kept_bytes: captured.bytes,
+                ..state
             });
         }
-        Ok(Box::new(taken))
+        Ok(Box::new(captured))
     }
 }
 
@@ -198,7 +205,7 @@ impl Backups for FakeEngine {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn SnapshotSource>> {
         self.faults.before("engine.capture").await?;
         progress.start_phase("reading");
-        Ok(Box::new(self.take(node)?))
+        Ok(Box::new(self.capture_now(node)?))
     }
 
     async fn prepare_restore(&self, node: &Node, _: &BackupMetadata) -> Result<Vec<Check>> {

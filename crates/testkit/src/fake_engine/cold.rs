@@ -28,6 +28,6 @@ impl ColdBackups for FakeEngine {
         if let Some(copy) = copy {
             node.paths.data = copy.to_owned();
         }
-        Ok(Box::new(self.take(&node)?))
+        Ok(Box::new(self.capture_now(&node)?))
     }
 }

@@ -32,24 +32,24 @@ impl Console for FakeEngine {
 
     async fn open(&self, node: &Node) -> Result<Box<dyn ConsoleSession>> {
         self.faults.before("engine.console").await?;
-        self.serving(&node.plan.id)?;
-        let begun = None;
-        Ok(Box::new(Talk {
+        self.server_of(&node.plan.id)?;
+        Ok(Box::new(FakeSession {
             engine: self.clone(),
             node: node.clone(),
             text: String::new(),
-            begun,
+            transaction: None,
             interrupts: Arc::default(),
         }))
     }
 }
 
-struct Talk {
+struct FakeSession {
     engine: FakeEngine,
     node: Node,
+    /// The input that no semicolon has ended yet.
     text: String,
-    /// Rows of the open transaction.
-    begun: Option<Vec<String>>,
+    /// The rows of the open transaction.
+    transaction: Option<Vec<String>>,
     interrupts: Arc<Interrupts>,
 }
 
@@ -74,18 +74,18 @@ fn failed(message: &str, statement: &str) -> ConsoleOutput {
     })
 }
 
-impl Talk {
+impl FakeSession {
     fn done(&self, tag: String, rows: Option<u64>) -> ConsoleOutput {
         ConsoleOutput::Done(ConsoleDone { tag: Some(tag), rows, ..ConsoleDone::default() })
     }
 
-    async fn rows(&self, rows: Vec<String>, to: &mut dyn ConsoleSink) -> Result<ConsoleOutput> {
+    async fn rows(&self, rows: Vec<String>, sink: &mut dyn ConsoleSink) -> Result<ConsoleOutput> {
         let columns =
             vec![ConsoleColumn { name: "row".into(), r#type: Some("text".into()), numeric: false }];
-        to.send(ConsoleOutput::Columns { columns }).await?;
+        sink.send(ConsoleOutput::Columns { columns }).await?;
         let count = rows.len() as u64;
         for part in rows.chunks(100) {
-            to.send(ConsoleOutput::Rows {
+            sink.send(ConsoleOutput::Rows {
                 rows: part.iter().map(|r| vec![Some(r.clone())]).collect(),
             })
             .await?;
@@ -94,8 +94,8 @@ impl Talk {
     }
 
     fn write(&mut self, row: &str, statement: &str) -> ConsoleOutput {
-        if let Some(begun) = &mut self.begun {
-            begun.push(row.into());
+        if let Some(transaction) = &mut self.transaction {
+            transaction.push(row.into());
             return self.done("WRITE 1".into(), None);
         }
         match self.engine.write(&self.node.plan.id, row) {
@@ -105,7 +105,7 @@ impl Talk {
     }
 
     fn commit(&mut self, statement: &str) -> ConsoleOutput {
-        for row in self.begun.take().unwrap_or_default() {
+        for row in self.transaction.take().unwrap_or_default() {
             if let Err(e) = self.engine.write(&self.node.plan.id, &row) {
                 return failed(&e.message, statement);
             }
@@ -115,7 +115,7 @@ impl Talk {
 }
 
 #[async_trait]
-impl ConsoleSession for Talk {
+impl ConsoleSession for FakeSession {
     fn greeting(&self) -> ConsoleOpened {
         let user = &self.node.plan.accounts.user;
         let writable = crate::fake_engine::read_db(&self.node.paths.data)
@@ -134,53 +134,53 @@ impl ConsoleSession for Talk {
     fn prompt(&self) -> ConsolePrompt {
         let more = !self.text.trim().is_empty();
         let text = format!("{}{}> ", self.node.plan.name, if more { "-" } else { "=" });
-        ConsolePrompt { text, more, in_transaction: self.begun.is_some(), confirm: None }
+        ConsolePrompt { text, more, in_transaction: self.transaction.is_some(), confirm: None }
     }
 
     fn push_line(&mut self, line: &str) -> Result<Vec<String>> {
         self.text.push_str(line);
         self.text.push('\n');
-        let Some((whole, rest)) = self.text.rsplit_once(';') else { return Ok(vec![]) };
-        let all =
-            whole.split(';').map(|s| s.trim().to_string()).filter(|s| !s.is_empty()).collect();
+        let Some((complete, rest)) = self.text.rsplit_once(';') else { return Ok(vec![]) };
+        let statements =
+            complete.split(';').map(|s| s.trim().to_string()).filter(|s| !s.is_empty()).collect();
         self.text = rest.trim().into();
-        Ok(all)
+        Ok(statements)
     }
 
     fn clear_input(&mut self) {
         self.text.clear();
     }
 
-    async fn run(&mut self, statement: &str, to: &mut dyn ConsoleSink) -> Result<()> {
-        self.engine.serving(&self.node.plan.id)?;
+    async fn run(&mut self, statement: &str, sink: &mut dyn ConsoleSink) -> Result<()> {
+        self.engine.server_of(&self.node.plan.id)?;
         let (word, rest) = statement.split_once(' ').unwrap_or((statement, ""));
-        let end = match word {
-            "rows" => self.rows(self.engine.read(&self.node.plan.id)?, to).await?,
+        let output = match word {
+            "rows" => self.rows(self.engine.read(&self.node.plan.id)?, sink).await?,
             "many" => {
-                self.rows((0..rest.parse().unwrap_or(0)).map(|n| format!("{n}")).collect(), to)
+                self.rows((0..rest.parse().unwrap_or(0)).map(|n| format!("{n}")).collect(), sink)
                     .await?
             }
             "write" => self.write(rest, statement),
             "begin" => {
-                self.begun = Some(vec![]);
+                self.transaction = Some(vec![]);
                 self.done("BEGIN".into(), None)
             }
             "commit" => self.commit(statement),
             "sleep" => {
-                let begun = Instant::now();
+                let started = Instant::now();
                 self.interrupts.0.notified().await;
-                to.send(ConsoleOutput::notice(format!("slept {:?}", begun.elapsed()))).await?;
+                sink.send(ConsoleOutput::notice(format!("slept {:?}", started.elapsed()))).await?;
                 failed("it was interrupted", statement)
             }
             "quit" => return Err(Error::conflict(ErrorCode::ConsoleQuit, "ended")),
             _ => failed("nobody knows that word", statement),
         };
-        to.send(end).await
+        sink.send(output).await
     }
 
     async fn wait_for_message(&mut self) -> Result<ConsoleOutput> {
         loop {
-            self.engine.serving(&self.node.plan.id)?;
+            self.engine.server_of(&self.node.plan.id)?;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

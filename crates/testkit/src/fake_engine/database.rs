@@ -11,27 +11,27 @@ use std::{
     path::Path,
 };
 
-/// `db.json`.
+/// The content of `db.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Database {
     pub history: String,
     pub timeline: u32,
-    /// Whom it replicates from; a primary from nobody.
+    /// The node that a replica follows. A primary has none.
     pub upstream: Option<ClusterPeer>,
     /// Passwords by user.
     pub accounts: BTreeMap<String, String>,
     pub name: Option<String>,
-    /// Replicas the primary keeps its log for.
+    /// The replication slots: the replicas for which a primary keeps its log.
     pub slots: BTreeSet<String>,
     #[serde(default)]
     pub extensions: BTreeSet<String>,
-    /// Besides the cluster's own.
+    /// The databases other than the cluster's default one.
     #[serde(default)]
     pub databases: BTreeSet<String>,
-    /// Copied out of backups, by the name of the copy.
+    /// The rows that were extracted from backups, by the name of the copy.
     #[serde(default)]
     pub staged: BTreeMap<String, Staged>,
-    /// Those of its shard.
+    /// The hash slots of the node's shard.
     #[serde(default)]
     pub hash_slots: HashSlots,
 }
@@ -43,9 +43,9 @@ pub fn read_db(data: &Path) -> Result<Database> {
 }
 
 pub(crate) fn write_db(data: &Path, db: &Database) -> Result<()> {
-    let fresh = data.join("db.json.new");
-    std::fs::write(&fresh, serde_json::to_vec(db).map_err(Error::internal)?)?;
-    Ok(std::fs::rename(fresh, data.join("db.json"))?)
+    let temporary = data.join("db.json.new");
+    std::fs::write(&temporary, serde_json::to_vec(db).map_err(Error::internal)?)?;
+    Ok(std::fs::rename(temporary, data.join("db.json"))?)
 }
 
 pub fn read_log(data: &Path) -> Vec<String> {
@@ -56,7 +56,7 @@ pub fn read_log(data: &Path) -> Vec<String> {
         .collect()
 }
 
-/// How many rows it has.
+/// Returns the number of rows.
 pub(crate) fn log_length(data: &Path) -> usize {
     std::fs::read(data.join("log"))
         .unwrap_or_default()
@@ -65,7 +65,7 @@ pub(crate) fn log_length(data: &Path) -> usize {
         .count()
 }
 
-/// One row more. Long tests write many.
+/// Appends a row without rewriting the file, because long tests write many rows.
 pub(crate) fn append_to_log(data: &Path, row: &str) -> Result<()> {
     let mut log = OpenOptions::new().append(true).create(true).open(data.join("log"))?;
     Ok(log.write_all(format!("{row}\n").as_bytes())?)

@@ -8,6 +8,7 @@ use mainstay_drivers::{
 };
 use mainstay_model::{Error, engine::Extension};
 
+/// The name of each extension, and whether it must be preloaded.
 const KNOWN: [(&str, bool); 2] = [("index", false), ("statistics", true)];
 
 #[async_trait]
@@ -18,7 +19,7 @@ impl Extensions for FakeEngine {
         }
         self.faults.before("engine.extensions").await?;
         let db = read_db(&node.paths.data)?;
-        let one = |(name, preload): (&str, bool)| Extension {
+        let describe = |(name, preload): (&str, bool)| Extension {
             name: name.into(),
             about: format!("the extension {name}"),
             created: db.extensions.contains(name).then(|| "1.0".into()),
@@ -26,7 +27,7 @@ impl Extensions for FakeEngine {
             install_hint: None,
             preload,
         };
-        Ok(KNOWN.into_iter().map(one).collect())
+        Ok(KNOWN.into_iter().map(describe).collect())
     }
 
     async fn create(&self, node: &Node, _: Option<&str>, name: &str) -> Result<()> {

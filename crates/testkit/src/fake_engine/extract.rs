@@ -19,16 +19,16 @@ use mainstay_model::{
 use serde::{Deserialize, Serialize};
 use std::{fs::File, io::Write};
 
-/// Rows beside the others, until they are certain.
+/// Extracted rows, which are kept apart from the log until they are published.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Staged {
     rows: Vec<String>,
     is_published: bool,
 }
 
-/// Every row begins with nothing.
-fn name(part: &ExtractSpec) -> &str {
-    part.name.as_deref().unwrap_or_default()
+/// Returns the prefix of the rows to extract. Without a name it is empty and matches every row.
+fn prefix(spec: &ExtractSpec) -> &str {
+    spec.name.as_deref().unwrap_or_default()
 }
 
 #[async_trait]
@@ -37,11 +37,11 @@ impl Extractor for FakeEngine {
         &self,
         target: &Node,
         facts: &BackupMetadata,
-        part: &ExtractSpec,
+        spec: &ExtractSpec,
     ) -> Result<Option<u64>> {
         self.faults.before("engine.extract.check").await?;
-        let wanted = part.rename.as_deref().unwrap_or(name(part));
-        if !part.replace && read_log(&target.paths.data).iter().any(|row| row == wanted) {
+        let wanted = spec.rename.as_deref().unwrap_or(prefix(spec));
+        if !spec.replace && read_log(&target.paths.data).iter().any(|row| row == wanted) {
             return Err(Error::conflict(
                 ErrorCode::TableExists,
                 format!("there is a row {wanted} already"),
@@ -54,7 +54,7 @@ impl Extractor for FakeEngine {
         &self,
         source: &Node,
         target: &Node,
-        part: &ExtractSpec,
+        spec: &ExtractSpec,
         _: &Progress,
     ) -> Result<CopiedItem> {
         self.faults.before("engine.extract.copy").await?;
@@ -62,30 +62,30 @@ impl Extractor for FakeEngine {
             .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let found: Vec<String> = read_log(&source.paths.data)
             .into_iter()
-            .filter(|row| row.starts_with(name(part)))
+            .filter(|row| row.starts_with(prefix(spec)))
             .collect();
         if found.is_empty() {
-            return Err(Error::not_found("row", name(part)));
+            return Err(Error::not_found("row", prefix(spec)));
         }
         let renamed = |row: &String| {
-            part.rename.as_ref().map_or(row.clone(), |new| row.replacen(name(part), new, 1))
+            spec.rename.as_ref().map_or(row.clone(), |new| row.replacen(prefix(spec), new, 1))
         };
         let staged = Staged { rows: found.iter().map(renamed).collect(), is_published: false };
         self.change(&target.paths.data, |db| {
-            db.staged.insert(part.stage.clone(), staged);
+            db.staged.insert(spec.stage.clone(), staged);
         })?;
         self.faults.after("engine.extract.copy")?;
-        Ok(CopiedItem { name: name(part).into(), rows: found.len() as u64, left_out: vec![] })
+        Ok(CopiedItem { name: prefix(spec).into(), rows: found.len() as u64, left_out: vec![] })
     }
 
     async fn apply_action(
         &self,
         target: &Node,
-        part: &ExtractSpec,
-        placing: ExtractAction,
+        spec: &ExtractSpec,
+        action: ExtractAction,
     ) -> Result<()> {
         self.faults.before("engine.extract.place").await?;
-        self.place_rows(target, part, placing)?;
+        self.place_rows(target, spec, action)?;
         self.faults.after("engine.extract.place")
     }
 
@@ -117,12 +117,12 @@ impl Extractor for FakeEngine {
 }
 
 impl FakeEngine {
-    fn place_rows(&self, target: &Node, part: &ExtractSpec, placing: ExtractAction) -> Result<()> {
-        let _world = self.world.lock();
+    fn place_rows(&self, target: &Node, spec: &ExtractSpec, action: ExtractAction) -> Result<()> {
+        let _guard = self.files_lock.lock();
         let data = &target.paths.data;
         let mut db = read_db(data)?;
         let mut rows = read_log(data);
-        match (placing, db.staged.get_mut(&part.stage)) {
+        match (action, db.staged.get_mut(&spec.stage)) {
             (ExtractAction::Publish, None) => {
                 return Err(Error::conflict(ErrorCode::CopyGone, "the copy was deleted"));
             }
@@ -135,8 +135,8 @@ impl FakeEngine {
             }
             _ => {}
         }
-        if placing != ExtractAction::Publish {
-            db.staged.remove(&part.stage);
+        if action != ExtractAction::Publish {
+            db.staged.remove(&spec.stage);
         }
         write_log(data, &rows)?;
         write_db(data, &db)?;

@@ -9,11 +9,11 @@ use mainstay_model::{
 };
 use std::{fs::OpenOptions, io::Write, path::Path};
 
-/// In the memory of a process that answers nobody.
+/// The key in the memory of a process that hangs.
 pub const HANGS: &str = "hangs";
-/// A file with which the server does not start.
+/// A marker file that makes the server fail to start.
 pub const BROKEN: &str = "broken";
-/// A file with which the server starts, fills its log, and never becomes ready.
+/// A marker file that makes the server start, fill its log, and never become ready.
 pub const LOOPS: &str = "loops";
 /// A file that stands for a damaged page, which only the verification after a rewind finds.
 pub const DAMAGED_PAGE: &str = "damaged_page";
@@ -23,7 +23,7 @@ pub(super) fn refuse_broken(data: &Path) -> Result<(), String> {
 }
 
 /// Whether the process runs, and answers clients and other nodes.
-pub(super) fn works(process: &Process) -> bool {
+pub(super) fn is_responsive(process: &Process) -> bool {
     process.runs() && !process.memory.contains_key(HANGS) && !loops(process)
 }
 
@@ -32,8 +32,8 @@ pub fn loops(process: &Process) -> bool {
     process.argument("--data").is_some_and(|data| Path::new(data).join(LOOPS).exists())
 }
 
-/// What a probe sees of a node that does not work.
-pub(super) fn without_answer(node: &Node, now: Time) -> NodeObservation {
+/// Returns the result of probing a node that does not answer.
+pub(super) fn observe_unresponsive(node: &Node, now: Time) -> NodeObservation {
     if !node.paths.data.join(LOOPS).exists() {
         return NodeObservation::unknown(now, "connection refused");
     }

@@ -10,7 +10,7 @@ use mainstay_model::engine::{Parameter, ParameterKind, PendingSetting};
 use std::collections::BTreeMap;
 
 const SHELVES: &str = "--shelves";
-/// From 100,000 shelves on a server does not start.
+/// A server does not start with 100,000 shelves or more.
 const TOO_MANY_DIGITS: usize = 6;
 
 pub(super) fn parameters() -> Vec<Parameter> {
@@ -34,8 +34,8 @@ pub(super) fn arguments(node: &Node) -> Vec<String> {
     shelves.map(|n| vec![SHELVES.into(), n.clone()]).unwrap_or_default()
 }
 
-/// Whether the machine carries what the server is started with.
-pub(super) fn fit(spec: &InstanceSpec) -> Result<(), String> {
+/// Fails if the server is started with too many shelves.
+pub(super) fn check_limits(spec: &InstanceSpec) -> Result<(), String> {
     match fake_runtime::argument(spec, SHELVES) {
         Some(shelves) if shelves.len() >= TOO_MANY_DIGITS => {
             Err(format!("this machine has no room for {shelves} shelves"))
@@ -45,31 +45,33 @@ pub(super) fn fit(spec: &InstanceSpec) -> Result<(), String> {
 }
 
 impl FakeEngine {
-    /// Replicas of this engine must not have fewer shelves than their primary.
-    pub(super) fn waiting(&self, server: &InstanceId, node: &Node) -> Vec<PendingSetting> {
+    /// Returns the settings that wait for a restart. A replica must not have fewer shelves than its
+    /// primary.
+    pub(super) fn pending_settings(&self, server: &InstanceId, node: &Node) -> Vec<PendingSetting> {
         let number = |text: Option<&str>| text.and_then(|t| t.parse::<u32>().ok()).unwrap_or(10);
         let processes = self.runtime.processes();
-        let now = number(processes.get(server).and_then(|p| p.argument(SHELVES)));
+        let current = number(processes.get(server).and_then(|p| p.argument(SHELVES)));
         let wanted = number(node.plan.settings.get("shelves").map(String::as_str));
-        let waits = wanted != now && node.exposure == Exposure::Served;
-        let one = || PendingSetting {
+        let is_pending = wanted != current && node.exposure == Exposure::Served;
+        let setting = || PendingSetting {
             name: "shelves".into(),
             value: wanted.to_string(),
-            in_force: now.to_string(),
-            primary_first: wanted < now,
-            replicas_first: wanted > now,
+            in_force: current.to_string(),
+            primary_first: wanted < current,
+            replicas_first: wanted > current,
         };
-        waits.then(one).into_iter().collect()
+        is_pending.then(setting).into_iter().collect()
     }
 
+    /// Returns the settings that the running server uses.
     pub(super) fn in_force(&self, node: &Node) -> BTreeMap<String, String> {
         let mut settings: BTreeMap<String, String> =
             parameters().into_iter().map(|p| (p.name, p.default)).collect();
         settings.extend(node.plan.settings.clone());
         settings.extend(
-            self.waiting(&InstanceId(node.plan.id.to_string()), node)
+            self.pending_settings(&InstanceId(node.plan.id.to_string()), node)
                 .into_iter()
-                .map(|w| (w.name, w.in_force)),
+                .map(|pending| (pending.name, pending.in_force)),
         );
         settings
     }

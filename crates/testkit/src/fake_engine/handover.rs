@@ -17,7 +17,7 @@ use std::{path::Path, time::Duration};
 impl FailoverControl for FakeEngine {
     async fn position(&self, node: &Node) -> Result<WalPosition> {
         self.faults.before("engine.position").await?;
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         self.replicate()?;
         Ok(position_of(&read_db(&node.paths.data)?, log_length(&node.paths.data)))
     }
@@ -29,8 +29,8 @@ impl FailoverControl for FakeEngine {
             Style::Pausing => self.runtime.remember(&instance, "paused", Some("yes")),
             Style::Halting => {
                 {
-                    // A fast shutdown sends its replicas what they lack before it goes.
-                    let _world = self.world.lock();
+                    // A fast shutdown first sends the replicas all remaining rows.
+                    let _guard = self.files_lock.lock();
                     self.replicate()?;
                 }
                 node.runtime.stop(&instance, StopMode::Graceful).await?;
@@ -56,8 +56,8 @@ impl FailoverControl for FakeEngine {
         self.faults.before("engine.wait_for").await?;
         let deadline = tokio::time::Instant::now() + timeout;
         loop {
-            let here = self.position(node).await?;
-            let missing = here.bytes_behind(wanted).ok_or_else(|| {
+            let current = self.position(node).await?;
+            let missing = current.bytes_behind(wanted).ok_or_else(|| {
                 Error::conflict(ErrorCode::OtherHistory, "the node has another history")
             })?;
             if missing == 0 {
@@ -93,9 +93,11 @@ impl FailoverControl for FakeEngine {
 
     async fn follow(&self, node: &Node, upstream: &ClusterPeer) -> Result<()> {
         self.faults.before("engine.follow").await?;
-        if self.listening(upstream).is_some() && self.linked(&node.paths.data, upstream).is_none() {
-            let sentence = format!("{} has rows that {} never had", node.plan.name, upstream.name);
-            return Err(Error::conflict(ErrorCode::Diverged, sentence));
+        if self.server_at(upstream).is_some()
+            && self.replica_lag(&node.paths.data, upstream).is_none()
+        {
+            let message = format!("{} has rows that {} never had", node.plan.name, upstream.name);
+            return Err(Error::conflict(ErrorCode::Diverged, message));
         }
         self.change_upstream(upstream, |db| {
             db.slots.insert(node.plan.name.clone());
@@ -110,13 +112,13 @@ impl FailoverControl for FakeEngine {
 
     async fn salvage_wal(&self, node: &Node, lost: &Path) -> Result<Option<SalvagedWal>> {
         self.faults.before("engine.take_log").await?;
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         let rows = read_log(&node.paths.data);
-        let theirs = read_log(lost);
-        if self.style == Style::Pausing || !theirs.starts_with(&rows) {
+        let lost_rows = read_log(lost);
+        if self.style == Style::Pausing || !lost_rows.starts_with(&rows) {
             return Ok(None);
         }
-        write_log(&node.paths.data, &theirs)?;
+        write_log(&node.paths.data, &lost_rows)?;
         self.faults.after("engine.take_log")?;
         Ok(Some(SalvagedWal { unreadable: 0 }))
     }

@@ -4,7 +4,7 @@
 use super::{
     FakeEngine, accounts_of,
     database::{Database, log_length, position_of, read_db, read_log, write_db, write_log},
-    failures::works,
+    failures::is_responsive,
     voters::VOTES,
 };
 use crate::fake_runtime::Process;
@@ -22,10 +22,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The group a process looks for, among its arguments.
+/// The argument that names the group of a process.
 pub const GROUP: &str = "--group";
-const FIRST: &str = "--first";
-/// In a process's memory while it belongs to its group.
+/// The argument of the process that bootstraps its group.
+const BOOTSTRAP: &str = "--first";
+/// The key in a process's memory while it is a member of its group.
 pub const MEMBER: &str = "member";
 
 #[async_trait]
@@ -48,7 +49,7 @@ impl MultiPrimary for FakeEngine {
 
     async fn join(&self, node: &Node, member: &ClusterPeer, _: &Progress) -> Result<()> {
         self.faults.before("engine.join").await?;
-        let source = self.listening(member).ok_or_else(|| {
+        let source = self.server_at(member).ok_or_else(|| {
             Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", member.name))
         })?;
         std::fs::create_dir_all(&node.paths.data)?;
@@ -60,15 +61,15 @@ impl MultiPrimary for FakeEngine {
             ..read_db(&source.data)?
         };
         write_db(&node.paths.data, &db)?;
-        self.join_council(node, &source.id, &source.data)?;
+        self.copy_membership(node, &source.id, &source.data)?;
         self.faults.after("engine.join")
     }
 
     async fn membership(&self, node: &Node) -> Result<QuorumStatus> {
         self.faults.before("engine.membership").await?;
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         self.replicate()?;
-        let belongs = |id: &str| self.belongs(&InstanceId(id.into()));
+        let belongs = |id: &str| self.is_active_member(&InstanceId(id.into()));
         let others = node
             .plan
             .peers
@@ -92,7 +93,7 @@ impl MultiPrimary for FakeEngine {
 impl ClusterBootstrap for FakeEngine {
     fn bootstrap_service(&self, node: &Node) -> ServiceSpec {
         let mut service = self.service(node);
-        service.spec.args.extend([FIRST.to_string(), "yes".to_string()]);
+        service.spec.args.extend([BOOTSTRAP.to_string(), "yes".to_string()]);
         service.spec.restarts = 0;
         service
     }
@@ -104,42 +105,50 @@ impl ClusterBootstrap for FakeEngine {
 }
 
 impl FakeEngine {
-    pub(super) fn belongs(&self, id: &InstanceId) -> bool {
-        self.runtime.processes().get(id).is_some_and(|p| works(p) && p.memory.contains_key(MEMBER))
+    pub(super) fn is_active_member(&self, id: &InstanceId) -> bool {
+        self.runtime
+            .processes()
+            .get(id)
+            .is_some_and(|p| is_responsive(p) && p.memory.contains_key(MEMBER))
     }
 
-    /// The data directories of the members of this node's group. Empty unless it is one of them.
-    pub(super) fn members_with(&self, id: &InstanceId) -> Vec<PathBuf> {
+    /// Returns the data directories of all members of this node's group, or none if the node is not
+    /// a member.
+    pub(super) fn member_dirs(&self, id: &InstanceId) -> Vec<PathBuf> {
         let processes = self.runtime.processes();
-        let group = processes.get(id).filter(|_| self.belongs(id)).and_then(|p| p.argument(GROUP));
+        let group =
+            processes.get(id).filter(|_| self.is_active_member(id)).and_then(|p| p.argument(GROUP));
         processes
             .iter()
-            .filter(|(id, p)| group.is_some() && p.argument(GROUP) == group && self.belongs(id))
+            .filter(|(id, p)| {
+                group.is_some() && p.argument(GROUP) == group && self.is_active_member(id)
+            })
             .filter_map(|(_, p)| p.argument("--data").map(PathBuf::from))
             .collect()
     }
 
-    /// Lets in whoever runs beside a node that belongs to the group, and gives all the rows of the
-    /// one that has most.
-    pub(super) fn gather(&self) -> Result<()> {
+    /// Admits each running process whose group has a member, and copies the longest log of the
+    /// group to it.
+    pub(super) fn sync_members(&self) -> Result<()> {
         let program = self.program();
-        let all = self
+        let processes = self
             .runtime
             .processes()
             .into_iter()
-            .filter(|(_, p)| works(p) && p.spec.program == program);
-        let all: Vec<(InstanceId, Process)> =
-            all.filter(|(_, p)| p.argument(GROUP).is_some()).collect();
+            .filter(|(_, p)| is_responsive(p) && p.spec.program == program);
+        let processes: Vec<(InstanceId, Process)> =
+            processes.filter(|(_, p)| p.argument(GROUP).is_some()).collect();
         if self.faults.is_on(VOTES) {
-            return self.vote(&all);
+            return self.apply_quorum(&processes);
         }
-        let inside = |p: &Process| p.memory.contains_key(MEMBER) || p.argument(FIRST).is_some();
-        for (id, process) in &all {
-            let same = all
+        let is_in_group =
+            |p: &Process| p.memory.contains_key(MEMBER) || p.argument(BOOTSTRAP).is_some();
+        for (id, process) in &processes {
+            let members = processes
                 .iter()
                 .map(|(_, p)| p)
-                .filter(|p| p.argument(GROUP) == process.argument(GROUP) && inside(p));
-            let Some(newest) = same
+                .filter(|p| p.argument(GROUP) == process.argument(GROUP) && is_in_group(p));
+            let Some(newest) = members
                 .filter_map(|p| p.argument("--data").map(Path::new))
                 .max_by_key(|data| log_length(data))
             else {
@@ -153,17 +162,18 @@ impl FakeEngine {
     }
 }
 
+/// Copies the rows, the history and the accounts from `newest` to `data`.
 pub(super) fn catch_up(data: &Path, newest: &Path) -> Result<()> {
     if data != newest && read_log(data) != read_log(newest) {
         write_log(data, &read_log(newest))?;
     }
-    let theirs = read_db(newest)?;
+    let source = read_db(newest)?;
     write_db(
         data,
         &Database {
-            history: theirs.history,
-            timeline: theirs.timeline,
-            accounts: theirs.accounts,
+            history: source.history,
+            timeline: source.timeline,
+            accounts: source.accounts,
             ..read_db(data)?
         },
     )

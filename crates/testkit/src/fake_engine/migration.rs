@@ -16,25 +16,26 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, migration::MigrationCheck};
 use std::path::Path;
 
-/// Begins every row that was copied.
+/// The prefix of every copied row.
 pub const MOVED: &str = "moved ";
-/// In the directory of a source that takes no writes.
+/// A marker file in the directory of a source that takes no writes.
 pub const READ_ONLY: &str = "read-only";
 /// A source's file with rows that are moved and not copied, as the messages of a broker are.
 pub const QUEUE: &str = "queue";
 const VERIFIED: &str = "verified";
 
-fn place(source: &SourceDatabase) -> &Path {
+fn source_dir(source: &SourceDatabase) -> &Path {
     Path::new(&source.database)
 }
 
 impl FakeEngine {
-    fn fill(&self, node: &Node, rows: &[String]) -> Result<()> {
-        let _world = self.world.lock();
+    /// Replaces the copied rows of the target with `rows`, and keeps the rows that clients wrote.
+    fn replace_copied_rows(&self, node: &Node, rows: &[String]) -> Result<()> {
+        let _guard = self.files_lock.lock();
         let data = &node.paths.data;
-        let own: Vec<String> =
+        let client_rows: Vec<String> =
             read_log(data).into_iter().filter(|row| !row.starts_with(MOVED)).collect();
-        write_log(data, &own)?;
+        write_log(data, &client_rows)?;
         rows.iter().try_for_each(|row| append_to_log(data, &format!("{MOVED}{row}")))
     }
 }
@@ -43,22 +44,22 @@ impl FakeEngine {
 impl Migrator for FakeEngine {
     async fn check(&self, _: &Node, source: Option<&SourceDatabase>) -> Result<MigrationPreflight> {
         self.faults.before("engine.survey").await?;
-        let rows = source.map_or(0, |source| log_length(place(source)) as u64);
+        let rows = source.map_or(0, |source| log_length(source_dir(source)) as u64);
         Ok(MigrationPreflight {
             checks: vec![MigrationCheck::ok("rows", format!("{rows} rows"))],
             bytes: rows,
             tables: 1,
             source_state: None,
             supports_live: source.is_some(),
-            drains_source: source.is_some_and(|source| place(source).join(QUEUE).exists()),
+            drains_source: source.is_some_and(|source| source_dir(source).join(QUEUE).exists()),
         })
     }
 
     async fn stop_writes(&self, _: &Node, source: &SourceDatabase) -> Result<String> {
         self.faults.before("engine.stop_source").await?;
-        std::fs::write(place(source).join(READ_ONLY), "")?;
+        std::fs::write(source_dir(source).join(READ_ONLY), "")?;
         self.faults.after("engine.stop_source")?;
-        Ok(log_length(place(source)).to_string())
+        Ok(log_length(source_dir(source)).to_string())
     }
 
     async fn copy(
@@ -68,7 +69,7 @@ impl Migrator for FakeEngine {
         _: &Progress,
     ) -> Result<Vec<String>> {
         self.faults.before("engine.copy_source").await?;
-        self.fill(node, &read_log(place(source)))?;
+        self.replace_copied_rows(node, &read_log(source_dir(source)))?;
         self.faults.after("engine.copy_source")?;
         Ok(vec![])
     }
@@ -76,7 +77,7 @@ impl Migrator for FakeEngine {
     async fn load_dump(&self, node: &Node, dump: &Path, _: &Progress) -> Result<Vec<String>> {
         self.faults.before("engine.load").await?;
         let rows: Vec<String> = std::fs::read_to_string(dump)?.lines().map(String::from).collect();
-        self.fill(node, &rows)?;
+        self.replace_copied_rows(node, &rows)?;
         self.faults.after("engine.load")?;
         Ok(vec!["left out: the comments".into()])
     }
@@ -88,7 +89,7 @@ impl Migrator for FakeEngine {
 
     async fn clear_target(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.empty").await?;
-        self.fill(node, &[])?;
+        self.replace_copied_rows(node, &[])?;
         self.faults.after("engine.empty")
     }
 
@@ -100,13 +101,13 @@ impl Migrator for FakeEngine {
         _: bool,
     ) -> Result<MigratedData> {
         self.faults.before("engine.compare").await?;
-        let theirs = read_log(place(source));
-        let ours: Vec<String> = read_log(&node.paths.data)
+        let source_rows = read_log(source_dir(source));
+        let target_rows: Vec<String> = read_log(&node.paths.data)
             .iter()
             .filter_map(|row| row.strip_prefix(MOVED).map(String::from))
             .collect();
-        if mark != theirs.len().to_string() || ours != theirs {
-            return Err(Error::integrity(format!("{ours:?} is not {theirs:?}")));
+        if mark != source_rows.len().to_string() || target_rows != source_rows {
+            return Err(Error::integrity(format!("{target_rows:?} is not {source_rows:?}")));
         }
         self.count_target(node).await
     }
@@ -119,12 +120,12 @@ impl Migrator for FakeEngine {
         _: &Progress,
     ) -> Result<MigratedData> {
         self.faults.before("engine.drain_source").await?;
-        let queue = place(source).join(QUEUE);
+        let queue = source_dir(source).join(QUEUE);
         loop {
             let rows = std::fs::read_to_string(&queue)?;
             let Some((first, rest)) = rows.split_once('\n') else { break };
             {
-                let _world = self.world.lock();
+                let _guard = self.files_lock.lock();
                 append_to_log(&node.paths.data, &format!("{MOVED}{first}"))?;
                 std::fs::write(&queue, rest)?;
             }
@@ -142,7 +143,7 @@ impl Migrator for FakeEngine {
 impl AllowSourceWrites for FakeEngine {
     async fn allow_writes(&self, _: &Node, source: &SourceDatabase, _: Option<&str>) -> Result<()> {
         self.faults.before("engine.allow_source").await?;
-        let marker = place(source).join(READ_ONLY);
+        let marker = source_dir(source).join(READ_ONLY);
         if marker.exists() {
             std::fs::remove_file(marker)?;
         }
@@ -154,7 +155,7 @@ impl AllowSourceWrites for FakeEngine {
     }
 }
 
-/// A source knows who follows it by a file of that name.
+/// Each follower is recorded as a file of its name in the source's directory.
 #[async_trait]
 impl LiveMigration for FakeEngine {
     async fn follow(
@@ -166,15 +167,15 @@ impl LiveMigration for FakeEngine {
         _: &Progress,
     ) -> Result<Vec<String>> {
         self.faults.before("engine.follow_source").await?;
-        std::fs::write(place(source).join(name), "")?;
-        self.fill(node, &read_log(place(source)))?;
+        std::fs::write(source_dir(source).join(name), "")?;
+        self.replace_copied_rows(node, &read_log(source_dir(source)))?;
         self.faults.after("engine.follow_source")?;
         Ok(vec![])
     }
 
     async fn lag(&self, _: &Node, source: &SourceDatabase, name: &str) -> Result<u64> {
         self.faults.before("engine.source_lag").await?;
-        match place(source).join(name).exists() {
+        match source_dir(source).join(name).exists() {
             true => Ok(0),
             false => Err(Error::failed(ErrorCode::SlotLost, "nobody follows the source")),
         }
@@ -202,7 +203,7 @@ impl LiveMigration for FakeEngine {
             return Err(Error::internal("a cutover without a comparison"));
         }
         let mark = self.stop_writes(node, source).await?;
-        self.fill(node, &read_log(place(source)))?;
+        self.replace_copied_rows(node, &read_log(source_dir(source)))?;
         Ok(mark)
     }
 
@@ -219,7 +220,7 @@ impl LiveMigration for FakeEngine {
         _: Option<&str>,
     ) -> Result<()> {
         self.faults.before("engine.clean_source").await?;
-        let marker = place(source).join(name);
+        let marker = source_dir(source).join(name);
         if marker.exists() {
             std::fs::remove_file(marker)?;
         }

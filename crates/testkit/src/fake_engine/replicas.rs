@@ -26,7 +26,7 @@ impl Replicas for FakeEngine {
             db.slots.insert(node.plan.name.clone());
         })?;
         let source = self
-            .listening(upstream)
+            .server_at(upstream)
             .ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
         write_log(&node.paths.data, &read_log(&source.data))?;
         self.faults.before("engine.join.half").await?;

@@ -32,7 +32,7 @@ impl Rewinder for FakeEngine {
             db.slots.insert(old.plan.name.clone());
         })?;
         let source = self
-            .listening(upstream)
+            .server_at(upstream)
             .ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
         Ok(Box::new(Plan { source: source.data }))
     }

@@ -1,4 +1,4 @@
-//! Scripts on restored data.
+//! Runs scripts on the restored data of the fake engine.
 
 use super::{FakeEngine, database::append_to_log};
 use async_trait::async_trait;
@@ -11,7 +11,7 @@ use mainstay_model::{Error, ErrorCode};
 
 #[async_trait]
 impl ScriptRunner for FakeEngine {
-    /// The script is one more row; `?` is none.
+    /// Appends the script as a row. The script `?` fails.
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
         self.faults.before("engine.script").await?;
         assert_eq!(node.exposure, Exposure::Isolated, "a script runs before anybody can connect");

@@ -22,29 +22,29 @@ use mainstay_model::{
 pub const SHARD_OF: &str = "--shard-of";
 
 pub fn slot_of(row: &str) -> u16 {
-    (row.bytes().fold(0u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761))
-        >> 18) as u16
-        % SLOT_COUNT
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761);
+    (row.bytes().fold(0, mix) >> 18) as u16 % SLOT_COUNT
 }
 
 impl FakeEngine {
-    /// The primary that has the slot of `row`.
-    pub(super) fn redirect(&self, asked: Server, row: &str) -> Result<Server> {
-        if asked.shard_of.is_none() {
-            return Ok(asked);
+    /// Returns the primary that owns the slot of `row`, or `contacted` if the cluster is not
+    /// sharded.
+    pub(super) fn redirect(&self, contacted: Server, row: &str) -> Result<Server> {
+        if contacted.shard_of.is_none() {
+            return Ok(contacted);
         }
-        let has_it = |server: &Server| {
+        let owns_slot = |server: &Server| {
             read_db(&server.data)
                 .is_ok_and(|db| db.upstream.is_none() && db.hash_slots.contains(slot_of(row)))
         };
         let found = self
             .servers()
             .into_iter()
-            .find(|server| server.shard_of == asked.shard_of && has_it(server));
+            .find(|server| server.shard_of == contacted.shard_of && owns_slot(server));
         found.ok_or_else(|| Error::unavailable(ErrorCode::ShardDown, "the slot is not served"))
     }
 
-    fn running(&self, node: &Node) -> Result<Server> {
+    fn running_server(&self, node: &Node) -> Result<Server> {
         self.server_on(&node.paths.data)
             .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))
     }
@@ -62,35 +62,36 @@ pub(super) fn state(server: &Server, db: &Database) -> Option<Box<ShardState>> {
 #[async_trait]
 impl Sharding for FakeEngine {
     async fn check_conversion(&self, node: &Node) -> Result<()> {
-        self.running(node).map(drop)
+        self.running_server(node).map(drop)
     }
 
     async fn prepare_conversion(&self, node: &Node) -> Result<()> {
-        self.change(&self.running(node)?.data, |db| db.hash_slots = HashSlots::default())
+        self.change(&self.running_server(node)?.data, |db| db.hash_slots = HashSlots::default())
     }
 
     async fn assign_slots(&self, node: &Node, slots: &HashSlots) -> Result<()> {
-        self.change(&self.running(node)?.data, |db| db.hash_slots = slots.clone())
+        self.change(&self.running_server(node)?.data, |db| db.hash_slots = slots.clone())
     }
 
     async fn meet(&self, node: &Node) -> Result<()> {
-        self.running(node).map(drop)
+        self.running_server(node).map(drop)
     }
 
     async fn follow(&self, node: &Node, primary: &ClusterPeer) -> Result<()> {
-        self.change(&self.running(node)?.data, |db| {
+        self.change(&self.running_server(node)?.data, |db| {
             if db.upstream.is_none() && db.hash_slots.is_empty() {
-                (db.upstream, db.accounts) = (Some(primary.clone()), super::accounts_of(node));
+                db.upstream = Some(primary.clone());
+                db.accounts = super::accounts_of(node);
             }
         })
     }
 
     async fn take_over(&self, node: &Node, _: bool) -> Result<()> {
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         self.replicate()?;
-        let own = self.running(node)?;
+        let promoted = self.running_server(node)?;
         let plan = &node.plan;
-        let Some(old) = read_db(&own.data)?.upstream else { return Ok(()) };
+        let Some(old) = read_db(&promoted.data)?.upstream else { return Ok(()) };
         let new = ClusterPeer {
             node: plan.id.clone(),
             name: plan.name.clone(),
@@ -102,7 +103,7 @@ impl Sharding for FakeEngine {
             if server.id.0 == old.node.as_str() || db.upstream.as_ref() == Some(&old) {
                 write_db(
                     &server.data,
-                    &Database { upstream: (server.id != own.id).then(|| new.clone()), ..db },
+                    &Database { upstream: (server.id != promoted.id).then(|| new.clone()), ..db },
                 )?;
             }
         }
@@ -114,7 +115,7 @@ impl Sharding for FakeEngine {
     }
 
     async fn incoming_slots(&self, node: &Node) -> Result<HashSlots> {
-        self.running(node).map(|_| HashSlots::default())
+        self.running_server(node).map(|_| HashSlots::default())
     }
 
     async fn move_slots(
@@ -124,17 +125,17 @@ impl Sharding for FakeEngine {
         slots: &HashSlots,
         _: &Progress,
     ) -> Result<()> {
-        let _world = self.world.lock();
-        let from = self.running(node)?.data;
+        let _guard = self.files_lock.lock();
+        let from = self.running_server(node)?.data;
         let to = self
-            .listening(target)
+            .server_at(target)
             .ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "the target does not answer"))?
             .data;
-        let (mut moved, kept): (Vec<_>, Vec<_>) =
+        let (mut moved, remaining): (Vec<_>, Vec<_>) =
             read_log(&from).into_iter().partition(|row| slots.contains(slot_of(row)));
         moved.extend(read_log(&to));
         moved.sort();
-        write_log(&from, &kept).and(write_log(&to, &moved))?;
+        write_log(&from, &remaining).and(write_log(&to, &moved))?;
         let source = read_db(&from)?;
         let target = read_db(&to)?;
         write_db(&from, &Database { hash_slots: source.hash_slots.without(slots), ..source })?;

@@ -1,4 +1,5 @@
-//! Collations have changed while the switch `engine.collation_changed` is on.
+//! Maintenance of the fake engine. Its collations count as changed while the switch
+//! `engine.collation_changed` is on.
 
 use super::FakeEngine;
 use async_trait::async_trait;

@@ -63,7 +63,7 @@ impl UserManager for FakeEngine {
 #[async_trait]
 impl DatabaseManager for FakeEngine {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
-        let own = node.plan.accounts.user.database.clone().map(|name| Database {
+        let default_database = node.plan.accounts.user.database.clone().map(|name| Database {
             name,
             size_bytes: None,
             default: true,
@@ -73,7 +73,7 @@ impl DatabaseManager for FakeEngine {
             size_bytes: None,
             default: false,
         });
-        Ok(own.into_iter().chain(others).collect())
+        Ok(default_database.into_iter().chain(others).collect())
     }
 
     fn check_name(&self, _name: &str) -> Result<()> {

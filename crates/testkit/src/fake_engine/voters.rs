@@ -13,25 +13,30 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, path::Path};
 
 pub const VOTES: &str = "engine.votes";
-/// In no backup.
+/// The file that holds a node's [`Membership`]. Backups do not include it.
 const FILE: &str = "council.json";
 
+/// The voters of a cluster as one node knows them. The copy with the most `changes` is current.
 #[derive(Clone, Serialize, Deserialize)]
-struct Council {
+struct Membership {
     id: String,
     changes: u32,
     voters: BTreeSet<String>,
 }
 
-impl Council {
-    /// New and restored data begin one of their own.
-    fn of(node: &InstanceId, data: &Path) -> Result<Council> {
+impl Membership {
+    /// Reads the node's membership. New or restored data starts a cluster with this node as its
+    /// only voter.
+    fn load(node: &InstanceId, data: &Path) -> Result<Membership> {
         if let Ok(text) = std::fs::read(data.join(FILE)) {
             return serde_json::from_slice(&text).map_err(Error::internal);
         }
-        let own =
-            Council { id: NodeId::new().to_string(), changes: 0, voters: [node.0.clone()].into() };
-        own.write(data).map(|()| own)
+        let initial = Membership {
+            id: NodeId::new().to_string(),
+            changes: 0,
+            voters: [node.0.clone()].into(),
+        };
+        initial.write(data).map(|()| initial)
     }
 
     fn write(&self, data: &Path) -> Result<()> {
@@ -40,21 +45,23 @@ impl Council {
 }
 
 impl FakeEngine {
-    pub(super) fn join_council(
+    /// Copies the membership of a running member to a joining node.
+    pub(super) fn copy_membership(
         &self,
         node: &Node,
         member: &InstanceId,
-        theirs: &Path,
+        member_data: &Path,
     ) -> Result<()> {
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         if self.faults.is_on(VOTES) {
-            Council::of(member, theirs)?.write(&node.paths.data)
+            Membership::load(member, member_data)?.write(&node.paths.data)
         } else {
             Ok(())
         }
     }
 
-    /// At a running node; it takes a majority. `change` returns whether it changed anything.
+    /// Changes the voters at a running node, which needs a majority. `change` returns whether it
+    /// changed anything.
     pub(super) fn change_voters(
         &self,
         node: &Node,
@@ -63,45 +70,49 @@ impl FakeEngine {
         if !self.faults.is_on(VOTES) {
             return Ok(());
         }
-        let _world = self.world.lock();
-        self.gather()?;
-        let mut council = Council::of(&InstanceId(node.plan.id.to_string()), &node.paths.data)?;
-        if !council.voters.iter().any(|voter| self.belongs(&InstanceId(voter.clone()))) {
+        let _guard = self.files_lock.lock();
+        self.sync_members()?;
+        let mut membership =
+            Membership::load(&InstanceId(node.plan.id.to_string()), &node.paths.data)?;
+        if !membership.voters.iter().any(|voter| self.is_active_member(&InstanceId(voter.clone())))
+        {
             return Err(Error::unavailable("no_majority".into(), "no majority of the nodes runs"));
         }
-        council.changes += u32::from(change(&mut council.voters));
-        council.write(&node.paths.data)?;
-        self.gather()
+        membership.changes += u32::from(change(&mut membership.voters));
+        membership.write(&node.paths.data)?;
+        self.sync_members()
     }
 
-    pub(super) fn vote(&self, running: &[(InstanceId, Process)]) -> Result<()> {
-        let mut all = vec![];
+    /// Spreads the newest membership, and lets the voters serve if a majority of them runs.
+    pub(super) fn apply_quorum(&self, running: &[(InstanceId, Process)]) -> Result<()> {
+        let mut nodes = vec![];
         for (id, process) in running {
             let data = Path::new(process.argument("--data").unwrap_or_default());
-            all.push((id, data, Council::of(id, data)?));
+            nodes.push((id, data, Membership::load(id, data)?));
         }
-        for (id, data, own) in &all {
-            let same = || all.iter().filter(|(.., council)| council.id == own.id);
-            let council = same()
-                .map(|(.., council)| council)
-                .max_by_key(|council| council.changes)
-                .unwrap_or(own);
-            let votes: Vec<_> = same()
-                .filter(|(id, ..)| council.voters.contains(&id.0))
+        for (id, data, stored) in &nodes {
+            let same_cluster =
+                || nodes.iter().filter(|(.., membership)| membership.id == stored.id);
+            let membership = same_cluster()
+                .map(|(.., membership)| membership)
+                .max_by_key(|membership| membership.changes)
+                .unwrap_or(stored);
+            let votes: Vec<_> = same_cluster()
+                .filter(|(id, ..)| membership.voters.contains(&id.0))
                 .map(|(_, data, _)| *data)
                 .collect();
             let newest = votes
                 .iter()
                 .max_by_key(|data| log_length(data))
-                .filter(|_| votes.len() * 2 > council.voters.len());
+                .filter(|_| votes.len() * 2 > membership.voters.len());
             if let Some(newest) = newest {
                 catch_up(data, newest)?;
             }
-            council.write(data)?;
+            membership.write(data)?;
             self.runtime.remember(
                 id,
                 MEMBER,
-                (newest.is_some() && council.voters.contains(&id.0)).then_some("yes"),
+                (newest.is_some() && membership.voters.contains(&id.0)).then_some("yes"),
             );
         }
         Ok(())

@@ -20,21 +20,21 @@ use std::{
 
 const SEGMENT_ROWS: usize = 16;
 
-fn segment(dir: &Path, first: usize) -> PathBuf {
+fn segment_path(dir: &Path, first: usize) -> PathBuf {
     dir.join(format!("{first:010}"))
 }
 
-/// The first row of each segment in `dir`, in order.
-fn segments(dir: &Path) -> Vec<usize> {
+/// Returns the number of the first row of each segment in `dir`, in order.
+fn segment_starts(dir: &Path) -> Vec<usize> {
     let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut all: Vec<usize> =
+    let mut starts: Vec<usize> =
         names.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    all.sort();
-    all
+    starts.sort();
+    starts
 }
 
-/// A segment has `micros row` a line.
-fn seen(file: &Path) -> Vec<(i64, String)> {
+/// Returns the time and the row of each line of a segment. A line is `<microseconds> <row>`.
+fn read_segment(file: &Path) -> Vec<(i64, String)> {
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let row = |line: &str| {
         Some((line.split_once(' ')?.0.parse().ok()?, line.split_once(' ')?.1.to_string()))
@@ -51,41 +51,41 @@ impl WalArchiver for FakeEngine {
     }
 
     async fn spool_end(&self, node: &Node, spool: &Path) -> Result<SpoolEnd> {
-        let _world = self.world.lock();
+        let _guard = self.files_lock.lock();
         let at = crate::now();
         let server = self
             .server_on(&node.paths.data)
             .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let db = read_db(&server.data)?;
         let rows = read_log(&server.data);
-        let newest = segments(spool).pop().unwrap_or(0);
-        let mut kept = seen(&segment(spool, newest));
-        let Some(new) = rows.get(newest + kept.len()..) else {
+        let newest = segment_starts(spool).pop().unwrap_or(0);
+        let mut tail = read_segment(&segment_path(spool, newest));
+        let Some(new) = rows.get(newest + tail.len()..) else {
             let broken = Some("the database went back".to_string());
             return Ok(SpoolEnd { position: position_of(&db, 0), at: None, broken });
         };
-        kept.extend(new.iter().map(|row| (at.micros(), row.clone())));
-        for (n, rows) in kept.chunks(SEGMENT_ROWS).enumerate() {
-            let fresh = spool.join("rows.new");
+        tail.extend(new.iter().map(|row| (at.micros(), row.clone())));
+        for (n, rows) in tail.chunks(SEGMENT_ROWS).enumerate() {
+            let temporary = spool.join("rows.new");
             std::fs::write(
-                &fresh,
+                &temporary,
                 rows.iter().map(|(at, row)| format!("{at} {row}\n")).collect::<String>(),
             )?;
-            std::fs::rename(fresh, segment(spool, newest + n * SEGMENT_ROWS))?;
+            std::fs::rename(temporary, segment_path(spool, newest + n * SEGMENT_ROWS))?;
         }
         Ok(SpoolEnd { position: position_of(&db, rows.len()), at: Some(at), broken: None })
     }
 
     fn list_segments(&self, spool: &Path, from: u64, to: u64) -> Result<Vec<WalSegment>> {
-        let _world = self.world.lock();
-        let mut pieces = vec![];
-        for first in segments(spool) {
-            let path = segment(spool, first);
-            let end = to.min((first + seen(&path).len()) as u64);
+        let _guard = self.files_lock.lock();
+        let mut segments = vec![];
+        for first in segment_starts(spool) {
+            let path = segment_path(spool, first);
+            let end = to.min((first + read_segment(&path).len()) as u64);
             if end > from.max(first as u64) {
                 let size = std::fs::metadata(&path)?.len();
                 let range = Some((first as u64, end));
-                pieces.push(WalSegment {
+                segments.push(WalSegment {
                     name: format!("{first:010}"),
                     path,
                     completed: None,
@@ -95,7 +95,7 @@ impl WalArchiver for FakeEngine {
                 });
             }
         }
-        Ok(pieces)
+        Ok(segments)
     }
 
     async fn release_wal(&self, _: &Node) -> Result<()> {
@@ -110,9 +110,9 @@ impl WalArchiver for FakeEngine {
         let mut log = BTreeMap::new();
         for dir in parts.iter().map(|part| part.join(SEGMENTS_DIR)) {
             log.extend(
-                segments(&dir)
+                segment_starts(&dir)
                     .into_iter()
-                    .flat_map(|first| (first..).zip(seen(&segment(&dir, first)))),
+                    .flat_map(|first| (first..).zip(read_segment(&segment_path(&dir, first)))),
             );
         }
         let mut rows = read_log(&node.paths.data);

@@ -13,7 +13,7 @@ use mainstay_drivers::{
 use mainstay_model::{Error, ErrorCode, backup::BackupMetadata};
 use std::{sync::Arc, time::Duration};
 
-/// In a process's memory while its writes are held.
+/// The key in a process's memory while its writes are held.
 pub(crate) const HELD: &str = "held";
 
 #[async_trait]
@@ -45,14 +45,14 @@ impl WriteBarrier for FakeEngine {
         gate: Arc<dyn CaptureGate>,
         progress: &Progress,
     ) -> Result<Box<dyn SnapshotSource>> {
-        // What fails at the beginning of any capture fails here too.
+        // A normal capture runs first, so that its injected faults apply here too.
         let expected = self.capture(node, progress).await?.expected_bytes();
-        Ok(Box::new(AtGate {
+        Ok(Box::new(GatedSource {
             engine: self.clone(),
             node: node.clone(),
             gate,
             expected,
-            taken: None,
+            captured: None,
         }))
     }
 }
@@ -90,35 +90,35 @@ impl WriteHold for Session {
     }
 }
 
-/// Reads nothing before it was let through.
-struct AtGate {
+/// A snapshot source that captures the data only once its gate has opened.
+struct GatedSource {
     engine: FakeEngine,
     node: Node,
     gate: Arc<dyn CaptureGate>,
     expected: Option<u64>,
-    taken: Option<Box<dyn SnapshotSource>>,
+    captured: Option<Box<dyn SnapshotSource>>,
 }
 
-impl AtGate {
-    fn take(&mut self) -> Result<&mut Box<dyn SnapshotSource>> {
-        if self.taken.is_none() {
+impl GatedSource {
+    fn source(&mut self) -> Result<&mut Box<dyn SnapshotSource>> {
+        if self.captured.is_none() {
             self.gate.wait_until_open()?;
-            self.taken = Some(Box::new(self.engine.take(&self.node)?));
+            self.captured = Some(Box::new(self.engine.capture_now(&self.node)?));
             self.gate.report_point_fixed();
         }
-        self.taken.as_mut().ok_or_else(|| Error::internal("taken a line above"))
+        self.captured.as_mut().ok_or_else(|| Error::internal("taken a line above"))
     }
 }
 
-impl SnapshotSource for AtGate {
+impl SnapshotSource for GatedSource {
     fn next(&mut self) -> Option<Result<SourceEntry>> {
-        match self.take() {
+        match self.source() {
             Ok(source) => source.next(),
             Err(e) => Some(Err(e)),
         }
     }
     fn finish(&mut self) -> Result<BackupMetadata> {
-        self.take()?.finish()
+        self.source()?.finish()
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.expected

@@ -18,11 +18,11 @@ impl KeyManager for FakeStorage {
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         self.faults.before("storage.add_keys").await?;
-        let mut all = self.repository.keys.lock();
+        let mut stored = self.repository.keys.lock();
         let missing: Vec<Secret> =
-            all_keys(keys).into_iter().filter(|k| !all.contains(k)).collect();
-        all.extend(missing);
-        drop(all);
+            all_keys(keys).into_iter().filter(|k| !stored.contains(k)).collect();
+        stored.extend(missing);
+        drop(stored);
         self.faults.after("storage.add_keys")
     }
 
@@ -46,14 +46,14 @@ impl BaseSnapshots for FakeStorage {
             files: HashMap::new(),
             manifests: HashMap::new(),
         };
-        for piece in found.entries.iter().filter(|p| good(p).is_ok()) {
-            let SnapshotEntryKind::File { size } = piece.entry.kind else { continue };
-            if lists.iter().any(|list| piece.entry.path == Path::new(list)) {
-                base.manifests.insert(piece.entry.path.clone(), piece.bytes.to_vec());
+        for item in found.entries.iter().filter(|item| check_hash(item).is_ok()) {
+            let SnapshotEntryKind::File { size } = item.entry.kind else { continue };
+            if lists.iter().any(|list| item.entry.path == Path::new(list)) {
+                base.manifests.insert(item.entry.path.clone(), item.bytes.to_vec());
             }
             base.files.insert(
-                piece.entry.path.clone(),
-                BaseFile { size, mtime: piece.entry.mtime, chunk_size: None },
+                item.entry.path.clone(),
+                BaseFile { size, mtime: item.entry.mtime, chunk_size: None },
             );
         }
         Ok(base)
@@ -62,17 +62,17 @@ impl BaseSnapshots for FakeStorage {
 
 #[async_trait]
 impl ObjectLocks for FakeStorage {
-    async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
+    async fn lock(&self, snapshot: &str, duration: Duration) -> Result<Option<Time>> {
         self.faults.before("storage.lock").await?;
         if !self.faults.is_on(&format!("storage.locks.{}", self.name)) {
             return Ok(None);
         }
-        let until = now().plus_seconds(keep.as_secs() as i64);
+        let until = now().plus_seconds(duration.as_secs() as i64);
         let mut snapshots = self.repository.snapshots.lock();
-        let kept =
+        let record =
             snapshots.get_mut(snapshot).ok_or_else(|| Error::not_found("snapshot", snapshot))?;
-        kept.locked = kept.locked.max(Some(until));
-        Ok(kept.locked)
+        record.locked_until = record.locked_until.max(Some(until));
+        Ok(record.locked_until)
     }
 }
 

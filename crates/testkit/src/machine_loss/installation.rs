@@ -1,4 +1,4 @@
-//! What the walk does to an installation, and what it can see of one.
+//! The interface through which the walk changes and inspects an installation.
 
 use mainstay_model::Time;
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ pub struct Target {
     pub name: String,
 }
 
+/// A command that changes one cluster.
 #[derive(Debug, Clone)]
 pub enum Change {
     Create {
@@ -37,6 +38,7 @@ pub enum Change {
     },
 }
 
+/// A command that changes projects, keys or storages.
 #[derive(Debug, Clone, Copy)]
 pub enum Administration {
     /// Creates the second project, with an off-site storage of its own.
@@ -62,6 +64,7 @@ pub struct Login {
     pub password: String,
 }
 
+/// The data that a client sees in a cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Content {
     /// In ascending order.
@@ -69,6 +72,7 @@ pub struct Content {
     pub version: String,
 }
 
+/// The status that Mainstay shows for a cluster.
 #[derive(Debug, Clone)]
 pub struct Status {
     pub name: String,
@@ -97,7 +101,7 @@ pub struct Report {
     pub restored: BTreeMap<String, Time>,
     /// The reason for each cluster that failed.
     pub failed: BTreeMap<String, String>,
-    /// Why not even Mainstay itself came back.
+    /// The error, if the control plane itself was not recovered.
     pub error: Option<String>,
 }
 
@@ -113,13 +117,13 @@ pub trait Installation {
     /// Lets some seconds pass, in which Mainstay works in the background.
     fn wait(&mut self);
 
-    /// Returns when the row is acknowledged.
+    /// Writes a row, and waits until it is acknowledged.
     fn write(&mut self, cluster: &Target, row: u64);
     fn content(&mut self, cluster: &Target) -> Content;
-    /// The login that Mainstay shows for this user, or for the cluster's own.
+    /// Returns the login that Mainstay shows for `user`, or for the cluster's default user.
     fn login(&mut self, cluster: &Target, user: Option<&str>) -> Login;
     fn accepts(&mut self, cluster: &Target, login: &Login) -> bool;
-    /// The clusters of all projects.
+    /// Returns the status of the clusters of all projects.
     fn status(&mut self) -> Vec<Status>;
 
     fn rehearse(&mut self, attempt: &Attempt) -> Report;

@@ -6,12 +6,13 @@ use mainstay_model::Time;
 use rand::RngExt;
 
 impl Walk<'_> {
+    /// Returns the correct recovery options, with the newest kit.
     pub(super) fn right_attempt(&self) -> Attempt {
         Attempt { kit: self.kits - 1, keeps_groups: self.has_group, ..Attempt::default() }
     }
 
-    /// After a sudden loss, only what the status has promised must come back. Returns whether
-    /// there is an installation to go on with.
+    /// Loses and recovers the machine. After a sudden loss, only the data that the status has
+    /// promised must be restored. Returns whether the walk can continue.
     pub(super) fn lose_machine(&mut self, is_sudden: bool) -> bool {
         if !is_sudden {
             self.settle();
@@ -19,10 +20,10 @@ impl Walk<'_> {
         let promised = self.site.status();
         eprintln!("{} the machine is lost, suddenly: {is_sudden}; {promised:?}", now());
         let attempt = self.right_attempt();
-        let beside = (!is_sudden).then(|| self.site.rehearse(&attempt));
+        let early_rehearsal = (!is_sudden).then(|| self.site.rehearse(&attempt));
         self.site.destroy_machine();
         self.end_outage();
-        let rehearsal = beside.unwrap_or_else(|| self.site.rehearse(&attempt));
+        let rehearsal = early_rehearsal.unwrap_or_else(|| self.site.rehearse(&attempt));
         eprintln!("  rehearsal: {rehearsal:?}");
         if self.chance(0.4) {
             self.attempt_wrongly(&promised);
@@ -50,8 +51,8 @@ impl Walk<'_> {
                 || !self.has_second_project)
     }
 
-    /// An old kit must fail or give the right result. Neither it nor a wrong time may spoil the
-    /// next attempt.
+    /// Tries a recovery with an old kit or an earlier time. An old kit must fail or give the right
+    /// result, and neither mistake may spoil the next attempt.
     fn attempt_wrongly(&mut self, promised: &[Status]) {
         let mut attempt = self.right_attempt();
         if self.kits > 1 && self.chance(0.7) {
@@ -87,7 +88,7 @@ impl Walk<'_> {
         for cluster in &self.clusters {
             let name = &cluster.target.name;
             let rows = |report: &Report| {
-                report.restored.get(name).map(|at| cluster.data.acknowledged_until(*at).len())
+                report.restored.get(name).map(|time| cluster.data.acknowledged_until(*time).len())
             };
             assert!(rows(rehearsal) <= rows(report), "the rehearsal predicts more rows of {name}");
         }
@@ -96,31 +97,32 @@ impl Walk<'_> {
     fn check_clusters(&mut self, report: &Report, promised: &[Status], is_sudden: bool) {
         let status = self.site.status();
         for returned in &status {
-            assert!(!self.gone.contains(&returned.name), "{} was deleted", returned.name);
+            assert!(!self.deleted_names.contains(&returned.name), "{} was deleted", returned.name);
         }
         self.clusters.retain(|cluster| report.restored.contains_key(&cluster.target.name));
-        for at in 0..self.clusters.len() {
-            let cluster = &mut self.clusters[at];
+        for index in 0..self.clusters.len() {
+            let cluster = &mut self.clusters[index];
             let name = cluster.target.name.clone();
             let is_stopped = cluster.status(&status).expect("it was restored").is_stopped;
             assert!(is_sudden || is_stopped == cluster.is_stopped, "{name} has another state");
-            (cluster.is_stopped, cluster.is_deleted) = (false, false);
+            cluster.is_stopped = false;
+            cluster.is_deleted = false;
             if is_stopped {
-                self.start_cluster(at).expect("a recovered cluster starts");
+                self.start_cluster(index).expect("a recovered cluster starts");
             }
             assert!(
-                self.try_undo(at).is_none(),
+                self.try_undo(index).is_none(),
                 "the replaced data of {name} was on the lost disk"
             );
-            let promise = self.clusters[at].promise(promised);
-            self.check_data(at, promise, report.restored[&name]);
-            self.check_logins(at);
+            let promise = self.clusters[index].promise(promised);
+            self.check_data(index, promise, report.restored[&name]);
+            self.check_logins(index);
         }
     }
 
     /// Without a promise, the storages may know nothing of the live history.
-    fn check_data(&mut self, at: usize, promise: Option<Time>, reported: Time) {
-        let cluster = &mut self.clusters[at];
+    fn check_data(&mut self, index: usize, promise: Option<Time>, reported: Time) {
+        let cluster = &mut self.clusters[index];
         let found = self.site.content(&cluster.target);
         let Cluster { target, data, past, .. } = &*cluster;
         let mut allowed = std::iter::once(data).chain(past.iter().filter(|_| promise.is_none()));
@@ -135,8 +137,8 @@ impl Walk<'_> {
         cluster.due_until = Some(Time(0));
     }
 
-    fn check_logins(&mut self, at: usize) {
-        let cluster = &mut self.clusters[at];
+    fn check_logins(&mut self, index: usize) {
+        let cluster = &mut self.clusters[index];
         let target = &cluster.target;
         let shown = self.site.login(target, None);
         assert!(self.site.accepts(target, &shown), "{target:?} refuses the login that is shown");
@@ -152,7 +154,8 @@ impl Walk<'_> {
         }
         logins.retain(|login| login.user != shown.user);
         logins.insert(0, shown);
-        (cluster.logins, cluster.old_logins) = (logins, old_logins);
+        cluster.logins = logins;
+        cluster.old_logins = old_logins;
         cluster.settle();
     }
 }

@@ -1,4 +1,4 @@
-//! What the walk expects of one cluster.
+//! The expected state of one cluster in the walk.
 
 use super::{Content, Login, Status, Target};
 use mainstay_model::Time;
@@ -27,7 +27,7 @@ impl Data {
         &self.rows[..self.rows.partition_point(|row| row.acknowledged_at <= time)]
     }
 
-    /// This data at the earlier time at which it had that content, if there was one.
+    /// Returns the earlier state of this data that had `content`, if there was one.
     pub fn rewound_to(&self, content: &Content) -> Option<Data> {
         let rows = self.rows.get(..content.rows.len())?.to_vec();
         Some(Data { rows, version: self.version.clone() }).filter(|data| data.content() == *content)
@@ -44,6 +44,7 @@ pub(super) struct Undo {
 pub(super) struct Cluster {
     pub target: Target,
     pub has_pitr: bool,
+    /// Whether the cluster belongs to a group.
     pub is_member: bool,
     pub is_stopped: bool,
     pub is_deleted: bool,
@@ -57,7 +58,7 @@ pub(super) struct Cluster {
     /// The first one is the cluster's own user.
     pub logins: Vec<Login>,
     pub old_logins: Vec<Login>,
-    /// What a recovery must know, as it has had time to get off-site.
+    /// The logins that have had time to get off-site, which a recovery must restore.
     pub settled: Option<Settled>,
 }
 
@@ -93,6 +94,7 @@ impl Cluster {
         all.iter().find(|status| status.name == self.target.name)
     }
 
+    /// Returns the off-site restore point that the status shows.
     pub fn promise(&self, all: &[Status]) -> Option<Time> {
         self.status(all)?.promise
     }

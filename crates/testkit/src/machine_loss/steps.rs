@@ -1,4 +1,4 @@
-//! The steps that give an installation a past.
+//! The random steps that the walk takes between two losses of the machine.
 
 use super::{
     Administration, Attempt, Change, Failure, SECOND_PROJECT, Target, Walk,
@@ -69,15 +69,16 @@ impl Walk<'_> {
         Step::ALL.choose_weighted(&mut self.rng, weight).expect("some step has a weight").0
     }
 
+    /// Takes a step, compares each running cluster with the model, and writes to some of them.
     pub(super) fn take(&mut self, step: Step) {
         let outcome = match step {
             Step::Create => self.create("default"),
-            Step::BackUp => self.pick_running().and_then(|at| self.back_up(at)),
+            Step::BackUp => self.pick_running().and_then(|index| self.back_up(index)),
             Step::Restore => self.restore(),
             Step::Undo => self.undo(),
             Step::Upgrade => self.upgrade(),
             Step::Stop => self.stop(),
-            Step::Start => self.pick(|c| c.is_stopped).and_then(|at| self.start_cluster(at)),
+            Step::Start => self.pick(|c| c.is_stopped).and_then(|index| self.start_cluster(index)),
             Step::Delete => self.delete(),
             Step::RotatePassword => self.rotate_password(),
             Step::CreateUser => self.create_user(),
@@ -92,12 +93,12 @@ impl Walk<'_> {
         };
         self.taken.extend(outcome.map(|()| step));
         self.changed_at = now();
-        for at in 0..self.clusters.len() {
-            if self.clusters[at].is_running() {
-                let Cluster { target, data, .. } = &self.clusters[at];
+        for index in 0..self.clusters.len() {
+            if self.clusters[index].is_running() {
+                let Cluster { target, data, .. } = &self.clusters[index];
                 assert_eq!(self.site.content(target), data.content(), "{target:?} after {step:?}");
                 if self.chance(0.6) {
-                    self.write(at);
+                    self.write(index);
                 }
             }
         }
@@ -108,8 +109,10 @@ impl Walk<'_> {
         }
     }
 
+    /// Returns the index of a random cluster that fits and is not deleted.
     fn pick(&mut self, fits: impl Fn(&Cluster) -> bool) -> Option<usize> {
-        let fits = |at: &usize| !self.clusters[*at].is_deleted && fits(&self.clusters[*at]);
+        let fits =
+            |index: &usize| !self.clusters[*index].is_deleted && fits(&self.clusters[*index]);
         let candidates: Vec<usize> = (0..self.clusters.len()).filter(fits).collect();
         candidates.choose(&mut self.rng).copied()
     }
@@ -118,10 +121,10 @@ impl Walk<'_> {
         self.pick(Cluster::is_running)
     }
 
-    fn write(&mut self, at: usize) {
+    fn write(&mut self, index: usize) {
         let number = self.next_number();
         let sent_at = now();
-        let cluster = &mut self.clusters[at];
+        let cluster = &mut self.clusters[index];
         eprintln!("{sent_at} {}: row {number}", cluster.target.name);
         self.site.write(&cluster.target, number);
         cluster.data.rows.push(Row { number, sent_at, acknowledged_at: now() });
@@ -130,22 +133,23 @@ impl Walk<'_> {
         }
     }
 
-    /// `None` if the command was refused. Only a backup may fail, and only during an outage.
+    /// Runs a command, and returns `None` unless it succeeds. Only a backup may fail, and only
+    /// during an outage.
     fn send(&mut self, target: &Target, change: &Change) -> Option<String> {
         eprintln!("{} {}: {change:?}", now(), target.name);
         match self.site.change(target, change) {
             Ok(id) => return Some(id),
-            Err(Failure::Refused(why)) => eprintln!("  refused: {why}"),
-            Err(Failure::Failed(why)) => {
+            Err(Failure::Refused(reason)) => eprintln!("  refused: {reason}"),
+            Err(Failure::Failed(reason)) => {
                 let may_fail = self.outage_steps.is_some() && matches!(change, Change::BackUp);
-                assert!(may_fail, "{change:?} of {} has failed: {why}", target.name);
+                assert!(may_fail, "{change:?} of {} has failed: {reason}", target.name);
             }
         }
         None
     }
 
-    pub(super) fn change(&mut self, at: usize, change: &Change) -> Option<String> {
-        self.send(&self.clusters[at].target.clone(), change)
+    pub(super) fn change(&mut self, index: usize, change: &Change) -> Option<String> {
+        self.send(&self.clusters[index].target.clone(), change)
     }
 
     fn create(&mut self, project: &'static str) -> Option<()> {
@@ -158,78 +162,78 @@ impl Walk<'_> {
         let version = self.site.content(&target).version;
         let login = self.site.login(&target, None);
         self.clusters.push(Cluster::new(target, has_pitr, version, login));
-        let at = self.clusters.len() - 1;
-        self.write(at);
-        self.back_up(at);
+        let index = self.clusters.len() - 1;
+        self.write(index);
+        self.back_up(index);
         Some(())
     }
 
-    fn back_up(&mut self, at: usize) -> Option<()> {
-        let id = self.change(at, &Change::BackUp)?;
-        let cluster = &mut self.clusters[at];
+    fn back_up(&mut self, index: usize) -> Option<()> {
+        let id = self.change(index, &Change::BackUp)?;
+        let cluster = &mut self.clusters[index];
         cluster.backups.push((id, cluster.data.clone()));
         if self.outage_steps.is_none() {
-            self.expect_last_write_offsite(at);
+            self.expect_last_write_offsite(index);
         }
         Some(())
     }
 
-    fn expect_last_write_offsite(&mut self, at: usize) {
-        let cluster = &mut self.clusters[at];
+    fn expect_last_write_offsite(&mut self, index: usize) {
+        let cluster = &mut self.clusters[index];
         cluster.expect_offsite(cluster.data.rows.last().map_or(Time(0), |row| row.acknowledged_at));
     }
 
     fn restore(&mut self) -> Option<()> {
-        let at = self.pick(|cluster| cluster.is_running() && !cluster.backups.is_empty())?;
-        let (backup, data) = self.clusters[at].backups.choose(&mut self.rng)?.clone();
-        let restore = Some(self.change(at, &Change::Restore { backup })?);
-        let replaced = self.clusters[at].replace(data);
-        self.clusters[at].undo = Some(Undo { restore, replaced });
-        self.expect_last_write_offsite(at);
+        let index = self.pick(|cluster| cluster.is_running() && !cluster.backups.is_empty())?;
+        let (backup, data) = self.clusters[index].backups.choose(&mut self.rng)?.clone();
+        let restore = Some(self.change(index, &Change::Restore { backup })?);
+        let replaced = self.clusters[index].replace(data);
+        self.clusters[index].undo = Some(Undo { restore, replaced });
+        self.expect_last_write_offsite(index);
         Some(())
     }
 
     fn upgrade(&mut self) -> Option<()> {
-        let at = self.pick_running()?;
-        self.change(at, &Change::Upgrade)?;
-        let cluster = &mut self.clusters[at];
+        let index = self.pick_running()?;
+        self.change(index, &Change::Upgrade)?;
+        let cluster = &mut self.clusters[index];
         let replaced = cluster.replace(cluster.data.clone());
         cluster.data.version = self.site.content(&cluster.target).version;
         assert_ne!(cluster.data.version, replaced.version, "the upgrade has kept the version");
         cluster.undo = Some(Undo { restore: None, replaced });
-        self.expect_last_write_offsite(at);
+        self.expect_last_write_offsite(index);
         Some(())
     }
 
     fn undo(&mut self) -> Option<()> {
-        let at = self.pick(|cluster| cluster.is_running() && cluster.undo.is_some())?;
-        let replaced = self.try_undo(at)?.replaced;
-        self.clusters[at].replace(replaced);
-        self.expect_last_write_offsite(at);
+        let index = self.pick(|cluster| cluster.is_running() && cluster.undo.is_some())?;
+        let replaced = self.try_undo(index)?.replaced;
+        self.clusters[index].replace(replaced);
+        self.expect_last_write_offsite(index);
         Some(())
     }
 
-    pub(super) fn try_undo(&mut self, at: usize) -> Option<Undo> {
-        let undo = self.clusters[at].undo.take()?;
+    pub(super) fn try_undo(&mut self, index: usize) -> Option<Undo> {
+        let undo = self.clusters[index].undo.take()?;
         let change = match undo.restore.clone() {
             Some(restore) => Change::UndoRestore { restore },
             None => Change::UndoUpgrade,
         };
-        self.change(at, &change).map(|_| undo)
+        self.change(index, &change).map(|_| undo)
     }
 
     fn stop(&mut self) -> Option<()> {
-        let at = self.pick_running()?;
-        self.write(at);
-        self.change(at, &Change::Stop)?;
-        self.clusters[at].is_stopped = true;
-        self.expect_last_write_offsite(at);
+        let index = self.pick_running()?;
+        self.write(index);
+        self.change(index, &Change::Stop)?;
+        self.clusters[index].is_stopped = true;
+        self.expect_last_write_offsite(index);
         Some(())
     }
 
-    pub(super) fn start_cluster(&mut self, at: usize) -> Option<()> {
-        self.change(at, &Change::Start)?;
-        let cluster = &mut self.clusters[at];
+    pub(super) fn start_cluster(&mut self, index: usize) -> Option<()> {
+        self.change(index, &Change::Start)?;
+        let cluster = &mut self.clusters[index];
         cluster.is_stopped = false;
         // The backup of a stop is no longer due.
         cluster.due_until = cluster.due_until.filter(|_| cluster.has_pitr);
@@ -237,27 +241,27 @@ impl Walk<'_> {
     }
 
     fn delete(&mut self) -> Option<()> {
-        let at = self.pick(|cluster| cluster.is_running() && !cluster.is_member)?;
-        self.pick(|cluster| !cluster.is_stopped).filter(|other| *other != at)?;
-        self.change(at, &Change::Delete)?;
-        self.clusters[at].is_deleted = true;
+        let index = self.pick(|cluster| cluster.is_running() && !cluster.is_member)?;
+        self.pick(|cluster| !cluster.is_stopped).filter(|other| *other != index)?;
+        self.change(index, &Change::Delete)?;
+        self.clusters[index].is_deleted = true;
         Some(())
     }
 
     fn rotate_password(&mut self) -> Option<()> {
-        let at = self.pick_running()?;
-        self.change(at, &Change::RotatePassword)?;
-        let cluster = &mut self.clusters[at];
+        let index = self.pick_running()?;
+        self.change(index, &Change::RotatePassword)?;
+        let cluster = &mut self.clusters[index];
         let login = self.site.login(&cluster.target, None);
         cluster.old_logins.push(std::mem::replace(&mut cluster.logins[0], login));
         Some(())
     }
 
     fn create_user(&mut self) -> Option<()> {
-        let at = self.pick_running()?;
+        let index = self.pick_running()?;
         let name = format!("user{}", self.next_number());
-        self.change(at, &Change::CreateUser { name: name.clone() })?;
-        let cluster = &mut self.clusters[at];
+        self.change(index, &Change::CreateUser { name: name.clone() })?;
+        let cluster = &mut self.clusters[index];
         cluster.logins.push(self.site.login(&cluster.target, Some(&name)));
         Some(())
     }
@@ -268,9 +272,9 @@ impl Walk<'_> {
         let name = self.clusters[first].target.name.clone();
         let second = self.pick(|cluster| is_free(cluster) && cluster.target.name != name)?;
         self.has_group = true;
-        for at in [first, second] {
-            self.clusters[at].is_member = true;
-            self.clusters[at].due_until = self.clusters[at].due_until.map(|_| Time(0));
+        for index in [first, second] {
+            self.clusters[index].is_member = true;
+            self.clusters[index].due_until = self.clusters[index].due_until.map(|_| Time(0));
         }
         self.change(second, &Change::BackUpGroup { other: name }).map(drop)
     }
@@ -279,8 +283,8 @@ impl Walk<'_> {
         eprintln!("{} {task:?}", now());
         match self.site.administer(task) {
             Ok(()) => return Some(()),
-            Err(Failure::Refused(why)) => eprintln!("  refused: {why}"),
-            Err(Failure::Failed(why)) => panic!("{task:?} has failed: {why}"),
+            Err(Failure::Refused(reason)) => eprintln!("  refused: {reason}"),
+            Err(Failure::Failed(reason)) => panic!("{task:?} has failed: {reason}"),
         }
         None
     }
@@ -293,7 +297,7 @@ impl Walk<'_> {
         self.create(SECOND_PROJECT)
     }
 
-    /// The manual asks for a new kit afterwards.
+    /// Changes a key or a bucket, and saves a new kit as the manual asks.
     fn change_access(&mut self, task: Administration) -> Option<()> {
         let outcome = self.administer(task);
         self.save_kit();
@@ -320,7 +324,7 @@ impl Walk<'_> {
         Some(())
     }
 
-    /// A time at which some cluster lacked its later rows.
+    /// Returns a time at which some cluster lacked its later rows.
     pub(super) fn earlier_time(&mut self) -> Option<Time> {
         let cluster = self.clusters.choose(&mut self.rng)?;
         let rows = &cluster.data.rows;
@@ -328,7 +332,8 @@ impl Walk<'_> {
         Some(row.acknowledged_at)
     }
 
-    /// Someone tries the recovery on another machine, and may work with its result.
+    /// Tries the recovery on another machine, sometimes writes to the result, and returns to the
+    /// first machine.
     fn trial(&mut self) -> Option<()> {
         let until = if self.chance(0.6) { self.earlier_time() } else { None };
         let is_started = self.chance(0.7);
@@ -339,14 +344,14 @@ impl Walk<'_> {
         if is_started && report.error.is_none() {
             self.site.start();
             let status = self.site.status();
-            for at in 0..self.clusters.len() {
+            for index in 0..self.clusters.len() {
                 let row = self.next_number();
-                let cluster = &self.clusters[at];
+                let cluster = &self.clusters[index];
                 if report.restored.contains_key(&cluster.target.name)
                     && cluster.status(&status).is_some_and(|status| !status.is_stopped)
                 {
                     self.site.write(&cluster.target, row);
-                    self.change(at, &Change::BackUp);
+                    self.change(index, &Change::BackUp);
                 }
             }
             self.site.wait();
